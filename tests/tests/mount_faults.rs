@@ -2,9 +2,11 @@
 //! processes killed at random. A reader may have to wait; it never sees a wrong byte.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::os::unix::fs::FileExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use std::time::Duration;
 use fluvial_tests::disk::Disk;
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::mount::{Mounted, kill, mount_processes, peak};
+use fluvial_tests::mount::{HomeKind, Mounted, Signal, kill, mount_processes, peak, signal, writable_dataset};
 use fluvial_tests::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::tree;
@@ -71,6 +73,63 @@ fn a_source_that_forbids_is_an_error_at_once_and_not_for_ever() {
     proxy.set(None);
     assert_eq!(fs::read(mount.directory.join("file")).unwrap(), b"contents");
     up.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
+}
+
+#[test]
+fn killed_readers_and_writers_end_while_agent_and_store_are_away() {
+    let minio = Minio::start();
+    minio.create_bucket("data");
+    minio.put_object("data", "unopened", b"contents");
+    minio.put_object("data", "large", &tree::bytes(1, 20 << 20));
+    let mut federation = Federation::start(1, &["m"]);
+    federation.api.s3_dataset("read", "data", &minio);
+    writable_dataset(&federation.api, HomeKind::Bucket, "ReadWriteMany", federation.folder(), Some(&minio));
+    let mounts = [("read", "ro"), ("set", "rw")]
+        .map(|(dataset, at)| Mounted::new(&federation.api, dataset, federation.folder().join(at)));
+    // What a shell does while all is well, and the call that it then hangs in.
+    let cases = [
+        (":", "exec cat ro/unopened", Signal::SIGKILL),
+        (":", "exec cat ro/unopened", Signal::SIGTERM),
+        ("exec 3<ro/large; [ -t 3 ]", "exec dd iflag=direct bs=1M skip=19 <&3", Signal::SIGKILL),
+        (":", "exec stat rw/first", Signal::SIGKILL),
+        (":", "exec ls rw", Signal::SIGKILL),
+        ("exec >rw/closed; echo new; [ -t 1 ]", "exec >&-", Signal::SIGKILL),
+        // This one is killed with a file open, and hangs in the flush of its exit.
+        ("exec >rw/open; echo new", "kill -TERM $$", Signal::SIGTERM),
+    ];
+    let callers = cases.map(|(before, call, fatal)| {
+        // A redirection would flush standard output, so the shell's trace on standard error says that it is ready.
+        let mut command = Command::new("sh");
+        command.arg("-c").arg(format!("{before}; set -x; read line; {call}")).current_dir(federation.folder());
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        child.stderr.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        (child, call, fatal)
+    });
+    federation.kill_member("m");
+    minio.hang();
+
+    for (mut child, call, fatal) in callers {
+        drop(child.stdin.take());
+        if !call.starts_with("kill") {
+            wait_for(DEADLINE, &format!("`{call}` to wait for the mount"), || {
+                let function = fs::read_to_string(format!("/proc/{}/wchan", child.id())).unwrap();
+                if function.contains("request_wait") || function.contains("fuse") { Ok(()) } else { Err(function) }
+            });
+            signal(child.id(), fatal);
+        }
+        // It takes 0.2 s; the rest is for a busy machine.
+        let ended = wait_for(Duration::from_secs(10), call, || child.try_wait().unwrap().ok_or("it has not ended"));
+        assert_eq!(ended.signal(), Some(fatal as i32), "{call}");
+    }
+
+    minio.go_on();
+    assert!(!federation.log("member-m").contains("ioctl"));
+    federation.run_member("m");
+    assert_eq!(fs::read(mounts[0].directory.join("unopened")).unwrap(), b"contents");
+    assert_eq!(fs::read(mounts[1].directory.join("closed")).unwrap(), b"new\n");
+    for mount in mounts {
+        mount.end(&federation.api);
+    }
 }
 
 /// Files that are digested, one member, and the proxy between them: what was migrated has digests.

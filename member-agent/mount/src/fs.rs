@@ -19,21 +19,23 @@ use std::time::{Duration, Instant, SystemTime};
 use fluvial_model::manifest::rank::{Ranked, weight};
 use fluvial_model::manifest::{BlockRef, Item, ReadError};
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig,
-    LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyXattr, Request,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags,
+    KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty,
+    ReplyEntry, ReplyIoctl, ReplyOpen, ReplyStatfs, ReplyXattr, Request,
 };
 use nix::sys::resource::{Resource, getrlimit};
-use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
+use crate::interrupt::{Pending, Requests};
 use crate::opens::{Opens, Registered};
+pub use crate::passthrough::Mode;
+use crate::passthrough::Passthrough;
 use crate::raw;
 use crate::siblings::{BATCH, SMALL_BYTES, Siblings};
 use crate::table::{self, Found, OpenFile, Table};
-use crate::tree::Tree;
+use crate::tree::{Tree, Versions};
 
 /// Ranks of one version.
 const RANK_BITS: u32 = 40;
@@ -49,43 +51,6 @@ const MOST_BACKGROUND: u16 = 64;
 const BLOCK_SIZE: u32 = 256 << 10;
 const DIRECTORY_MODE: u16 = 0o755;
 const LINK_MODE: u16 = 0o777;
-
-/// How complete files are read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Mode {
-    /// By the kernel, from the cache file.
-    Passthrough,
-    /// Through this process; why.
-    Daemon(String),
-    /// And written, at the home.
-    ReadWrite,
-}
-
-/// The versions of a mount by number; the last one is current.
-#[derive(Default)]
-pub struct Versions(RwLock<Vec<(u32, Arc<Tree>)>>);
-
-impl Versions {
-    /// Adds a version, current from now on. A number that is there already is left alone.
-    pub fn add(&self, number: u32, tree: Arc<Tree>) {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if !all.iter().any(|(known, _)| *known == number) {
-            all.push((number, tree));
-            all.sort_by_key(|(number, _)| *number);
-        }
-    }
-
-    /// The current version.
-    #[must_use]
-    pub fn current(&self) -> Option<(u32, Arc<Tree>)> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).last().cloned()
-    }
-
-    fn get(&self, number: u32) -> Option<Arc<Tree>> {
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        all.iter().find(|(known, _)| *known == number).map(|(_, tree)| tree.clone())
-    }
-}
 
 /// A file that a program has open.
 struct OpenHandle {
@@ -109,7 +74,7 @@ pub(crate) struct Kernel {
 struct Shared {
     versions: Arc<Versions>,
     files: Arc<dyn Files>,
-    mode: Mutex<Mode>,
+    passthrough: Mutex<Passthrough>,
     opens: Mutex<Opens>,
     siblings: Mutex<Siblings>,
     handles: RwLock<HashMap<u64, Arc<OpenHandle>>>,
@@ -123,6 +88,7 @@ struct Shared {
 /// The file system.
 pub struct DatasetFs {
     shared: Arc<Shared>,
+    requests: Arc<Requests>,
     runtime: Handle,
     owner: (u32, u32),
 }
@@ -135,7 +101,7 @@ impl Probe {
     /// How complete files are read, as far as it is known.
     #[must_use]
     pub fn mode(&self) -> Mode {
-        self.0.mode().clone()
+        self.0.passthrough().mode()
     }
 
     /// Lets go of files that were closed long enough ago. To be called now and then.
@@ -156,8 +122,8 @@ impl Probe {
 }
 
 impl Shared {
-    fn mode(&self) -> MutexGuard<'_, Mode> {
-        self.mode.lock().unwrap_or_else(PoisonError::into_inner)
+    fn passthrough(&self) -> MutexGuard<'_, Passthrough> {
+        self.passthrough.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn opens(&self) -> MutexGuard<'_, Opens> {
@@ -235,17 +201,7 @@ impl Shared {
 
     /// Registers the file below an inode with the kernel.
     fn register(&self, inode: u64, file: &File) -> Option<Arc<Registered>> {
-        if *self.mode() != Mode::Passthrough {
-            return None;
-        }
-        match Registered::new(&self.device, &self.table, inode, file) {
-            Ok(registered) => Some(Arc::new(registered)),
-            Err(error) => {
-                tracing::warn!(%error, "the kernel takes no cache file for passthrough; reads go through this process");
-                *self.mode() = Mode::Daemon(format!("the kernel refused a cache file: {error}"));
-                None
-            }
-        }
+        self.passthrough().register(|| Registered::new(&self.device, &self.table, inode, file)).map(Arc::new)
     }
 
     /// Forgets a handle.
@@ -289,7 +245,7 @@ impl DatasetFs {
         let shared = Shared {
             versions,
             files,
-            mode: Mutex::new(Mode::Passthrough),
+            passthrough: Mutex::default(),
             opens: Mutex::new(Opens::new(descriptors)),
             siblings: Mutex::default(),
             handles: RwLock::new(kernel.found.files.iter().map(|(handle, open)| (*handle, inherited(open))).collect()),
@@ -299,7 +255,7 @@ impl DatasetFs {
             table: kernel.table,
             inherited: Mutex::new(kernel.found.files.iter().map(|(handle, open)| (open.request, *handle)).collect()),
         };
-        let made = Self { shared: Arc::new(shared), runtime, owner };
+        let made = Self { shared: Arc::new(shared), requests: Requests::start(&runtime), runtime, owner };
         made.inherit(&kernel.found);
         made
     }
@@ -400,15 +356,19 @@ impl DatasetFs {
         size: u64,
         open: Arc<OpenHandle>,
         (offset, length): (u64, u32),
-        reply: ReplyData,
+        reply: Pending<ReplyData>,
     ) {
         let shared = self.shared.clone();
         self.runtime.spawn(async move {
             let file = || async { shared.files.open(inode.tree.root, &inode.place.path, size).await.map(Arc::new) };
             match open.opened.get_or_try_init(file).await.map(|opened| opened.contents.clone()) {
-                Ok(Contents::Complete(file)) => read_complete(&file, offset, length, reply),
+                Ok(Contents::Complete(file)) => {
+                    if let Some(reply) = reply.take() {
+                        read_complete(&file, offset, length, reply);
+                    }
+                }
                 Ok(Contents::Partial(contents)) => read_partial(contents, offset, length, reply).await,
-                Err(error) => reply.error(errno(&error)),
+                Err(error) => reply.fail(errno(&error)),
             }
         });
     }
@@ -507,8 +467,10 @@ fn read_complete(file: &File, offset: u64, length: u32, reply: ReplyData) {
     }
 }
 
-async fn read_partial(contents: Arc<dyn ReadAt>, offset: u64, length: u32, reply: ReplyData) {
-    match contents.read_at(offset, length).await {
+async fn read_partial(contents: Arc<dyn ReadAt>, offset: u64, length: u32, reply: Pending<ReplyData>) {
+    let read = contents.read_at(offset, length).await;
+    let Some(reply) = reply.take() else { return };
+    match read {
         Ok(data) => reply.data(&data),
         Err(error) => {
             tracing::warn!(%error, offset, length, "read failed");
@@ -537,9 +499,9 @@ impl Filesystem for DatasetFs {
         let _ = config.set_max_write(MOST_READ);
         let _ = config.set_max_readahead(MOST_READ);
         if config.add_capabilities(InitFlags::FUSE_PASSTHROUGH).is_err() {
-            *self.shared.mode() = Mode::Daemon("the kernel has no passthrough for FUSE".to_owned());
+            self.shared.passthrough().unsupported = Some("the kernel has no passthrough for FUSE");
         } else if config.set_max_stack_depth(1).is_err() {
-            *self.shared.mode() = Mode::Daemon("the kernel takes no file system below this one".to_owned());
+            self.shared.passthrough().unsupported = Some("the kernel takes no file system below this one");
         }
         Ok(())
     }
@@ -577,9 +539,11 @@ impl Filesystem for DatasetFs {
         if size <= SMALL_BYTES {
             self.fetch_siblings(&inode);
         }
-        let shared = self.shared.clone();
+        let (shared, reply) = (self.shared.clone(), self.requests.track(req, &[], reply));
         self.runtime.spawn(async move {
-            match shared.files.open(inode.tree.root, &inode.place.path, size).await {
+            let opened = shared.files.open(inode.tree.root, &inode.place.path, size).await;
+            let Some(reply) = reply.take() else { return };
+            match opened {
                 Ok(opened) => shared.opened(request, ino.0, opened, reply),
                 Err(error) => {
                     tracing::warn!(path = inode.place.path.as_str(), %error, "open failed");
@@ -591,7 +555,7 @@ impl Filesystem for DatasetFs {
 
     fn read(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -603,14 +567,16 @@ impl Filesystem for DatasetFs {
         let Some(handle) = self.shared.handle(fh) else { return reply.error(Errno::EBADF) };
         let Some(opened) = handle.opened.get() else {
             return match self.file(ino) {
-                Ok((inode, size)) => self.read_again(inode, size, handle, (offset, length), reply),
+                Ok((inode, size)) => {
+                    self.read_again(inode, size, handle, (offset, length), self.requests.track(req, &[], reply))
+                }
                 Err(error) => reply.error(error),
             };
         };
         match &opened.contents {
             Contents::Complete(file) => read_complete(file, offset, length, reply),
             Contents::Partial(contents) => {
-                let contents = contents.clone();
+                let (contents, reply) = (contents.clone(), self.requests.track(req, &[], reply));
                 self.runtime.spawn(async move { read_partial(contents, offset, length, reply).await });
             }
         }
@@ -666,6 +632,21 @@ impl Filesystem for DatasetFs {
     fn getxattr(&self, _req: &Request, _ino: INodeNo, _name: &OsStr, _size: u32, reply: ReplyXattr) {
         // Versions have no extended attributes: the kernel need not ask again.
         reply.error(Errno::ENOSYS);
+    }
+
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        _: u32,
+        _: &[u8],
+        _: u32,
+        reply: ReplyIoctl,
+    ) {
+        // Python asks of every file that it opens whether it is a terminal.
+        reply.error(Errno::ENOTTY);
     }
 
     fn listxattr(&self, _req: &Request, _ino: INodeNo, _size: u32, reply: ReplyXattr) {

@@ -10,6 +10,8 @@
 //! | [`fs`] | mount | what the kernel asks: look-ups, listings, opens, reads; passthrough |
 //! | [`files`] | mount | where contents come from: the seam |
 //! | `opens` | mount | which inodes are open and how, and files that may be opened again |
+//! | `passthrough` | mount | whether the kernel reads complete files by itself |
+//! | `interrupt` | mount | ends the requests of callers that were killed |
 //! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
 //! | `raw` | mount | the two calls that are not safe by their types |
@@ -29,7 +31,9 @@ pub mod client;
 pub mod device;
 pub mod files;
 pub mod fs;
+mod interrupt;
 mod opens;
+mod passthrough;
 pub mod process;
 mod raw;
 pub mod serve;

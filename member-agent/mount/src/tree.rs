@@ -3,7 +3,7 @@
 //! Nothing is held of the tree but a bounded cache of decoded blocks, which all versions of a mount share.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use fluvial_model::manifest::rank::{self, Ranked};
 use fluvial_model::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError, Root, decode};
@@ -57,6 +57,32 @@ impl Nodes {
         let node = Arc::new(decode(&bytes).map_err(|source| ReadError::Decode { block: *hash, source })?);
         self.cache.insert(*hash, node.clone());
         Ok(node)
+    }
+}
+
+/// The versions of a mount by number; the last one is current.
+#[derive(Default)]
+pub struct Versions(RwLock<Vec<(u32, Arc<Tree>)>>);
+
+impl Versions {
+    /// Adds a version, current from now on. A number that is there already is left alone.
+    pub fn add(&self, number: u32, tree: Arc<Tree>) {
+        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        if !all.iter().any(|(known, _)| *known == number) {
+            all.push((number, tree));
+            all.sort_by_key(|(number, _)| *number);
+        }
+    }
+
+    /// The current version.
+    #[must_use]
+    pub fn current(&self) -> Option<(u32, Arc<Tree>)> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).last().cloned()
+    }
+
+    pub(crate) fn get(&self, number: u32) -> Option<Arc<Tree>> {
+        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        all.iter().find(|(known, _)| *known == number).map(|(_, tree)| tree.clone())
     }
 }
 

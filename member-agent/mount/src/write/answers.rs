@@ -254,7 +254,7 @@ impl Shared {
         moved()
     }
 
-    fn listed(&self, ino: INodeNo, fh: FileHandle, offset: u64) -> Done<Arc<Vec<Listed>>> {
+    pub(super) fn listed(&self, ino: INodeNo, fh: FileHandle, offset: u64) -> Done<Arc<Vec<Listed>>> {
         let directories = || self.directories.lock().unwrap_or_else(PoisonError::into_inner);
         // From the start again: as it is now.
         if offset > 0
@@ -267,17 +267,10 @@ impl Shared {
         Ok(listed)
     }
 
-    pub(super) fn read_directory(
-        &self,
-        ino: INodeNo,
-        fh: FileHandle,
-        offset: u64,
-        reply: &mut ReplyDirectory,
-    ) -> Done<()> {
-        let listed = self.listed(ino, fh, offset)?;
+    pub(super) fn read_directory(&self, ino: INodeNo, listed: &[Listed], offset: u64, reply: &mut ReplyDirectory) {
         for (dots, at) in [(".", 0_u64), ("..", 1)] {
             if offset <= at && reply.add(ino, at + 1, FileType::Directory, dots) {
-                return Ok(());
+                return;
             }
         }
         let from = usize::try_from(offset.saturating_sub(2)).unwrap_or(usize::MAX);
@@ -288,7 +281,6 @@ impl Shared {
                 break;
             }
         }
-        Ok(())
     }
 
     /// Has the kernel forget names that nobody uses, if it knows too many.

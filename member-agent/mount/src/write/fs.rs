@@ -15,14 +15,15 @@ use fluvial_model::manifest::RelativePath;
 use fluvial_model::manifest::path::MAX_COMPONENT_BYTES;
 use fluvial_transfer::place::check_link;
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, KernelConfig, LockOwner,
-    OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags, KernelConfig,
+    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyIoctl, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 use nix::libc;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::interrupt::{Pending, Reply, Requests};
 pub use crate::write::answers::HomeProbe;
 use crate::write::answers::{BLOCK_SIZE, Shared, answer, how, maker, set, text};
 use crate::write::home::{Changes, Home, How, Space, errno};
@@ -42,17 +43,29 @@ const MOST_BACKGROUND: u16 = 16;
 /// The file system.
 pub struct HomeFs {
     shared: Arc<Shared>,
+    requests: Arc<Requests>,
     runtime: Handle,
 }
 
-/// Answers with what went well, or with the error.
+/// Answers with the result or with the error. `$undo` gets a result that the kernel never sees, because the caller was killed.
 macro_rules! respond {
     ($reply:ident, $done:expr, $good:expr) => {
-        match $done {
-            Ok(value) => ($good)(value),
-            Err(error) => $reply.error(answer(&error)),
+        respond!($reply, $done, $good, |_| ())
+    };
+    ($reply:ident, $done:expr, $good:expr, $undo:expr) => {
+        match ($done, $reply.take()) {
+            (Ok(value), Some($reply)) => ($good)(value),
+            (Ok(value), None) => ($undo)(value),
+            (Err(error), Some(reply)) => reply.error(answer(&error)),
+            (Err(_), None) => {}
         }
     };
+}
+
+/// Answers with an entry that was found or made.
+fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result<FileAttr>) {
+    let forget = |attr: FileAttr| shared.nodes().forget(attr.ino.0, 1);
+    respond!(reply, entry, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation), forget);
 }
 
 impl HomeFs {
@@ -60,7 +73,7 @@ impl HomeFs {
     #[must_use]
     pub fn new(home: Homes, news: Arc<News>, runtime: Handle) -> Self {
         let shared = Shared::new(home, news, TRANSFERS);
-        Self { shared: Arc::new(shared), runtime }
+        Self { shared: Arc::new(shared), requests: Requests::start(&runtime), runtime }
     }
 
     /// To look at it while it runs.
@@ -69,20 +82,31 @@ impl HomeFs {
         HomeProbe::new(self.shared.clone())
     }
 
-    fn call(&self, call: impl FnOnce(&Shared) + Send + 'static) {
+    /// Runs the work of a request for these inodes on a thread of its own.
+    fn call<R: Reply, const N: usize>(
+        &self,
+        inodes: [INodeNo; N],
+        reply: Pending<R>,
+        call: impl FnOnce(&Shared, &Pending<R>) + Send + 'static,
+    ) {
         let shared = self.shared.clone();
-        self.runtime.spawn_blocking(move || call(&shared));
+        self.runtime.spawn_blocking(move || {
+            reply.wait_for_interrupted(&inodes);
+            call(&shared, &reply);
+        });
     }
 
     fn remove(
         &self,
+        req: &Request,
         parent: INodeNo,
         name: &OsStr,
         reply: ReplyEmpty,
         remove: fn(&Homes, &RelativePath) -> io::Result<()>,
     ) {
         let name = text(name);
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[parent], reply);
+        self.call([parent], reply, move |shared, reply| {
             let done = shared.with_paths(|| {
                 let name = name?;
                 shared.changed(remove(&shared.home(), &shared.child(parent, &name)?))?;
@@ -115,14 +139,15 @@ impl Filesystem for HomeFs {
         Ok(())
     }
 
-    fn lookup(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn lookup(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = text(name);
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([parent], reply, move |shared, reply| {
             let found = shared.with_paths(|| {
                 let name = name?;
                 shared.enter(parent, &name, &shared.child(parent, &name)?)
             });
-            respond!(reply, found, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation));
+            respond_entry(shared, reply, found);
             shared.forget_some();
         });
     }
@@ -131,8 +156,9 @@ impl Filesystem for HomeFs {
         self.shared.nodes().forget(ino.0, nlookup);
     }
 
-    fn getattr(&self, _req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
-        self.call(move |shared| {
+    fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([ino], reply, move |shared, reply| {
             let attr = shared.with_paths(|| shared.attr(ino, fh));
             respond!(reply, attr, |attr: FileAttr| reply.attr(&TTL, &attr));
         });
@@ -140,7 +166,7 @@ impl Filesystem for HomeFs {
 
     fn setattr(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         mode: Option<u32>,
         user: Option<u32>,
@@ -158,14 +184,16 @@ impl Filesystem for HomeFs {
     ) {
         let mode = mode.map(|mode| mode & 0o7777);
         let changes = Changes { mode, user, group, size, accessed: set(accessed), modified: set(modified) };
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[ino], reply);
+        self.call([ino], reply, move |shared, reply| {
             let done = shared.with_paths(|| shared.changed(shared.change(ino, fh, &changes)));
             respond!(reply, done, |attr: FileAttr| reply.attr(&TTL, &attr));
         });
     }
 
-    fn readlink(&self, _req: &Request, ino: INodeNo, reply: ReplyData) {
-        self.call(move |shared| {
+    fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([ino], reply, move |shared, reply| {
             let target = shared.with_paths(|| shared.home().read_link(&shared.path(ino)?));
             respond!(reply, target, |target: String| reply.data(target.as_bytes()));
         });
@@ -186,7 +214,8 @@ impl Filesystem for HomeFs {
             return reply.error(Errno::EPERM);
         }
         let (name, maker) = (text(name), maker(req, mode, umask));
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[parent], reply);
+        self.call([parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
@@ -194,34 +223,36 @@ impl Filesystem for HomeFs {
                 shared.changed(shared.home().create(&path, maker, how)?.flush())?;
                 shared.enter(parent, &name, &path)
             });
-            respond!(reply, made, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation));
+            respond_entry(shared, reply, made);
         });
     }
 
     fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
         let (name, maker) = (text(name), maker(req, mode, umask));
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[parent], reply);
+        self.call([parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
                 shared.changed(shared.home().make_directory(&path, maker))?;
                 shared.enter(parent, &name, &path)
             });
-            respond!(reply, made, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation));
+            respond_entry(shared, reply, made);
         });
     }
 
-    fn unlink(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(parent, name, reply, Homes::unlink);
+    fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove(req, parent, name, reply, Homes::unlink);
     }
 
-    fn rmdir(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(parent, name, reply, Homes::remove_directory);
+    fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.remove(req, parent, name, reply, Homes::remove_directory);
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
         let (name, target, maker) = (text(link_name), target.as_os_str().to_owned(), maker(req, 0o777, 0));
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[parent], reply);
+        self.call([parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
@@ -231,13 +262,13 @@ impl Filesystem for HomeFs {
                 shared.changed(shared.home().make_link(&path, target, maker))?;
                 shared.enter(parent, &name, &path)
             });
-            respond!(reply, made, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation));
+            respond_entry(shared, reply, made);
         });
     }
 
     fn rename(
         &self,
-        _req: &Request,
+        req: &Request,
         parent: INodeNo,
         name: &OsStr,
         newparent: INodeNo,
@@ -249,7 +280,8 @@ impl Filesystem for HomeFs {
             return reply.error(Errno::EINVAL);
         }
         let (name, new_name, replace) = (text(name), text(newname), flags.is_empty());
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[parent, newparent], reply);
+        self.call([parent, newparent], reply, move |shared, reply| {
             let done =
                 name.and_then(|name| shared.changed(shared.rename((parent, &name), (newparent, &new_name?), replace)));
             respond!(reply, done, |()| reply.ok());
@@ -261,10 +293,12 @@ impl Filesystem for HomeFs {
         reply.error(Errno::EPERM);
     }
 
-    fn open(&self, _req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        self.call(move |shared| {
+    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        let reply = self.requests.track(req, how(flags).truncate.then_some(ino).as_slice(), reply);
+        self.call([ino], reply, move |shared, reply| {
             let opened = shared.with_paths(|| shared.open(ino, how(flags)));
-            respond!(reply, opened, |handle: FileHandle| reply.opened(handle, FopenFlags::empty()));
+            let close = |handle: FileHandle| shared.release(ino, handle);
+            respond!(reply, opened, |handle: FileHandle| reply.opened(handle, FopenFlags::empty()), close);
         });
     }
 
@@ -279,17 +313,26 @@ impl Filesystem for HomeFs {
         reply: ReplyCreate,
     ) {
         let (name, maker) = (text(name), maker(req, mode, umask));
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[parent], reply);
+        self.call([parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| shared.create(parent, &name?, maker, how(OpenFlags(flags))));
-            respond!(reply, made, |(attr, handle): (FileAttr, FileHandle)| {
-                reply.created(&TTL, &attr, shared.generation, handle, FopenFlags::empty());
-            });
+            match (made, reply.take()) {
+                (Ok((attr, handle)), Some(reply)) => {
+                    reply.created(&TTL, &attr, shared.generation, handle, FopenFlags::empty())
+                }
+                (Ok((attr, handle)), None) => {
+                    shared.release(attr.ino, handle);
+                    shared.nodes().forget(attr.ino.0, 1);
+                }
+                (Err(error), Some(reply)) => reply.error(answer(&error)),
+                (Err(_), None) => {}
+            }
         });
     }
 
     fn read(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -298,8 +341,9 @@ impl Filesystem for HomeFs {
         _lock_owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        let reply = self.requests.track(req, &[], reply);
         let turn = self.turn();
-        self.call(move |shared| {
+        self.call([ino], reply, move |shared, reply| {
             let read = shared.file(ino, fh).and_then(|file| file.read(offset, size));
             respond!(reply, read, |data: Vec<u8>| reply.data(&data));
             drop(turn);
@@ -308,7 +352,7 @@ impl Filesystem for HomeFs {
 
     fn write(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -318,11 +362,12 @@ impl Filesystem for HomeFs {
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        let reply = self.requests.track(req, &[ino], reply);
         let turn = self.turn();
         let data = data.to_vec();
         // Pages of a mapping have their place, whatever the file was opened with.
         let append = how(flags).append && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        self.call(move |shared| {
+        self.call([ino], reply, move |shared, reply| {
             shared.note_written(fh.0);
             let wrote = shared.file(ino, fh).and_then(|file| file.write(offset, &data, append));
             let length = u32::try_from(data.len()).unwrap_or(MOST_BYTES);
@@ -331,8 +376,9 @@ impl Filesystem for HomeFs {
         });
     }
 
-    fn flush(&self, _req: &Request, ino: INodeNo, fh: FileHandle, _lock_owner: LockOwner, reply: ReplyEmpty) {
-        self.call(move |shared| {
+    fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, _lock_owner: LockOwner, reply: ReplyEmpty) {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([ino], reply, move |shared, reply| {
             let done = shared.settle(ino, fh, |file| file.flush());
             respond!(reply, done, |()| reply.ok());
         });
@@ -340,7 +386,7 @@ impl Filesystem for HomeFs {
 
     fn release(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         _flags: OpenFlags,
@@ -348,14 +394,18 @@ impl Filesystem for HomeFs {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([ino], reply, move |shared, reply| {
             shared.release(ino, fh);
-            reply.ok();
+            if let Some(reply) = reply.take() {
+                reply.ok();
+            }
         });
     }
 
-    fn fsync(&self, _req: &Request, ino: INodeNo, fh: FileHandle, datasync: bool, reply: ReplyEmpty) {
-        self.call(move |shared| {
+    fn fsync(&self, req: &Request, ino: INodeNo, fh: FileHandle, datasync: bool, reply: ReplyEmpty) {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([ino], reply, move |shared, reply| {
             let done = shared.settle(ino, fh, |file| file.sync(datasync));
             respond!(reply, done, |()| reply.ok());
         });
@@ -366,10 +416,22 @@ impl Filesystem for HomeFs {
         reply.opened(FileHandle(handle), FopenFlags::empty());
     }
 
-    fn readdir(&self, _req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        self.call(move |shared| {
-            let done = shared.with_paths(|| shared.read_directory(ino, fh, offset, &mut reply));
-            respond!(reply, done, |()| reply.ok());
+    fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectory) {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([ino], reply, move |shared, reply| {
+            let listed = shared.with_paths(|| shared.listed(ino, fh, offset));
+            let Some(mut reply) = reply.take() else {
+                // The handle may have been released meanwhile.
+                shared.directories.lock().unwrap_or_else(PoisonError::into_inner).remove(&fh.0);
+                return;
+            };
+            match listed {
+                Ok(listed) => {
+                    shared.read_directory(ino, &listed, offset, &mut reply);
+                    reply.ok();
+                }
+                Err(error) => reply.error(answer(&error)),
+            }
         });
     }
 
@@ -378,15 +440,17 @@ impl Filesystem for HomeFs {
         reply.ok();
     }
 
-    fn fsyncdir(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        self.call(move |shared| {
+    fn fsyncdir(&self, req: &Request, ino: INodeNo, _fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([ino], reply, move |shared, reply| {
             let done = shared.with_paths(|| shared.home().sync_directory(&shared.path(ino)?));
             respond!(reply, done, |()| reply.ok());
         });
     }
 
-    fn statfs(&self, _req: &Request, _ino: INodeNo, reply: ReplyStatfs) {
-        self.call(move |shared| {
+    fn statfs(&self, req: &Request, _ino: INodeNo, reply: ReplyStatfs) {
+        let reply = self.requests.track(req, &[], reply);
+        self.call([], reply, move |shared, reply| {
             respond!(reply, shared.home().space(), |space: Space| {
                 let unit = u64::from(BLOCK_SIZE);
                 let (all, free, available) =
@@ -415,13 +479,28 @@ impl Filesystem for HomeFs {
         reply.error(Errno::ENOSYS);
     }
 
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        _: u32,
+        _: &[u8],
+        _: u32,
+        reply: ReplyIoctl,
+    ) {
+        // Python asks of every file that it opens whether it is a terminal.
+        reply.error(Errno::ENOTTY);
+    }
+
     fn listxattr(&self, _req: &Request, _ino: INodeNo, _size: u32, reply: ReplyXattr) {
         reply.error(Errno::ENOSYS);
     }
 
     fn fallocate(
         &self,
-        _req: &Request,
+        req: &Request,
         ino: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -429,7 +508,8 @@ impl Filesystem for HomeFs {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        self.call(move |shared| {
+        let reply = self.requests.track(req, &[ino], reply);
+        self.call([ino], reply, move |shared, reply| {
             shared.note_written(fh.0);
             let done = shared.file(ino, fh).and_then(|file| file.reserve(mode, offset, length));
             respond!(reply, done, |()| reply.ok());

@@ -1,0 +1,71 @@
+//! Whether the kernel reads complete files by itself.
+//!
+//! Invariant: a refused file is read through the process, and the next one is offered again: it may be on another tier, or the
+//! shortage may be over.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+/// How complete files are read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    /// By the kernel, from the cache file.
+    Passthrough,
+    /// Through this process; why.
+    Daemon(String),
+    /// And written, at the home.
+    ReadWrite,
+}
+
+/// What the kernel has answered so far.
+#[derive(Default)]
+pub(crate) struct Passthrough {
+    /// Why this kernel takes no file at all.
+    pub(crate) unsupported: Option<&'static str>,
+    /// Why it refused the last file.
+    refusal: Option<io::Error>,
+    warned: bool,
+}
+
+impl Passthrough {
+    pub(crate) fn mode(&self) -> Mode {
+        match (self.unsupported, &self.refusal) {
+            (Some(reason), _) => Mode::Daemon(reason.to_owned()),
+            (None, Some(error)) => Mode::Daemon(format!("the kernel refused a cache file: {error}")),
+            (None, None) => Mode::Passthrough,
+        }
+    }
+
+    /// Tries to register a file, if the kernel has passthrough.
+    pub(crate) fn register<T>(&mut self, register: impl FnOnce() -> io::Result<T>) -> Option<T> {
+        if self.unsupported.is_some() {
+            return None;
+        }
+        self.refusal = None;
+        match register() {
+            Ok(registered) => Some(registered),
+            Err(error) => {
+                if !std::mem::replace(&mut self.warned, true) {
+                    tracing::warn!(%error, "the kernel refused a cache file for passthrough; such files are read through this process");
+                }
+                self.refusal = Some(error);
+                None
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_file_does_not_turn_passthrough_off() {
+        let mut passthrough = Passthrough::default();
+        assert_eq!(passthrough.register::<u32>(|| Err(io::ErrorKind::OutOfMemory.into())), None);
+        assert!(matches!(passthrough.mode(), Mode::Daemon(_)));
+        assert_eq!(passthrough.register(|| Ok(7)), Some(7));
+        assert_eq!(passthrough.mode(), Mode::Passthrough);
+    }
+}
