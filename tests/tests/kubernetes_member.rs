@@ -314,7 +314,7 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
         ("thin", "ThinRuntime", "minio://theirs/set", ("minio-url", url), ["minio-access-key", "minio-access-secret"]),
     ] {
         if kind == "ThinRuntime" {
-            promised("A kind that is defined in the cluster while the agent runs is looked after as well");
+            promised("kubernetes/late-crds");
             cluster.define_kinds();
         }
         let option =

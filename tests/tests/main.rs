@@ -9,6 +9,7 @@ mod bad_input;
 mod bed;
 mod crashes;
 mod datasets;
+mod docs;
 mod etcd_store;
 mod fleet;
 mod flows;

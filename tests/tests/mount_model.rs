@@ -214,12 +214,12 @@ fn rand_seed() -> u64 {
 
 #[test]
 fn a_mounted_folder_does_what_a_simple_file_system_does() {
-    promised("A rename is one step in a folder");
+    promised("writable-mounts/local-rename");
     compare(HomeKind::Folder, Limits { directories_move: true }, 20, 60);
 }
 
 #[test]
 fn a_mounted_bucket_does_what_a_simple_file_system_does_but_move_directories() {
-    promised("of a directory that holds anything, and of a file over 5 GiB, it is EXDEV");
+    promised("writable-mounts/s3-rename");
     compare(HomeKind::Bucket, Limits { directories_move: false }, 4, 40);
 }

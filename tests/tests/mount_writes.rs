@@ -48,7 +48,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let at = |path: &str| mount.directory.join(path);
     assert_eq!(fs::read(at("first")).unwrap(), b"first");
 
-    promised("When a `close` or an `fsync` has succeeded, the file is at the home as it was written");
+    promised("writable-mounts/durable-close");
     let mut file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o640).open(at("new")).unwrap();
     file.write_all(b"hello").unwrap();
     file.sync_all().unwrap();
@@ -87,7 +87,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     assert_eq!(names(""), ["dir", "empty", "first"]);
     assert_eq!(names("dir"), ["renamed"]);
 
-    promised("A file that is unlinked or renamed over while it is open stays what it is for who has it open");
+    promised("writable-mounts/unlink-open");
     let mut open = File::options().read(true).write(true).open(at("dir/renamed")).unwrap();
     fs::remove_file(at("dir/renamed")).unwrap();
     assert_eq!((home("dir/renamed"), at("dir").exists()), (None, true));
@@ -104,7 +104,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     symlink("first", at("link")).unwrap();
     assert_eq!(fs::read_link(at("link")).unwrap(), PathBuf::from("first"));
     assert_eq!(fs::read(at("link")).unwrap(), b"first");
-    promised("A link that leads out of the dataset is refused (EPERM)");
+    promised("writable-mounts/symlink-escape");
     assert_eq!(errno(symlink("/etc/passwd", at("out"))), 1);
     assert_eq!(errno(symlink("../out", at("out"))), 1);
     fs::set_permissions(at("first"), Permissions::from_mode(0o751)).unwrap();
@@ -114,7 +114,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     assert_eq!((found.mode() & 0o7777, found.modified().unwrap(), found.len()), (0o751, then, 5));
     assert_eq!(home("first").unwrap(), b"first");
 
-    promised("Hard links (EPERM), special files (EPERM), extended attributes (EOPNOTSUPP)");
+    promised("writable-mounts/unsupported");
     assert_eq!(errno(fs::hard_link(at("first"), at("second"))), 1);
     let fifo = Command::new("mkfifo").arg(at("fifo")).stderr(Stdio::piped()).output().unwrap();
     assert!(String::from_utf8_lossy(&fifo.stderr).contains("not permitted"), "{fifo:?}");
@@ -122,7 +122,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let said = Command::new("python3").args(["-c", set]).arg(at("first")).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&said.stdout).trim(), "95", "{said:?}");
 
-    promised("A few seconds after something was written, the sources are listed, and what they hold is the version");
+    promised("writable-mounts/rescan");
     let reader = Mounted { directory: up.folder().join("reader") };
     let shown = reader.directory.to_str().unwrap();
     api.fluvial(&["mount", "set", shown, "--cluster", "b", "--read-only", "--detach"]).unwrap();
@@ -160,7 +160,7 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
     writable_dataset(&up.api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
     let one = Mounted::by(&up.api, "set", "a", up.folder().join("one"));
     let two = Mounted::by(&up.api, "set", "b", up.folder().join("two"));
-    promised("who opens it afterwards sees that, on any mount of the dataset");
+    promised("writable-mounts/close-to-open");
     let mut kept = Vec::new();
     for round in 0..20_usize {
         let (writer, reader) = if round % 2 == 0 { (&one, &two) } else { (&two, &one) };
@@ -232,7 +232,7 @@ fn each_path_belongs_to_its_source() {
     let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
     let at = |path: &str| mount.directory.join(path);
 
-    promised("each path to its own source");
+    promised("writable-mounts/write-routing");
     fs::write(at("in/bucket/new"), "in the bucket").unwrap();
     fs::write(at("in/folder/new"), "in the folder").unwrap();
     assert_eq!(minio.get_object("home", "x/new"), b"in the bucket");
@@ -267,7 +267,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
     let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
     let at = |path: &str| mount.directory.join(path);
     let closed = tree::bytes(3, 20 << 20);
-    promised("When the mount process dies, what was closed stays, and so does what was written to a folder");
+    promised("writable-mounts/process-crash");
     let mut last = None;
     for round in 0..3 {
         fs::write(at("closed"), &closed).unwrap();
@@ -294,8 +294,8 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         last = Some(pid);
 
         let since = Instant::now();
-        promised("its writer sees an error (EBADF, ESTALE or EIO) with the next call");
-        promised("Files can be opened again within 5 s");
+        promised("writable-mounts/staged-loss");
+        promised("writable-mounts/reopen");
         assert!(LOST.contains(&errno(open.write_all_at(b"more", 4))));
         drop(open);
         fs::read(at("first")).unwrap();
@@ -310,7 +310,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         let size = home_size(kind, up.folder(), minio.as_ref(), &format!("open-{round}"));
         assert_eq!(size, (kind == HomeKind::Folder).then_some(10), "what was written, and not closed");
         if kind == HomeKind::Bucket {
-            promised("At an S3 prefix a file appears as a whole, when it is closed or synced, and never half written");
+            promised("writable-mounts/atomic-upload");
             let whole = home_size(kind, up.folder(), minio.as_ref(), "under-way");
             assert!(whole.is_none_or(|size| size == 30 << 20), "{whole:?}");
         }
@@ -348,7 +348,7 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
     writable_dataset(&federation.api, HomeKind::Bucket, "ReadWriteMany", federation.folder(), Some(&minio));
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     let at = |path: &str| mount.directory.join(path);
-    promised("When the agent dies, writers do not notice");
+    promised("writable-mounts/agent-crash");
     let open = File::options().write(true).create_new(true).open(at("over")).unwrap();
     open.write_all_at(b"before", 0).unwrap();
     let pid = process(federation.folder(), None);
@@ -358,7 +358,7 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
     assert_eq!(minio.get_object("home", "set/over"), b"before, after");
     federation.run_member("m");
 
-    promised("a write for which there is no room is ENOSPC");
+    promised("writable-mounts/staging-limit");
     let block = vec![7; 1 << 20];
     let mut file = File::create(at("too-large")).unwrap();
     let failed = (0..200).find_map(|_| file.write_all(&block).err()).expect("there is no room for it");
@@ -389,7 +389,7 @@ fn what_cannot_be_written_says_what_would_be_right() {
     let api = federation.api.clone();
     writable_dataset(&api, HomeKind::Folder, "ReadWriteOnce", federation.folder(), None);
     let first = Mounted::by(&api, "set", "a", federation.folder().join("one"));
-    promised("With `ReadWriteOnce` one mount writes: the next one fails and names the first");
+    promised("writable-mounts/single-writer");
     let refused = |api: &Api, dataset: &str, member: &str, directory: &str| {
         let directory = federation.folder().join(directory);
         let shown = directory.to_str().unwrap().to_owned();

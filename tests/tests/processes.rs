@@ -168,7 +168,7 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
 
     let disk = Disk::new(federation.folder().join("image"), federation.folder().join("disk"), 16);
     begin(&federation.api, "lost", &[], "echo begun; sleep 1000.53");
-    promised("It holds no disk of the machine that it does not use");
+    promised("processes/unused-disks");
     disk.start_again();
     // As if the machine had gone down.
     federation.kill_member("m");

@@ -197,7 +197,7 @@ async fn pods_write_to_the_sources_of_a_dataset_and_go_on_when_those_or_the_moun
     as_nobody(&format!("mkdir {writer}/run && echo one > {writer}/run/result"));
     assert_eq!(minio.get_object("home", "set/run/result"), b"one\n");
     assert_eq!(as_nobody(&format!("cat {other}/run/result {reader}/first")), "one\nfirst");
-    promised("A few seconds after something was written, the sources are listed");
+    promised("writable-mounts/rescan");
     wait_for(DEADLINE, "the version to have what was written", || {
         fs::read_to_string(format!("{reader}/run/result")).map_err(|error| error.to_string())
     });
@@ -209,7 +209,7 @@ async fn pods_write_to_the_sources_of_a_dataset_and_go_on_when_those_or_the_moun
     as_nobody(&format!("echo two > {writer}/run/result && cat {reader}/first"));
     assert_eq!(minio.get_object("home", "set/run/result"), b"two\n");
 
-    promised("Other sources of the dataset, or other keys to them, are written to from then on, without another mount");
+    promised("writable-mounts/source-update");
     minio.put_object("home", "elsewhere/first", b"moved");
     let moved = r#"[{"op":"replace","path":"/spec/mounts/0/mountPoint","value":"s3://home/elsewhere"}]"#;
     api.kubectl(&["patch", "dataset", "set", "--type=json", "--patch", moved]).unwrap();

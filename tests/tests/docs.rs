@@ -1,0 +1,93 @@
+//! Consistency of the documentation: relative links resolve, and the promise ids that tests name exist.
+
+use std::collections::BTreeSet;
+use std::fs::{read_dir, read_to_string, write};
+use std::path::{Path, PathBuf};
+
+use fluvial_tests::bed::repo_root;
+use fluvial_tests::promise::{ids, is_documented};
+
+/// Every file with this extension below `folder`.
+fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for path in read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|actual| actual == extension) {
+            found.push(path);
+        }
+    }
+    found
+}
+
+/// The text of a Markdown page without its fenced code blocks.
+fn prose(page: &Path) -> String {
+    read_to_string(page).unwrap().split("```").step_by(2).collect()
+}
+
+/// Every piece of `text` between `open` and the next `close`.
+fn between<'a>(text: &'a str, open: &'a str, close: char) -> impl Iterator<Item = &'a str> {
+    text.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
+}
+
+/// The URL fragment that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    title.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
+}
+
+/// The relative links of `page` that lead to no file, or to no heading in it.
+fn broken_links(page: &Path) -> Vec<String> {
+    let resolves = |link: &str| {
+        let (path, fragment) = link.split_once('#').unwrap_or((link, ""));
+        let target = if path.is_empty() { page.to_owned() } else { page.parent().unwrap().join(path) };
+        let is_heading = |line: &str| line.starts_with('#') && anchor(line) == fragment;
+        target.exists() && (fragment.is_empty() || prose(&target).lines().any(is_heading))
+    };
+    between(&prose(page), "](", ')').filter(|link| !link.contains("://") && !resolves(link)).map(String::from).collect()
+}
+
+#[test]
+fn relative_links_resolve() {
+    let mut broken = Vec::new();
+    for page in files(&repo_root().join("docs"), "md").into_iter().chain([repo_root().join("README.md")]) {
+        broken.extend(broken_links(&page).iter().map(|link| format!("{}: {link}", page.display())));
+    }
+    assert_eq!(broken, Vec::<String>::new());
+}
+
+#[test]
+fn links_to_missing_files_and_headings_are_detected() {
+    let folder = tempfile::tempdir().unwrap();
+    let page = folder.path().join("a.md");
+    let good = "# One (`two`)\n[a](a.md) [b](#one-two) [c](https://example.org)\n```\n# three\n[d](code)\n```\n";
+    write(&page, format!("{good}[e](b.md) [f](a.md#three)")).unwrap();
+    assert_eq!(broken_links(&page), ["b.md", "a.md#three"]);
+}
+
+#[test]
+fn promise_ids_are_unique_on_each_page() {
+    for page in files(&repo_root().join("docs/semantics"), "md") {
+        let text = read_to_string(&page).unwrap();
+        let mut seen = BTreeSet::new();
+        for id in ids(&text) {
+            assert!(seen.insert(id), "{}: duplicate id {id}", page.display());
+        }
+    }
+}
+
+/// Finds a wrong id without running the slow test that names it.
+#[test]
+fn promises_named_by_tests_exist() {
+    let mut named = 0;
+    for file in files(&repo_root().join("tests/tests"), "rs") {
+        for promise in between(&read_to_string(&file).unwrap(), "promised(\"", '"') {
+            assert!(is_documented(promise), "{}: {promise:?} is no PAGE/ID in docs/semantics", file.display());
+            named += 1;
+        }
+    }
+    assert!(named > 0, "no promise was found, so nothing was checked");
+    for unknown in ["store", "store/durable", "no-such-page/durable-write"] {
+        assert!(!is_documented(unknown), "{unknown}");
+    }
+}
