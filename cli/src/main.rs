@@ -129,7 +129,8 @@ fn main() -> ExitCode {
     let default = if matches!(arguments.command, Command::Demo(_)) {
         QUIET_DEMO
     } else {
-        "warn,kube_client=off,openraft::core::heartbeat=error"
+        // openraft logs every failed call to a peer; `fluvial_raft` logs once when a peer goes away and once when it is back.
+        "warn,kube_client=off,openraft=error,openraft::replication::snapshot_transmitter=off"
     };
     let filter = tracing_subscriber::EnvFilter::try_from_default_env()
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(default));

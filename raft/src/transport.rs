@@ -55,6 +55,9 @@ const SNAPSHOT_QUEUE: usize = 4;
 /// tens of milliseconds.
 const STALLED: Duration = Duration::from_secs(1);
 
+/// For so long a peer may be silent before that is logged: a restart, or a busy moment.
+const SILENT: Duration = Duration::from_secs(3);
+
 /// How often it is said that a peer cannot be understood.
 const SAY_AGAIN: Duration = Duration::from_secs(60);
 
@@ -86,11 +89,26 @@ pub struct Peers {
     channels: Mutex<HashMap<u64, (String, Channel)>>,
     /// When it was last said that a peer speaks another protocol.
     said: Mutex<Option<std::time::Instant>>,
+    /// Peers that do not answer.
+    silent: Mutex<HashMap<u64, Silence>>,
+}
+
+/// A peer that does not answer.
+struct Silence {
+    since: std::time::Instant,
+    is_logged: bool,
 }
 
 impl Peers {
     pub fn new(self_id: u64, cluster: String, connector: Arc<dyn PeerConnector>) -> Self {
-        Self { self_id, cluster, connector, channels: Mutex::new(HashMap::new()), said: Mutex::default() }
+        Self {
+            self_id,
+            cluster,
+            connector,
+            channels: Mutex::new(HashMap::new()),
+            said: Mutex::default(),
+            silent: Mutex::default(),
+        }
     }
 
     fn channels(&self) -> std::sync::MutexGuard<'_, HashMap<u64, (String, Channel)>> {
@@ -128,6 +146,26 @@ impl Peers {
             tracing::error!("{message}");
         }
         Err(tonic::Status::failed_precondition(message))
+    }
+
+    /// Logs that a peer does not answer, once, and that it answers again. The consensus library logs each attempt.
+    fn log_contact(&self, id: u64, outcome: Result<(), &dyn std::fmt::Display>) {
+        let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        match outcome {
+            Ok(()) => {
+                if let Some(silence) = silent.remove(&id).filter(|silence| silence.is_logged) {
+                    tracing::warn!(node = id, after = ?silence.since.elapsed(), "the peer is reachable again");
+                }
+            }
+            Err(reason) => {
+                let silence =
+                    silent.entry(id).or_insert_with(|| Silence { since: std::time::Instant::now(), is_logged: false });
+                if !silence.is_logged && silence.since.elapsed() >= SILENT {
+                    silence.is_logged = true;
+                    tracing::warn!(node = id, %reason, "the peer is unreachable; retrying with back-off");
+                }
+            }
+        }
     }
 
     /// Forgets the channel to `id` after it failed, so that the connector is asked again.
@@ -227,16 +265,21 @@ impl PeerNetwork {
             let client = self.client().await?;
             call(client).await.map_err(|status| self.failed(&status)).map(tonic::Response::into_inner)
         };
-        tokio::time::timeout(limit, whole).await.unwrap_or_else(|_| Err(self.late(what)))
+        let outcome = tokio::time::timeout(limit, whole).await.unwrap_or_else(|_| Err(self.late(what)));
+        self.peers.log_contact(self.id, outcome.as_ref().map(drop).map_err(|error| error as &dyn std::fmt::Display));
+        outcome
     }
 
-    async fn stream<'s, S>(&'s self, input: S) -> Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>
+    async fn stream<'s, S>(&'s self, mut input: S) -> Rpc<BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        // openraft applies its back-off when the next request is polled. Poll before connecting, or a refused connection would skip
+        // the back-off and be retried thousands of times a second.
+        let Some(first) = input.next().await else { return Ok(Box::pin(futures::stream::empty())) };
         let owed = Arc::new(AtomicUsize::new(0));
         let sent = Arc::clone(&owed);
-        let requests = input.map(move |request| {
+        let requests = futures::stream::iter([first]).chain(input).map(move |request| {
             sent.fetch_add(1, Ordering::Relaxed);
             append_out(request)
         });

@@ -313,3 +313,25 @@ async fn a_peer_of_another_protocol_is_told_so_and_has_no_say() {
     // A hub from before protocols were numbered speaks the first.
     ask(None).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_backs_off_from_a_stopped_follower() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = cluster(3, dir.path(), |_| {}).await;
+    let leader = leader_of(&nodes[0].store).await;
+    let follower = nodes.iter().position(|node| node.id != leader).unwrap();
+    let address = nodes.remove(follower).stop().await.address;
+    within("a write that the follower lacks", || async { commit(&nodes[0].store, put("a", "1")).await.ok() }).await;
+
+    let started = std::time::Instant::now();
+    let listener =
+        within("the address to be free", || async { tokio::net::TcpListener::bind(&address).await.ok() }).await;
+    for _ in 0..40 {
+        drop(tokio::time::timeout(common::LIMIT, listener.accept()).await.unwrap().unwrap());
+    }
+    // A lower bound, which a busy machine cannot break: ten heartbeats a second, and a few attempts to replicate.
+    assert!(started.elapsed() > Duration::from_secs(1), "40 connections in {:?}", started.elapsed());
+    for node in nodes {
+        node.stop().await;
+    }
+}

@@ -78,3 +78,24 @@ fn a_leader_that_is_removed_hands_over_first_and_no_write_fails() {
     federation.kill_hub(leader);
     created(number, &federation);
 }
+
+#[test]
+fn a_stopped_hub_is_logged_once_when_it_goes_and_once_when_it_returns() {
+    let mut federation = Federation::start(3, &[]);
+    let away = federation.leader() % 3 + 1;
+    let others: Vec<String> = (1..=3).filter(|hub| *hub != away).map(|hub| format!("hub-{hub}")).collect();
+    let before: Vec<usize> = others.iter().map(|hub| federation.log(hub).len()).collect();
+    let until_logged = |federation: &Federation, message: &str| {
+        wait_for(DEADLINE, message, || {
+            let new = others.iter().zip(&before).map(|(hub, from)| federation.log(hub).split_off(*from));
+            let new: String = new.collect();
+            if new.contains(message) { Ok(new) } else { Err(new) }
+        })
+    };
+    federation.stop_hub(away);
+    federation.on(away % 3 + 1, &["create", "namespace", "missed"]).unwrap();
+    until_logged(&federation, "the peer is unreachable");
+    federation.run_hub(away);
+    let log = until_logged(&federation, "the peer is reachable again");
+    assert!(log.lines().count() <= 8, "{log}");
+}
