@@ -62,6 +62,7 @@ impl Bed {
 
     fn scan(&self, generation: i64) -> Work {
         Work::Scan(ScanWork {
+            allow_empty: false,
             dataset: dataset(),
             generation,
             request: String::new(),
@@ -289,8 +290,13 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
 async fn what_somebody_has_to_change_ends_the_work_with_a_reason() {
     let bed = Bed::new().await;
     let agent = agent(&bed.data()).await;
-    let work =
-        ScanWork { dataset: dataset(), generation: 1, request: String::new(), sources: vec![bed.endpoint("missing")] };
+    let work = ScanWork {
+        allow_empty: false,
+        dataset: dataset(),
+        generation: 1,
+        request: String::new(),
+        sources: vec![bed.endpoint("missing")],
+    };
     let id = bed.hub.assign(Work::Scan(work));
     let failed = |report: &Report| matches!(report, Report::Scan(scan) if scan.problem.is_some());
     let (_, Report::Scan(scan)) = bed.hub.report(&id, "a failed scan", failed).await else { unreachable!() };

@@ -90,6 +90,9 @@ pub struct ScanWork {
     #[serde(default)]
     pub request: String,
     pub sources: Vec<Endpoint>,
+    /// The dataset is writable, so a prefix without objects is empty, not a mistyped path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_empty: bool,
 }
 
 /// Keep a dataset in the cache.

@@ -126,8 +126,15 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
     let Some(request) = rescan::request(dataset, facts.now) else { return };
     rescan::begin(&mut next.status);
     let known = next.status.observed_generation == generation && next.status.root.is_some();
-    let work = Work::Scan(ScanWork { dataset: key(dataset), generation, request: request.clone(), sources: endpoints });
-    let mut said = Vec::new();
+    let allow_empty = writes::access(&dataset.spec.access_modes) != writes::WriteAccess::None;
+    let work = Work::Scan(ScanWork {
+        dataset: key(dataset),
+        generation,
+        request: request.clone(),
+        sources: endpoints,
+        allow_empty,
+    });
+    let (mut said, mut waiting) = (Vec::new(), false);
     for cluster in scanners(facts) {
         next.assignments.insert((cluster.clone(), WorkById(work.clone())));
         let current = match report(facts, &cluster, &work) {
@@ -152,8 +159,10 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
                 rescan::end(status);
                 status.source_cluster = Some(cluster.clone());
                 status.scanned_time = Some(facts.now);
+                let has_appeared = !known && is_unreadable(status);
                 let message = format!("listed by {cluster}");
                 condition(facts, status, "Scanned", ConditionStatus::True, "Listed", &message);
+                await_files(facts, status, has_appeared, !same);
                 // Known now: nobody needs to list it any more.
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
                 return;
@@ -166,11 +175,12 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
             }
             _ => {
                 said.push(format!("waits for {cluster}"));
+                waiting = true;
                 break;
             }
         }
     }
-    let all_failed = !said.is_empty() && !said.iter().any(|s| s.starts_with("waits"));
+    let all_failed = !said.is_empty() && !waiting;
     if known && !all_failed {
         // The version that is known stays, and stays good.
         return;
@@ -179,6 +189,24 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
     let message =
         if said.is_empty() { "waits for a Ready cluster that can read the mounts".to_owned() } else { said.join("; ") };
     condition(facts, &mut next.status, "Scanned", ConditionStatus::False, reason, &message);
+}
+
+/// Sources that were empty or missing are polled until they have files and two scans agree: the first scan that finds any is
+/// likely to see only a part of an upload.
+fn await_files(facts: &Facts<'_>, status: &mut DatasetStatus, has_appeared: bool, has_changed: bool) {
+    let (reason, message) = if status.files == 0 {
+        ("Empty", "the sources have no files yet and are scanned periodically")
+    } else if has_appeared || (has_changed && rescan::awaiting_files_since(status).is_some()) {
+        ("Filling", "files have appeared; the sources are scanned until they stop changing")
+    } else {
+        status.conditions.retain(|condition| condition.kind != rescan::AWAITING_FILES);
+        return;
+    };
+    condition(facts, status, rescan::AWAITING_FILES, ConditionStatus::True, reason, message);
+}
+
+fn is_unreadable(status: &DatasetStatus) -> bool {
+    status.conditions.iter().any(|c| c.kind == "Scanned" && c.reason == "SourceUnreadable")
 }
 
 /// The clusters that may be able to list the mounts, the likeliest first. Files in a Storage are its cluster's alone: on
@@ -373,7 +401,7 @@ fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
 }
 
 fn summary(facts: &Facts<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
-    let unreadable = status.conditions.iter().any(|c| c.kind == "Scanned" && c.reason == "SourceUnreadable");
+    let unreadable = is_unreadable(status);
     status.phase = match status.root {
         _ if !facts.migrations.is_empty() => DatasetPhase::DataMigrating,
         Some(_) if status.observed_generation == facts.dataset.metadata.generation => DatasetPhase::Bound,

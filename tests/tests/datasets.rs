@@ -178,7 +178,42 @@ fn placements_follow_names_labels_count_and_spread_and_caches_follow_placements(
     });
 }
 
-/// All files below a folder.
+#[test]
+fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
+    let minio = Minio::start();
+    minio.create_bucket("empty");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let (empty, missing) = (up.folder().join("empty"), up.folder().join("missing"));
+    fs::create_dir(&empty).unwrap();
+    api.path_dataset("empty-folder", &empty);
+    api.fluvial(&["dataset", "create", "missing-folder", "--mount", &format!("file://{}", missing.display())]).unwrap();
+    let template = api.s3_dataset("empty-bucket", "empty", &minio);
+    for (name, uri) in [("empty-prefix", "s3://empty/data"), ("missing-bucket", "s3://later/data")] {
+        let mut dataset = template.clone();
+        dataset["metadata"] = serde_json::json!({ "name": name });
+        dataset["spec"]["mounts"][0]["mountPoint"] = uri.into();
+        let file = up.folder().join(name);
+        fs::write(&file, dataset.to_string()).unwrap();
+        api.kubectl(&["create", "-f", file.to_str().unwrap()]).unwrap();
+    }
+    let unreadable = ["missing-folder", "empty-prefix", "missing-bucket"];
+    for name in unreadable {
+        api.wait_until("dataset", name, "/status/phase", |phase| phase == "Failed");
+    }
+
+    fs::create_dir(&missing).unwrap();
+    minio.create_bucket("later");
+    for (folder, bucket) in [(&empty, "empty"), (&missing, "later")] {
+        fs::write(folder.join("file"), "content").unwrap();
+        minio.put_object(bucket, "data/file", b"content");
+    }
+
+    for name in unreadable.into_iter().chain(["empty-folder", "empty-bucket"]) {
+        api.wait_until("dataset", name, "/status", |status| status["phase"] == "Bound" && status["files"] == 1);
+    }
+}
+
 #[test]
 fn sources_that_change_are_listed_again_on_request_and_in_time() {
     let up = Up::start(1, &["a"]);
@@ -220,6 +255,7 @@ fn sources_that_change_are_listed_again_on_request_and_in_time() {
     assert_eq!((&status["phase"], &status["files"]), (&"Bound".into(), &3.into()), "{status}");
 }
 
+/// All files below a folder.
 fn walk(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {

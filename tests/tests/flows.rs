@@ -121,8 +121,6 @@ fn the_example_brings_texts_together_trains_on_them_and_keeps_what_came_of_it() 
     minio.create_bucket("corpus");
     minio.create_bucket("lab");
     minio.put_object("corpus", "books/one", b"the cat sat on the mat and the cat slept");
-    // A dataset that is to be written has to be somewhere.
-    minio.put_object("lab", "models/README", b"what was learned");
     let up = Up::start(3, &["onprem", "lab"]);
     let letters = up.folder().join("letters");
     std::fs::create_dir(&letters).unwrap();

@@ -20,7 +20,6 @@ fn the_example_trains_in_pods_of_a_cluster_and_what_they_write_goes_back() {
     store.create_bucket("lab");
     store.put_object("corpus", "books/one", b"the cat sat on the mat and the cat slept");
     store.put_object("corpus", "letters/two", b"on the mat the cat dreamed");
-    store.put_object("lab", "models/README", b"what was learned");
     // HDFS answers on the loopback of this machine alone.
     let letters = "      options: { user_name: hdfs }\n";
     let books = TRAINING.split_once("      path: /books\n").and_then(|(_, rest)| rest.split_once("    - mountPoint"));

@@ -17,7 +17,13 @@ fn open() -> (TempDir, Ledger) {
 
 fn scan(name: &str, assignment_generation: u64, content: i64) -> Assignment {
     let dataset = DatasetKey { namespace: "default".into(), name: name.into(), uid: "1".into() };
-    let work = Work::Scan(ScanWork { dataset, generation: content, request: String::new(), sources: Vec::new() });
+    let work = Work::Scan(ScanWork {
+        allow_empty: false,
+        dataset,
+        generation: content,
+        request: String::new(),
+        sources: Vec::new(),
+    });
     Assignment { id: work.id(), generation: assignment_generation, work, secrets: Secrets::default(), withdrawn: false }
 }
 

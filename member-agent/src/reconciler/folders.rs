@@ -62,7 +62,13 @@ mod tests {
             vec![Endpoint { path: String::new(), uri, options: Default::default(), secrets: Default::default() }]
         };
         let scan = |uri: &str| {
-            Work::Scan(ScanWork { dataset: dataset(), generation: 1, request: String::new(), sources: sources(uri) })
+            Work::Scan(ScanWork {
+                allow_empty: false,
+                dataset: dataset(),
+                generation: 1,
+                request: String::new(),
+                sources: sources(uri),
+            })
         };
         let reason = |work: &Work, caches| refused(work, Some(&allowed), caches).map(|problem| problem.reason);
         let below = format!("file://{}", allowed.join("set").display());

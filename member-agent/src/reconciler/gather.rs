@@ -71,7 +71,7 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
 fn finished(report: &Report) -> bool {
     let given_up = |problem: &Option<Problem>| problem.as_ref().is_some_and(|problem| !problem.retrying);
     match report {
-        Report::Scan(scan) => scan.found.is_some() || given_up(&scan.problem),
+        Report::Scan(scan) => scan.found.is_some(),
         Report::Cache(_) | Report::Mount(_) | Report::Serve(_) => false,
         Report::Backup(backup) => backup.written.is_some() || given_up(&backup.problem),
         Report::Repository(repository) => repository.found.is_some() || given_up(&repository.problem),

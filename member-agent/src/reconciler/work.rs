@@ -23,7 +23,8 @@ use fluvial_model::report::{
     BackupReport, CacheReport, LeaveReport, MigratePhase, MigrateReport, MountReport, Problem, RemoveReport, Report,
     RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport, Version,
 };
-use fluvial_transfer::{BlockStore, Journal};
+use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::{Access, BlockStore, Journal, TransferError};
 use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +54,7 @@ const LOADS: usize = 4;
 /// The first pause before another attempt.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 /// The longest.
-const RETRY_LONGEST: Duration = Duration::from_secs(60);
+const RETRY_LONGEST: Duration = Duration::from_secs(30);
 /// At most so often it is said how far a piece of work is.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
@@ -125,7 +126,9 @@ impl Works {
     /// Does an assignment at this generation, until it is done, cannot be done, or is cancelled.
     pub(super) async fn work(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut pause = RETRY_FIRST;
+        let mut reported = None;
         loop {
+            let started = tokio::time::Instant::now();
             let attempt = Box::pin(self.attempt(id, generation, &cancel));
             let ended = tokio::select! {
                 biased;
@@ -137,8 +140,21 @@ impl Works {
                 Err((_, Trouble::Cancelled)) => return Outcome::Stopped,
                 Err((work, Trouble::Problem(problem))) => (work, problem),
             };
+            // A source may appear or become readable at any time, and nothing announces it. The hub gets the failure once, so that it
+            // can ask another cluster, and the scan is retried for as long as it stays assigned.
+            let polling = !problem.retrying && matches!(work, Some(Work::Scan(_)));
+            if polling {
+                // A listing that fails late is not repeated back to back.
+                pause = pause.max(started.elapsed() * 10);
+            }
+            if reported.replace(problem.clone()).is_some_and(|last| polling && last == problem) {
+                if wait(&mut pause, &cancel).await {
+                    continue;
+                }
+                return Outcome::Stopped;
+            }
             tracing::warn!(id, generation, reason = problem.reason, retrying = problem.retrying, "{}", problem.message);
-            let retrying = problem.retrying;
+            let retrying = problem.retrying || polling;
             if let Some(work) = work
                 && let Err(error) = self.tell(id, generation, self.failure(id, &work, problem).await).await
             {
@@ -306,7 +322,10 @@ impl Works {
     }
 
     async fn scan(&self, work: &ScanWork, secrets: &Secrets, cancel: &CancellationToken) -> Result<Report, Trouble> {
-        let mounts = self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?)?;
+        let mut mounts = self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?)?;
+        if work.allow_empty {
+            mounts = without_empty_prefixes(work, mounts).await;
+        }
         let found = {
             let _turn = self.scans.acquire().await.map_err(|_| Trouble::Cancelled)?;
             fluvial_transfer::scan(&mounts, &self.blocks, cancel.clone()).await?
@@ -391,6 +410,18 @@ impl Works {
         }
         Ok(())
     }
+}
+
+/// Leaves out the prefixes of buckets that have no objects yet. A missing bucket or folder stays, and fails the scan.
+async fn without_empty_prefixes(work: &ScanWork, mounts: Vec<OpenMount>) -> Vec<OpenMount> {
+    let mut kept = Vec::new();
+    for (source, mount) in work.sources.iter().zip(mounts) {
+        let is_prefix = source.uri.takes_mount_writes() && !source.uri.is_local();
+        if !(is_prefix && matches!(mount.place.probe(Access::Read).await, Err(TransferError::NotFound { .. }))) {
+            kept.push(mount);
+        }
+    }
+    kept
 }
 
 /// Whether a dataset has folders of machines.

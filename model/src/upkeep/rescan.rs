@@ -17,6 +17,8 @@ pub const EVERY: &str = "fluvial.io/rescan-every";
 pub const SHORTEST: SignedDuration = SignedDuration::from_secs(5);
 /// The longest.
 pub const LONGEST: SignedDuration = SignedDuration::from_hours(366 * 24);
+/// The condition of a dataset whose sources are polled because they were empty or missing.
+pub const AWAITING_FILES: &str = "AwaitingFiles";
 
 /// Checks the annotations of a dataset.
 pub(crate) fn validate(dataset: &Dataset, errors: &mut FieldErrors) {
@@ -53,7 +55,18 @@ pub fn due(dataset: &Dataset) -> Option<Timestamp> {
         return AT_ONCE;
     }
     let after = |rest: SignedDuration| status.scanned_time.and_then(|time| time.checked_add(rest).ok());
-    [every(dataset).and_then(after), noticed(status)].into_iter().flatten().min()
+    [every(dataset).and_then(after), poll_interval(status).and_then(after), noticed(status)].into_iter().flatten().min()
+}
+
+/// When the dataset got the condition [`AWAITING_FILES`], if it has it.
+pub(super) fn awaiting_files_since(status: &DatasetStatus) -> Option<Timestamp> {
+    Some(status.conditions.iter().find(|condition| condition.kind == AWAITING_FILES)?.last_transition_time)
+}
+
+/// Each scan costs the hubs a few writes, so polling backs off: 5 s at first, 30 s after an hour, 5 min after ten.
+fn poll_interval(status: &DatasetStatus) -> Option<SignedDuration> {
+    let waited = status.scanned_time?.duration_since(awaiting_files_since(status)?);
+    Some((waited / 120).clamp(SHORTEST, SignedDuration::from_mins(5)))
 }
 
 /// What asks for a listing now, empty if nothing ever did.

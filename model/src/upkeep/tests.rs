@@ -216,11 +216,32 @@ fn a_report_of_an_older_spec_is_not_taken_for_the_present_one() {
 
 /// The scan that is asked for, and a report on it that found `root`.
 fn list_again(world: &mut World, root: &str) -> Next {
+    scan_finds(world, root, 9)
+}
+
+#[test]
+fn empty_sources_are_polled_with_back_off_until_two_scans_find_the_same_files() {
+    let mut world = World::new("file:///data", &["a"]);
+    for (now, root, files, due) in [
+        (0, "empty", 0, Some(5)),
+        (3600, "empty", 0, Some(3630)),
+        (90_000, "empty", 0, Some(90_300)),
+        (90_300, "half", 1, Some(90_600)),
+        (90_600, "whole", 2, Some(90_900)),
+        (90_900, "whole", 2, None),
+    ] {
+        world.now = Timestamp::from_second(now).unwrap();
+        assert_eq!(scan_finds(&mut world, root, files).status.files, files);
+        assert_eq!(rescan::due(&world.dataset).map(Timestamp::as_second), due, "after the scan at {now} s");
+    }
+}
+
+fn scan_finds(world: &mut World, root: &str, files: u64) -> Next {
     let asked = world.plan().assignments.into_iter().find_map(|(_, work)| match work.0 {
         Work::Scan(scan) => Some(scan.request),
         _ => None,
     });
-    let version = Version { root: root.into(), totals: Totals { files: 9, directories: 1, bytes: 1 }, digested: false };
+    let version = Version { root: root.into(), totals: Totals { files, directories: 1, bytes: 1 }, digested: false };
     let request = asked.expect("a scan is asked for");
     world.say("a", "scan", Report::Scan(ScanReport { generation: 1, request, found: Some(version), problem: None }));
     let next = world.plan();
