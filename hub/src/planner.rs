@@ -8,37 +8,27 @@
 //! state is in the store; a planner that lost the lead without knowing it can only write what its comparisons allow.
 
 mod apply;
-mod backup;
 mod cluster;
+mod context;
 mod dataset;
-mod expire;
-mod flow;
-mod following;
 mod gather;
-mod load;
-mod migrate;
 mod mirror;
-mod orphans;
+mod operations;
 mod parts;
-mod pause;
 mod placement;
-mod process;
-mod queue;
-mod repeat;
+mod repository;
 mod storage;
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fluvial_model::causes::chain;
-use fluvial_raft::{Consistency, StoreError, Watch};
+use fluvial_raft::{StoreError, Watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::clock::SharedClock;
-use crate::liveness::Liveness;
-use crate::objects::{ObjectError, Objects};
+use crate::objects::ObjectError;
+pub use context::PlannerContext;
 use mirror::Mirror;
 
 /// How often silence is judged, deadlines are looked at and what failed is tried again.
@@ -57,14 +47,6 @@ const DATASETS: usize = 256;
 const TURN: Duration = Duration::from_millis(100);
 /// The pause after the store failed the planner.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// What the planner works with.
-#[derive(Clone)]
-pub struct PlannerContext {
-    pub objects: Objects,
-    pub clock: SharedClock,
-    pub liveness: Arc<Liveness>,
-}
 
 /// Plans whenever this hub leads, until cancelled.
 pub async fn run(context: PlannerContext, cancel: CancellationToken) {
@@ -103,7 +85,7 @@ async fn lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leaders
 
 /// Mirrors the store and reconciles, until the store fails.
 async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
-    let (mut mirror, mut watch) = Mirror::follow(&context.objects).await?;
+    let (mut mirror, mut watch) = Mirror::follow(&context.objects, operations::decoders(operations::KINDS)).await?;
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     mirror.mark_all();
@@ -129,7 +111,7 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
                 cluster::judge(context, &mirror, leading.elapsed()).await?;
                 mirror.mark_unfinished();
                 mirror.mark_due(context.clock.now());
-                expire::expire(context, &mirror).await?;
+                operations::expire(context, &mirror).await?;
                 // The next one comes a second after this one has ended: a tick that takes long must not keep the events out.
                 tick.reset();
             }
@@ -175,26 +157,9 @@ async fn reconcile(context: &PlannerContext, mirror: &mut Mirror) -> Result<(), 
     for key in mirror.dirty.take_placements() {
         placement::reconcile(context, mirror, &key).await?;
     }
-    for key in mirror.dirty.take_migrates() {
-        migrate::reconcile(context, mirror, &key).await?;
-    }
-    for key in mirror.dirty.take_backups() {
-        backup::reconcile(context, mirror, &key).await?;
-    }
-    for key in mirror.dirty.take_restores() {
-        backup::reconcile_restore(context, mirror, &key).await?;
-    }
+    operations::reconcile(context, mirror, operations::KINDS).await?;
     for name in mirror.dirty.take_repositories() {
-        backup::reconcile_repository(context, mirror, &name).await?;
-    }
-    for key in mirror.dirty.take_loads() {
-        load::reconcile(context, mirror, &key).await?;
-    }
-    for key in mirror.dirty.take_flows() {
-        flow::reconcile(context, mirror, &key).await?;
-    }
-    for key in mirror.dirty.take_processes() {
-        process::reconcile(context, mirror, &key).await?;
+        repository::reconcile(context, mirror, &name).await?;
     }
     let (began, mut untold) = (Instant::now(), Vec::new());
     while began.elapsed() < TURN {
@@ -232,9 +197,4 @@ async fn tidy(context: &PlannerContext) -> Infallible {
         // A hundredth of the time, however much there is to look through.
         pause = TIDY_EVERY.max(started.elapsed() * 100);
     }
-}
-
-/// A read that proves that this hub still leads, before something that cannot be taken back.
-async fn still_leading(context: &PlannerContext) -> Result<(), StoreError> {
-    context.objects.store.get("/system/epoch", Consistency::Linearizable).await.map(|_| ())
 }

@@ -4,7 +4,16 @@
 
 use jiff::Timestamp;
 
-use crate::kinds::{Quota, QuotaStatus};
+use crate::kinds::{OperationPhase, OperationStatus, Quota, QuotaStatus};
+
+/// The reason of an operation that would cost too much.
+pub(crate) const OVER_BUDGET: &str = "OverBudget";
+
+/// Fails an operation that its namespace has no budget for, before it has done anything.
+pub fn refuse(status: &mut OperationStatus, message: &str, now: Timestamp) {
+    status.started_time = None;
+    status.end(OperationPhase::Failed, OVER_BUDGET, message, now);
+}
 
 /// What a quota says after a migration of this cost has begun; `None` if it has nothing to say of costs.
 ///

@@ -2,7 +2,7 @@
 
 mod bad_input;
 mod deletion;
-mod harness;
+pub(crate) mod harness;
 mod objects;
 mod references;
 mod rights;

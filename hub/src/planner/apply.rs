@@ -9,8 +9,8 @@ use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::StoreError;
 use tracing::debug;
 
-use super::PlannerContext;
-use super::mirror::{At, Mirror};
+use super::context::PlannerContext;
+use super::mirror::{self, At, Mirror};
 use crate::audit::{Act, Origin};
 use crate::objects::ObjectError;
 
@@ -64,12 +64,44 @@ impl Change {
         Ok(())
     }
 
+    /// Cancels an operation, unless it is cancelled already.
+    pub(super) fn cancel(
+        &mut self,
+        context: &PlannerContext,
+        operation: &dyn mirror::AnyOperation,
+        revision: Revision,
+    ) -> Result<(), ObjectError> {
+        if let Some(cancelled) = operation.cancelled(&context.objects)? {
+            self.put_bytes(operation.store_key(), Some(revision), cancelled);
+        }
+        Ok(())
+    }
+
     /// The assignment becomes `work`, unless it is that.
     pub(super) fn assign(&mut self, cluster: &str, work: &Work, known: Option<&At<Work>>) -> Result<(), ObjectError> {
         if known.is_some_and(|at| at.value == *work) {
             return Ok(());
         }
         self.put_work(cluster, work, known.map(|at| at.revision))
+    }
+
+    /// Makes `desired` the only work of `owner`: see [`Mirror::work_of`].
+    pub(super) fn set_work(
+        &mut self,
+        mirror: &Mirror,
+        owner: &str,
+        desired: &[(String, Work)],
+    ) -> Result<(), ObjectError> {
+        let mut kept = HashSet::new();
+        for (cluster, work) in desired {
+            let key = (cluster.clone(), work.id());
+            self.assign(cluster, work, mirror.assignments.get(&key))?;
+            kept.insert(key);
+        }
+        for (cluster, id) in mirror.work_keys(owner).filter(|key| !kept.contains(*key)) {
+            self.withdraw(mirror, cluster, id);
+        }
+        Ok(())
     }
 
     /// Writes an assignment over the one that was written at `revision`, if there is one.

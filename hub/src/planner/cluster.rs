@@ -19,8 +19,8 @@ use fluvial_raft::Consistency;
 use jiff::Timestamp;
 use tracing::{info, warn};
 
-use super::PlannerContext;
 use super::apply::Change;
+use super::context::PlannerContext;
 use super::mirror::{At, Mirror, Named};
 use crate::audit::Act;
 use crate::enrol::{self, Revocation};
@@ -141,7 +141,7 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
         }
         change.commit(context).await?;
     }
-    super::still_leading(context).await.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
+    context.still_leading().await.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
     let offers = Offers { objects: &context.objects, clock: &context.clock, cluster: name };
     if let Err(error) = offers.keep(&BTreeSet::new(), &BTreeSet::new()).await {
         // The next round begins here again.

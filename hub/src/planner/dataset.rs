@@ -11,8 +11,9 @@ use fluvial_model::upkeep::{self, Facts, Next};
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 
 use super::apply::Change;
+use super::context::PlannerContext;
+use super::gather;
 use super::mirror::{At, DatasetName, Mirror, Named};
-use super::{PlannerContext, gather};
 use crate::clock::fresh_uid;
 use crate::objects::{ObjectError, Stored};
 

@@ -8,20 +8,22 @@
 
 mod datasets;
 mod dirty;
+mod entry;
 mod locations;
 mod marks;
 mod names;
+mod operations;
 mod work;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_model::desired::{Work, split_assignment_key};
 use fluvial_model::kinds::{
-    BackupRepository, CacheLocation, Cluster, DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore,
-    Dataset, DatasetMount, Link, Operation as _, Placement, Storage,
+    BackupRepository, CacheLocation, Cluster, DataMigrate, Dataset, DatasetMount, Link, Operation as _, Placement,
+    Storage,
 };
 use fluvial_model::placement::Decision;
-use fluvial_model::report::{StoredReport, split_report_key};
+use fluvial_model::report::{Report, StoredReport, split_report_key};
 use fluvial_model::resource::Resource;
 use fluvial_model::store::{Event, KeyValue, Revision};
 use fluvial_raft::{Consistency, ListRequest, Listing, StoreError, Watch};
@@ -29,23 +31,49 @@ use tracing::warn;
 
 pub(super) use self::datasets::Datasets;
 use self::dirty::Dirty;
+pub(super) use self::entry::{At, Named};
 pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
+pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
 pub(super) use self::work::UpkeepWork;
-use super::queue::Begun;
 use crate::objects::{ObjectError, Objects, Stored};
 
 /// Keys that are read at once.
 const PAGE: usize = 5_000;
 
-/// Namespace and name.
-pub(super) type Named = (String, String);
+/// Work that a cluster has, and its latest report.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Assignment<'a, W = Work, R = Report> {
+    pub(super) cluster: &'a str,
+    pub(super) work: &'a W,
+    pub(super) report: Option<&'a R>,
+}
 
-/// A value and the revision it was read at.
-#[derive(Debug, Clone)]
-pub(super) struct At<T> {
-    pub(super) value: T,
-    pub(super) revision: Revision,
+/// The assignments of an owner that are of one variant of `Work`, with reports of the same variant.
+macro_rules! assignments {
+    ($mirror:expr, $owner:expr, $variant:ident) => {
+        $mirror.work_of($owner).filter_map(|assignment| {
+            let fluvial_model::desired::Work::$variant(work) = assignment.work else { return None };
+            let report = match assignment.report {
+                Some(fluvial_model::report::Report::$variant(report)) => Some(report),
+                _ => None,
+            };
+            Some($crate::planner::mirror::Assignment { cluster: assignment.cluster, work, report })
+        })
+    };
+}
+pub(super) use assignments;
+
+/// The owner of a repository's work. It goes by name, because the work must be found after the object was deleted.
+pub(super) fn repository_owner(name: &str) -> String {
+    format!("repository/{name}")
+}
+
+fn owner_of(work: &Work) -> Option<String> {
+    match work {
+        Work::Repository(work) => Some(repository_owner(&work.repository.name)),
+        work => work.operation().map(str::to_owned),
+    }
 }
 
 /// The planner's view of the store at `revision`.
@@ -53,13 +81,8 @@ pub(super) struct At<T> {
 pub(super) struct Mirror {
     pub(super) revision: Revision,
     pub(super) datasets: Datasets,
-    pub(super) migrates: BTreeMap<Named, At<DataMigrate>>,
-    pub(super) backups: BTreeMap<Named, At<DataBackup>>,
-    pub(super) restores: BTreeMap<Named, At<DataRestore>>,
+    pub(super) operations: Operations,
     pub(super) repositories: BTreeMap<String, At<BackupRepository>>,
-    pub(super) loads: BTreeMap<Named, At<DataLoad>>,
-    pub(super) processes: BTreeMap<Named, At<DataProcess>>,
-    pub(super) flows: BTreeMap<Named, At<DataFlow>>,
     pub(super) placements: BTreeMap<Named, At<Placement>>,
     pub(super) locations: Locations,
     pub(super) mounts: BTreeMap<Named, At<DatasetMount>>,
@@ -72,22 +95,23 @@ pub(super) struct Mirror {
     pub(super) upkeep: UpkeepWork,
     /// The work of operations, by cluster and id, …
     pub(super) assignments: BTreeMap<Named, At<Work>>,
+    /// … the keys of that work by [`owner_of`], …
+    work_by_owner: BTreeSet<(String, Named)>,
     /// … and what was reported of it.
     pub(super) reports: BTreeMap<Named, StoredReport>,
     /// What each Placement chose, as last decided here.
     pub(super) decisions: BTreeMap<Named, Decision>,
-    pub(super) begun: Begun,
     pub(super) dirty: Dirty,
 }
 
 impl Mirror {
     /// Everything there is, no older than any acknowledged write, and what happens from then on.
-    pub(super) async fn follow(objects: &Objects) -> Result<(Self, Watch), ObjectError> {
+    pub(super) async fn follow(objects: &Objects, decoders: Vec<Decoder>) -> Result<(Self, Watch), ObjectError> {
         let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
         let mut request = ListRequest { prefix: "/".to_owned(), limit: Some(PAGE), ..ListRequest::default() };
         let mut page = objects.store.list(request.clone()).await.map_err(failed)?;
         request.consistency = Consistency::Stale;
-        let mut mirror = Self { revision: page.revision, ..Self::default() };
+        let mut mirror = Self { revision: page.revision, operations: Operations::new(decoders), ..Self::default() };
         loop {
             request.after = page.items.last().map(|kv| kv.key.clone());
             // The next page is read while this one is taken in.
@@ -139,14 +163,29 @@ impl Mirror {
             || self.reports.contains_key(&(cluster.to_owned(), id.to_owned()))
     }
 
+    /// Cluster and id of the assignments of an operation (`owner` is its uid) or a repository (see [`repository_owner`]).
+    pub(super) fn work_keys<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = &'a Named> {
+        let from = self.work_by_owner.range((owner.to_owned(), Named::default())..);
+        from.take_while(move |(of, _)| of == owner).map(|(_, key)| key)
+    }
+
+    /// The assignments of [`Self::work_keys`], with their reports.
+    pub(super) fn work_of<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = Assignment<'a>> {
+        self.work_keys(owner).filter_map(|key| {
+            let report = self.reports.get(key).map(|stored| &stored.report);
+            Some(Assignment { cluster: &key.0, work: &self.assignments.get(key)?.value, report })
+        })
+    }
+
     /// The unfinished migrations of a dataset, the oldest first.
     pub(super) fn migrations_of(&self, dataset: &DatasetName) -> Vec<&DataMigrate> {
         let mut found: Vec<&DataMigrate> = self
-            .migrates
-            .range((dataset.namespace().to_owned(), String::new())..)
-            .take_while(|(key, _)| key.0 == dataset.namespace())
-            .map(|(_, m)| &m.value)
-            .filter(|m| m.dataset().is_some_and(|(_, name)| name == dataset.name()) && !m.phase().is_final())
+            .operations
+            .with_prefix::<DataMigrate>(dataset.namespace(), "")
+            .map(|at| at.value)
+            .filter(|m| {
+                m.dataset().is_some_and(|(_, name)| name == dataset.name()) && !AnyOperation::phase(*m).is_final()
+            })
             .filter(|m| m.repetition().is_none())
             .collect();
         found.sort_by_key(|m| (m.metadata.creation_timestamp, m.metadata.uid.clone()));
@@ -162,8 +201,9 @@ impl Mirror {
                 if work::owner(id).is_some() {
                     self.upkeep.assign(cluster, id, &value, kv.mod_revision);
                 } else {
-                    let at = At { value, revision: kv.mod_revision };
-                    self.assignments.insert((cluster.to_owned(), id.to_owned()), at);
+                    let key = (cluster.to_owned(), id.to_owned());
+                    self.work_by_owner.extend(owner_of(&value).map(|owner| (owner, key.clone())));
+                    self.assignments.insert(key, At { value, revision: kv.mod_revision });
                 }
             }
         } else if let Some((cluster, id)) = split_report_key(key) {
@@ -179,28 +219,10 @@ impl Mirror {
             if let Some(at) = read::<Dataset>(objects, kv) {
                 self.put_dataset(name, &at.value);
             }
-        } else if key.starts_with(&DataMigrate::INFO.prefix()) {
-            if let Some(at) = read::<DataMigrate>(objects, kv) {
-                let named = named(&at.value);
-                self.mark_dataset_of(&at.value);
-                self.dirty.migrates.insert(named.clone());
-                self.mark_flow_of(&at.value);
-                self.migrates.insert(named, at);
-            }
-        } else if key.starts_with(&DataBackup::INFO.prefix()) {
-            if let Some(at) = read::<DataBackup>(objects, kv) {
-                let named = named(&at.value);
-                self.dirty.repositories.insert(at.value.spec.repository.clone());
-                self.dirty.backups.insert(named.clone());
-                self.mark_flow_of(&at.value);
-                self.backups.insert(named, at);
-            }
-        } else if key.starts_with(&DataRestore::INFO.prefix()) {
-            if let Some(at) = read::<DataRestore>(objects, kv) {
-                let named = named(&at.value);
-                self.dirty.restores.insert(named.clone());
-                self.mark_flow_of(&at.value);
-                self.restores.insert(named, at);
+        } else if let Some((operation, decoder)) = self.operations.parse_key(key) {
+            if let Some(cached) = logged(kv, (decoder.decode)(objects, kv)) {
+                self.mark_operation(&operation, &cached);
+                self.operations.insert(operation, cached);
             }
         } else if key.starts_with(&BackupRepository::INFO.prefix()) {
             if let Some(at) = read::<BackupRepository>(objects, kv) {
@@ -208,31 +230,11 @@ impl Mirror {
                 self.dirty.repositories.insert(name.clone());
                 self.repositories.insert(name, at);
             }
-        } else if key.starts_with(&DataLoad::INFO.prefix()) {
-            if let Some(at) = read::<DataLoad>(objects, kv) {
-                let named = named(&at.value);
-                self.dirty.loads.insert(named.clone());
-                self.mark_flow_of(&at.value);
-                self.loads.insert(named, at);
-            }
-        } else if key.starts_with(&DataProcess::INFO.prefix()) {
-            if let Some(at) = read::<DataProcess>(objects, kv) {
-                let named = named(&at.value);
-                self.dirty.processes.insert(named.clone());
-                self.mark_flow_of(&at.value);
-                self.processes.insert(named, at);
-            }
-        } else if key.starts_with(&DataFlow::INFO.prefix()) {
-            if let Some(at) = read::<DataFlow>(objects, kv) {
-                let named = named(&at.value);
-                self.dirty.flows.insert(named.clone());
-                self.flows.insert(named, at);
-            }
         } else if key.starts_with(&DatasetMount::INFO.prefix()) {
             if let Some(at) = read::<DatasetMount>(objects, kv) {
                 let named = named(&at.value);
                 self.dirty.dataset(DatasetName::new(&named.0, &at.value.spec.dataset));
-                self.mark_process_of(&at.value);
+                self.mark_owners(&at.value.metadata);
                 self.mounts.insert(named, at);
             }
         } else if key.starts_with(&Placement::INFO.prefix()) {
@@ -267,8 +269,9 @@ impl Mirror {
     }
 
     fn put_dataset(&mut self, name: DatasetName, dataset: &Dataset) {
-        let waiting: Vec<Named> = self.migrations_of(&name).into_iter().map(named).collect();
-        self.dirty.migrates.extend(waiting);
+        let waiting: Vec<_> =
+            self.migrations_of(&name).into_iter().map(|m| (DataMigrate::INFO.kind, named(m))).collect();
+        self.dirty.operations.extend(waiting);
         self.dirty.dataset(name.clone());
         let news = self.datasets.put(name.clone(), dataset);
         for storage in news.storages {
@@ -298,7 +301,10 @@ impl Mirror {
     fn remove(&mut self, key: &str) {
         if let Some((cluster, id)) = split_assignment_key(key) {
             self.upkeep.withdraw(cluster, id);
-            self.assignments.remove(&(cluster.to_owned(), id.to_owned()));
+            let key = (cluster.to_owned(), id.to_owned());
+            if let Some(owner) = self.assignments.remove(&key).and_then(|at| owner_of(&at.value)) {
+                self.work_by_owner.remove(&(owner, key));
+            }
             self.dirty.cluster(cluster);
             self.mark_work(id);
             return;
@@ -316,29 +322,14 @@ impl Mirror {
                 self.dirty.storage(&storage);
             }
             self.dirty.dataset(name);
-        } else if let Some(named) = in_namespace(DataMigrate::INFO.prefix()) {
-            if let Some(gone) = self.migrates.remove(&named) {
-                self.mark_dataset_of(&gone.value);
+        } else if let Some((operation, _)) = self.operations.parse_key(key) {
+            if let Some(deleted) = self.operations.remove(&operation) {
+                self.mark_operation(&operation, &deleted);
+                self.dirty.orphans.insert(deleted.object.meta().uid.clone());
             }
-            self.dirty.migrates.insert(named);
-        } else if let Some(named) = in_namespace(DataBackup::INFO.prefix()) {
-            self.backups.remove(&named);
-            self.dirty.backups.insert(named);
-        } else if let Some(named) = in_namespace(DataRestore::INFO.prefix()) {
-            self.restores.remove(&named);
-            self.dirty.restores.insert(named);
         } else if let Some(name) = key.strip_prefix(&BackupRepository::INFO.prefix()) {
             self.repositories.remove(name);
             self.dirty.repositories.insert(name.to_owned());
-        } else if let Some(named) = in_namespace(DataLoad::INFO.prefix()) {
-            self.loads.remove(&named);
-            self.dirty.loads.insert(named);
-        } else if let Some(named) = in_namespace(DataFlow::INFO.prefix()) {
-            self.flows.remove(&named);
-            self.dirty.flows.insert(named);
-        } else if let Some(named) = in_namespace(DataProcess::INFO.prefix()) {
-            self.processes.remove(&named);
-            self.dirty.processes.insert(named);
         } else if let Some(named) = in_namespace(DatasetMount::INFO.prefix()) {
             if let Some(gone) = self.mounts.remove(&named) {
                 self.dirty.dataset(DatasetName::new(&named.0, &gone.value.spec.dataset));
@@ -375,13 +366,13 @@ fn named<R: Resource>(object: &R) -> Named {
 }
 
 fn read<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<At<R>> {
-    match objects.decode::<R>(kv) {
-        Ok(Stored { object, revision }) => Some(At { value: object, revision }),
-        Err(error) => {
-            warn!(key = kv.key, error = %fluvial_model::causes::chain(&error), "left out of planning");
-            None
-        }
-    }
+    logged(kv, objects.decode::<R>(kv)).map(|Stored { object, revision }| At { value: object, revision })
+}
+
+fn logged<T>(kv: &KeyValue, decoded: Result<T, ObjectError>) -> Option<T> {
+    decoded
+        .inspect_err(|error| warn!(key = kv.key, error = %fluvial_model::causes::chain(error), "left out of planning"))
+        .ok()
 }
 
 fn json<T: serde::de::DeserializeOwned>(kv: &KeyValue) -> Option<T> {

@@ -11,8 +11,8 @@ use std::collections::{HashMap, HashSet};
 use fluvial_model::store::{Compare, Op, Revision, Txn};
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 
-use super::PlannerContext;
 use super::apply::{Change, committed};
+use super::context::PlannerContext;
 use crate::objects::ObjectError;
 
 /// Writes of one part: under the store's 512, with room for what they rest on.

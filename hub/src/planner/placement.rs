@@ -3,8 +3,8 @@
 use fluvial_model::kinds::PlacementStatus;
 use fluvial_model::placement::{Failover, place};
 
-use super::PlannerContext;
 use super::apply::Change;
+use super::context::PlannerContext;
 use super::mirror::{Mirror, Named};
 use crate::objects::ObjectError;
 

@@ -2,8 +2,8 @@
 
 use fluvial_model::kinds::StorageStatus;
 
-use super::PlannerContext;
 use super::apply::Change;
+use super::context::PlannerContext;
 use super::mirror::Mirror;
 use crate::objects::ObjectError;
 

@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::Named;
+use super::entry::Named;
 use super::names::DatasetName;
+use super::operations::OperationKey;
 
 /// As many at once are looked at first, too.
 const FEW: usize = 1000;
@@ -39,16 +40,13 @@ impl Turns {
 #[derive(Debug, Default)]
 pub(in crate::planner) struct Dirty {
     pub(super) placements: BTreeSet<Named>,
-    pub(super) migrates: BTreeSet<Named>,
-    pub(super) loads: BTreeSet<Named>,
-    pub(super) processes: BTreeSet<Named>,
-    pub(super) flows: BTreeSet<Named>,
+    pub(super) operations: BTreeSet<OperationKey>,
+    /// The uids of deleted operations, which may still have work assigned.
+    pub(super) orphans: BTreeSet<String>,
     first: Turns,
     later: Turns,
     pub(super) storages: BTreeSet<String>,
     pub(super) clusters: BTreeSet<String>,
-    pub(super) backups: BTreeSet<Named>,
-    pub(super) restores: BTreeSet<Named>,
     pub(super) repositories: BTreeSet<String>,
 }
 
@@ -79,11 +77,10 @@ impl Dirty {
     /// Whether something waits that was marked while others were looked at.
     pub(in crate::planner) fn waits(&self) -> bool {
         let datasets = !self.first.waiting.is_empty() || !self.later.waiting.is_empty();
-        let copies = [&self.migrates, &self.backups, &self.restores];
-        let operations = [&self.placements, &self.loads, &self.processes, &self.flows];
-        let others = [&self.storages, &self.clusters, &self.repositories];
+        let others = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
         datasets
-            || operations.iter().chain(&copies).any(|set| !set.is_empty())
+            || !self.placements.is_empty()
+            || !self.operations.is_empty()
             || others.iter().any(|set| !set.is_empty())
     }
     /// How many datasets take turns.
@@ -93,17 +90,11 @@ impl Dirty {
     pub(in crate::planner) fn take_placements(&mut self) -> BTreeSet<Named> {
         std::mem::take(&mut self.placements)
     }
-    pub(in crate::planner) fn take_migrates(&mut self) -> BTreeSet<Named> {
-        std::mem::take(&mut self.migrates)
+    pub(in crate::planner) fn take_operations(&mut self) -> BTreeSet<OperationKey> {
+        std::mem::take(&mut self.operations)
     }
-    pub(in crate::planner) fn take_loads(&mut self) -> BTreeSet<Named> {
-        std::mem::take(&mut self.loads)
-    }
-    pub(in crate::planner) fn take_processes(&mut self) -> BTreeSet<Named> {
-        std::mem::take(&mut self.processes)
-    }
-    pub(in crate::planner) fn take_flows(&mut self) -> BTreeSet<Named> {
-        std::mem::take(&mut self.flows)
+    pub(in crate::planner) fn take_orphans(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.orphans)
     }
     /// Those that come first, at most so many; when there are none, of those that take turns.
     pub(in crate::planner) fn take_datasets(&mut self, most: usize) -> Vec<DatasetName> {
@@ -112,12 +103,6 @@ impl Dirty {
     }
     pub(in crate::planner) fn take_storages(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.storages)
-    }
-    pub(in crate::planner) fn take_backups(&mut self) -> BTreeSet<Named> {
-        std::mem::take(&mut self.backups)
-    }
-    pub(in crate::planner) fn take_restores(&mut self) -> BTreeSet<Named> {
-        std::mem::take(&mut self.restores)
     }
     pub(in crate::planner) fn take_repositories(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.repositories)

@@ -1,12 +1,12 @@
 //! Who is to be looked at again when something changes, or time goes by.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use fluvial_model::kinds::{DataFlow, DataMigrate, DataProcess, DatasetMount, Operation, PlacementSpec};
-use fluvial_model::resource::Resource;
+use fluvial_model::kinds::PlacementSpec;
+use fluvial_model::meta::ObjectMeta;
 use jiff::Timestamp;
 
-use super::{At, DatasetName, Mirror, Named, work};
+use super::{AnyOperation, CachedOperation, DatasetName, Dependent, Mirror, Named, OperationKey, work};
 
 /// Datasets whose sources are due that are looked at for that in one second.
 const DUE_AT_ONCE: usize = 5_000;
@@ -15,13 +15,8 @@ impl Mirror {
     /// Everything is to be looked at, as after taking the lead.
     pub(in crate::planner) fn mark_all(&mut self) {
         self.dirty.placements.extend(self.placements.keys().cloned());
-        self.dirty.migrates.extend(self.migrates.keys().cloned());
-        self.dirty.backups.extend(self.backups.keys().cloned());
-        self.dirty.restores.extend(self.restores.keys().cloned());
+        self.mark_operations(|_| true);
         self.dirty.repositories.extend(self.repositories.keys().cloned());
-        self.dirty.loads.extend(self.loads.keys().cloned());
-        self.dirty.processes.extend(self.processes.keys().cloned());
-        self.dirty.flows.extend(self.flows.keys().cloned());
         self.dirty.storages.extend(self.storages.keys().cloned());
         self.dirty.clusters.extend(self.clusters.keys().cloned());
         // What belongs to objects that were deleted while nobody led.
@@ -44,13 +39,8 @@ impl Mirror {
 
     /// Unfinished operations are looked at every tick: their waiting may be over, or a race was lost.
     pub(in crate::planner) fn mark_unfinished(&mut self) {
-        self.dirty.migrates.extend(unfinished(&self.migrates));
-        self.dirty.backups.extend(unfinished(&self.backups));
-        self.dirty.restores.extend(unfinished(&self.restores));
+        self.mark_operations(|operation| !operation.phase().is_final() || operation.repeats());
         self.dirty.repositories.extend(self.repositories.keys().cloned());
-        self.dirty.loads.extend(unfinished(&self.loads));
-        self.dirty.processes.extend(unfinished(&self.processes));
-        self.dirty.flows.extend(unfinished(&self.flows));
         let leaving = self.clusters.iter().filter(|(_, c)| c.metadata.deletion_timestamp.is_some());
         self.dirty.clusters.extend(leaving.map(|(name, _)| name.clone()));
     }
@@ -70,10 +60,8 @@ impl Mirror {
         let there = self.upkeep.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
         let datasets: BTreeSet<DatasetName> = there.chain(self.mounted()).collect();
         self.dirty.datasets(datasets.into_iter().collect());
-        // Their logs are there, and go with the cluster.
-        let ran =
-            |at: &At<DataProcess>| at.value.status.as_ref().is_some_and(|status| status.operation.executor == cluster);
-        self.dirty.processes.extend(self.processes.iter().filter(|(_, at)| ran(at)).map(|(named, _)| named.clone()));
+        // A finished operation may still have work there: a process keeps its log.
+        self.mark_operations(|operation| operation.status().is_some_and(|status| status.executor == cluster));
         self.mark_unfinished();
     }
 
@@ -101,80 +89,41 @@ impl Mirror {
         self.dirty.datasets(chosen.into_iter().collect());
     }
 
-    pub(super) fn mark_dataset_of(&mut self, operation: &DataMigrate) {
-        if let Some((namespace, name)) = operation.dataset() {
-            self.dirty.dataset(DatasetName::new(namespace, name));
+    fn mark_operations(&mut self, filter: impl Fn(&dyn AnyOperation) -> bool) {
+        let chosen = self.operations.iter().filter(|(_, cached)| filter(&*cached.object));
+        self.dirty.operations.extend(chosen.map(|(key, _)| key.clone()));
+    }
+
+    /// An operation was created, changed or deleted.
+    pub(super) fn mark_operation(&mut self, key: &OperationKey, operation: &CachedOperation) {
+        self.dirty.operations.insert(key.clone());
+        self.mark_owners(operation.object.meta());
+        match operation.dependent.clone() {
+            Some(Dependent::Dataset(name)) => self.dirty.dataset(name),
+            Some(Dependent::Repository(name)) => self.dirty.repositories.extend([name]),
+            None => {}
         }
     }
 
-    /// A process waits for its mount.
-    pub(super) fn mark_process_of(&mut self, mount: &DatasetMount) {
-        self.dirty.processes.extend(owners(mount, DataProcess::INFO.kind));
+    /// Enqueues the operations that own an object: a flow owns its steps, a process its mounts, a schedule its runs.
+    pub(super) fn mark_owners(&mut self, owned: &ObjectMeta) {
+        let owners = owned.owner_references.iter().filter_map(|owner| self.operations.key_of(&owner.uid));
+        self.dirty.operations.extend(owners.cloned());
     }
 
-    /// A flow waits for the operations of its steps.
-    pub(super) fn mark_flow_of(&mut self, operation: &impl Operation) {
-        self.dirty.flows.extend(owners(operation, DataFlow::INFO.kind));
-    }
-
-    /// The owner of a piece of work is to be looked at. Ids begin with the kind of work and the dataset.
+    /// Enqueues the owner of an assignment, whose id is `KIND/NAMESPACE/NAME/UID`.
     pub(super) fn mark_work(&mut self, id: &str) {
         if let Some(dataset) = work::owner(id) {
             self.dirty.dataset(dataset.into());
             return;
         }
-        let mut parts = id.split('/');
-        let (Some(kind), Some(namespace), Some(name)) = (parts.next(), parts.next(), parts.next()) else { return };
-        match kind {
-            "repository" => {
-                self.dirty.repositories.insert(name.to_owned());
-                return;
-            }
-            "backup" => self.dirty.backups.extend(
-                self.backups
-                    .iter()
-                    .filter(|(_, b)| b.value.metadata.namespace == namespace && b.value.spec.dataset == name)
-                    .map(|(key, _)| key.clone()),
-            ),
-            "restore" => self.dirty.restores.extend(
-                self.restores
-                    .iter()
-                    .filter(|(_, r)| r.value.metadata.namespace == namespace && r.value.spec.dataset == name)
-                    .map(|(key, _)| key.clone()),
-            ),
-            _ => {}
+        let [kind, _, name, uid] = id.split('/').collect::<Vec<_>>()[..] else { return };
+        if kind == "repository" {
+            self.dirty.repositories.insert(name.to_owned());
+        } else if let Some(operation) = self.operations.key_of(uid) {
+            self.dirty.operations.insert(operation.clone());
+        } else {
+            self.dirty.orphans.insert(uid.to_owned());
         }
-        if kind == "migrate" || kind == "serve" {
-            let operations = self.migrates.iter().filter(|(_, m)| m.value.dataset() == Some((namespace, name)));
-            self.dirty.migrates.extend(operations.map(|(key, _)| key.clone()));
-        }
-        if kind == "load" {
-            let operations = self.loads.iter().filter(|(_, load)| load.value.dataset() == (namespace, name));
-            self.dirty.loads.extend(operations.map(|(key, _)| key.clone()));
-            // It may be nobody's any more.
-            self.dirty.loads.insert((namespace.to_owned(), String::new()));
-            return;
-        }
-        if kind == "process" {
-            let operations = self.processes.iter().filter(|(_, process)| process.value.dataset() == (namespace, name));
-            self.dirty.processes.extend(operations.map(|(key, _)| key.clone()));
-            // It may be nobody's any more.
-            self.dirty.processes.insert((namespace.to_owned(), String::new()));
-            return;
-        }
-        self.dirty.dataset(DatasetName::new(namespace, name));
     }
-}
-
-/// The objects of a kind that own another one.
-fn owners(object: &impl Resource, kind: &str) -> Vec<Named> {
-    let meta = object.meta();
-    let owners = meta.owner_references.iter().filter(|owner| owner.kind == kind);
-    owners.map(|owner| (meta.namespace.clone(), owner.name.clone())).collect()
-}
-
-/// The operations that have not ended, and those that never do.
-fn unfinished<O: Operation>(all: &BTreeMap<Named, At<O>>) -> impl Iterator<Item = Named> {
-    let goes_on = |operation: &O| !operation.phase().is_final() || operation.repetition().is_some();
-    all.iter().filter(move |(_, at)| goes_on(&at.value)).map(|(named, _)| named.clone())
 }

@@ -10,7 +10,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use fluvial_model::desired::Work;
-use fluvial_model::report::StoredReport;
+use fluvial_model::meta::ObjectMeta;
+use fluvial_model::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 
 /// The kinds of work that a dataset's upkeep owns, as their ids begin.
@@ -40,6 +41,14 @@ pub(in crate::planner) struct Assigned {
 pub(in crate::planner) struct Piece {
     pub(in crate::planner) assigned: Option<Assigned>,
     pub(in crate::planner) report: Option<Box<StoredReport>>,
+}
+
+/// A cache that a cluster is assigned.
+pub(in crate::planner) struct AssignedCache<'a> {
+    pub cluster: &'a str,
+    /// The version that it is to hold.
+    pub root: &'a str,
+    pub report: Option<&'a CacheReport>,
 }
 
 /// Id and cluster: the pieces of one dataset stand together.
@@ -89,6 +98,19 @@ impl UpkeepWork {
             let from = (start.clone(), Arc::from(""));
             let of_it = self.pieces.range(from..).take_while(move |((id, _), _)| id.starts_with(&*start));
             of_it.map(|((id, cluster), piece)| (&**cluster, &**id, piece))
+        })
+    }
+
+    /// The caches of a dataset.
+    pub(in crate::planner) fn caches(&self, dataset: &ObjectMeta) -> impl Iterator<Item = AssignedCache<'_>> {
+        let id: Arc<str> = format!("cache/{}/{}/{}", dataset.namespace, dataset.name, dataset.uid).into();
+        let pieces = self.pieces.range((id.clone(), Arc::from(""))..).take_while(move |((of, _), _)| *of == id);
+        pieces.filter_map(|((_, cluster), piece)| {
+            let report = match piece.report.as_ref().map(|stored| &stored.report) {
+                Some(Report::Cache(report)) => Some(report),
+                _ => None,
+            };
+            Some(AssignedCache { cluster, root: piece.assigned.as_ref()?.root.as_deref()?, report })
         })
     }
 

@@ -6,21 +6,21 @@ use std::collections::BTreeMap;
 
 use fluvial_model::field::FieldErrors;
 use fluvial_model::flowing::{self, Begin, Facts};
-use fluvial_model::kinds::{DataFlow, Operation, StepKind};
+use fluvial_model::kinds::{DataFlow, StepKind};
 use fluvial_model::meta::{ObjectMeta, OwnerReference};
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::apply::Change;
-use super::backup::tell;
-use super::mirror::{At, Mirror, Named};
-use super::{PlannerContext, pause, repeat};
+use super::handler::{Handler, Plan};
 use crate::admission::{self, AdmissionError};
 use crate::api::status::ApiError;
 use crate::api::stored;
 use crate::clock;
 use crate::objects::ObjectError;
+use crate::planner::apply::Change;
+use crate::planner::context::PlannerContext;
+use crate::planner::mirror::{Mirror, Slots};
 use crate::quota;
 
 /// The label of an operation: the flow that it is a step of.
@@ -47,79 +47,38 @@ impl Refused {
     }
 }
 
-pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, key: &Named) -> Result<(), ObjectError> {
-    if repeat::reconcile(context, mirror, &mirror.flows, key).await? {
-        return Ok(());
-    }
-    let Some(at) = mirror.flows.get(key).cloned() else { return Ok(()) };
-    if pause::reconcile(context, mirror, &at).await? {
-        return Ok(());
-    }
-    let mut flow = at.value;
-    let steps = flow.status.iter().flat_map(|status| &status.steps).zip(&flow.spec.steps);
-    let operations: BTreeMap<(StepKind, String), Value> = steps
-        .filter_map(|(step, of)| {
-            let stands = standing(mirror, of.kind, &(key.0.clone(), step.operation.clone()), &flow.metadata.uid)?;
-            Some(((of.kind, step.operation.clone()), stands))
-        })
-        .collect();
-    let now = context.clock.now();
-    let mut next = flowing::step(&Facts { flow: &flow, operations: &operations, now });
-    let mut change = Change::default();
-    if let Some(begin) = &next.begin
-        && let Err(refused) = make(context, &mut change, &flow, begin).await?
-    {
-        flowing::refuse(&mut next.status, begin, &refused.why, refused.for_good, now);
-    }
-    for (kind, name) in &next.cancel {
-        stop(context, &mut change, mirror, *kind, &(key.0.clone(), name.clone()))?;
-    }
-    let before = flow.status.clone().unwrap_or_default();
-    if next.status != before {
-        flow.status = Some(next.status.clone());
-        change.put(context, &flow, Some(at.revision))?;
-        if next.status.attempt == 0 {
-            let after = &next.status.operation;
-            tell(context, &mut change, &flow, before.operation.phase, after.phase, &after.message)?;
+impl Handler for DataFlow {
+    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
+        let find =
+            |kind: StepKind, name: &str| mirror.operations.find(kind.kind().info.kind, &self.metadata.namespace, name);
+        let mut operations = BTreeMap::new();
+        for (step, spec) in self.status.iter().flat_map(|status| &status.steps).zip(&self.spec.steps) {
+            // An operation of the same name that the flow does not own is none of its steps.
+            if let Some(found) = find(spec.kind, &step.operation)
+                && found.object.meta().owner_references.iter().any(|owner| owner.uid == self.metadata.uid)
+                && let Some(status) = found.object.status_value()
+            {
+                operations.insert((spec.kind, step.operation.clone()), status);
+            }
         }
-    } else {
-        change.rests_on(flow.key(), Some(at.revision));
+        let now = context.clock.now();
+        let mut next = flowing::step(&Facts { flow: self, operations: &operations, now });
+        let mut change = Change::default();
+        if let Some(begin) = &next.begin
+            && let Err(refused) = make(context, &mut change, self, begin).await?
+        {
+            flowing::refuse(&mut next.status, begin, &refused.why, refused.for_good, now);
+        }
+        for step in next.cancel.iter().filter_map(|(kind, name)| find(*kind, name)) {
+            change.cancel(context, &*step.object, step.revision)?;
+        }
+        Ok(Plan { change, ..Plan::new(Self { status: Some(next.status), ..self.clone() }) })
     }
-    change.commit(context).await?;
-    Ok(())
-}
 
-/// How an operation stands, unless it is another one than the flow's.
-fn standing(mirror: &Mirror, kind: StepKind, named: &Named, flow: &str) -> Option<Value> {
-    fn read<O: Operation>(at: Option<&At<O>>, flow: &str) -> Option<Value> {
-        let operation = &at?.value;
-        let is_own = operation.meta().owner_references.iter().any(|owner| owner.uid == flow);
-        is_own.then(|| operation.to_value().ok().map(|mut object| object["status"].take()))?
+    /// Its steps take slots; the flow takes none.
+    fn slots(&self) -> Slots {
+        Slots::default()
     }
-    match kind {
-        StepKind::DataLoad => read(mirror.loads.get(named), flow),
-        StepKind::DataMigrate => read(mirror.migrates.get(named), flow),
-        StepKind::DataBackup => read(mirror.backups.get(named), flow),
-        StepKind::DataRestore => read(mirror.restores.get(named), flow),
-        StepKind::DataProcess => read(mirror.processes.get(named), flow),
-    }
-}
-
-fn stop(
-    context: &PlannerContext,
-    change: &mut Change,
-    mirror: &Mirror,
-    kind: StepKind,
-    named: &Named,
-) -> Result<(), ObjectError> {
-    match kind {
-        StepKind::DataLoad => mirror.loads.get(named).map(|at| repeat::cancel(context, change, at)),
-        StepKind::DataMigrate => mirror.migrates.get(named).map(|at| repeat::cancel(context, change, at)),
-        StepKind::DataBackup => mirror.backups.get(named).map(|at| repeat::cancel(context, change, at)),
-        StepKind::DataRestore => mirror.restores.get(named).map(|at| repeat::cancel(context, change, at)),
-        StepKind::DataProcess => mirror.processes.get(named).map(|at| repeat::cancel(context, change, at)),
-    }
-    .unwrap_or(Ok(()))
 }
 
 /// Adds the operation of a step to a change; or why there can be none.

@@ -2,23 +2,20 @@
 //!
 //! A run is written together with the note that it was begun, so that a hub that lost the lead in between begins none twice.
 
-use std::collections::BTreeMap;
-
 use fluvial_model::kinds::trigger::Repetition;
-use fluvial_model::kinds::{
-    ClusterState, Dataset, EventKind, EventRule, Operation, OperationKind, OperationPhase, Repeated, SourceHook,
-};
+use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Repeated, SourceHook};
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::repeating::{self, Facts, Run};
 use fluvial_model::report::Report;
 use fluvial_raft::Consistency;
 
-use super::PlannerContext;
-use super::apply::Change;
-use super::mirror::{At, Mirror, Named};
+use super::handler::Handler;
 use crate::api::status::ApiError;
 use crate::clock::begin;
 use crate::objects::{ObjectError, Objects};
+use crate::planner::apply::Change;
+use crate::planner::context::PlannerContext;
+use crate::planner::mirror::{At, Mirror, Named};
 use crate::quota;
 
 /// The label of a run: the operation that it is one of.
@@ -26,27 +23,10 @@ pub const RUN_OF: &str = "fluvial.io/run-of";
 /// Before the names of the finalizers that the hub gives out.
 const OWN: &str = "fluvial.io/";
 
-/// Looks after an operation, if it is one that repeats, and after the runs of one that is gone; `all` are those of its kind.
-/// `false`: it is for others to look after.
-pub(super) async fn reconcile<O: Repeated>(
+/// Reconciles an operation that repeats.
+pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     mirror: &Mirror,
-    all: &BTreeMap<Named, At<O>>,
-    key: &Named,
-) -> Result<bool, ObjectError> {
-    let Some(at) = all.get(key) else {
-        abandon(context, all, key).await?;
-        return Ok(false);
-    };
-    let Some(repetition) = at.value.repetition() else { return Ok(false) };
-    look_after(context, mirror, all, at, &repetition).await?;
-    Ok(true)
-}
-
-async fn look_after<O: Repeated>(
-    context: &PlannerContext,
-    mirror: &Mirror,
-    all: &BTreeMap<Named, At<O>>,
     at: &At<O>,
     repetition: &Repetition,
 ) -> Result<(), ObjectError> {
@@ -66,8 +46,8 @@ async fn look_after<O: Repeated>(
         change.commit(context).await?;
         return Ok(());
     }
-    let is_own = |at: &&At<O>| at.value.meta().owner_references.iter().any(|owner| owner.uid == meta.uid);
-    let own: Vec<&At<O>> = runs_of(all, &(meta.namespace.clone(), meta.name.clone())).filter(is_own).collect();
+    let mut own = runs_of::<O>(mirror, &meta.namespace, &meta.name);
+    own.retain(|run| run.value.meta().owner_references.iter().any(|owner| owner.uid == meta.uid));
     let runs = own.iter().map(|at| Run { name: &at.value.meta().name, status: at.value.operation_status() });
     let runs: Vec<Run<'_>> = runs.collect();
     let fresh = Default::default();
@@ -89,7 +69,7 @@ async fn look_after<O: Repeated>(
         change.delete(run.value.key(), run.revision);
     }
     for run in next.cancel.iter().filter_map(named) {
-        cancel(context, &mut change, run)?;
+        change.cancel(context, run.value, run.revision)?;
     }
     if let Some(name) = &next.begin
         && let Err(why) = add_run(context, &mut change, &operation, name).await?
@@ -107,42 +87,25 @@ async fn look_after<O: Repeated>(
 }
 
 /// Cancels the runs of one that was deleted. They go as all does whose owner is gone, in time.
-async fn abandon<O: Repeated>(
+pub(super) async fn cancel_runs<O: Handler>(
     context: &PlannerContext,
-    all: &BTreeMap<Named, At<O>>,
+    mirror: &Mirror,
     gone: &Named,
 ) -> Result<(), ObjectError> {
     let mut change = Change::default();
-    for at in runs_of(all, gone) {
+    for at in runs_of::<O>(mirror, &gone.0, &gone.1) {
         let is_owned = at.value.meta().owner_references.iter().any(|owner| owner.name == gone.1);
         if is_owned && !at.value.phase().is_final() {
-            cancel(context, &mut change, at)?;
+            change.cancel(context, at.value, at.revision)?;
         }
     }
     change.commit(context).await?;
     Ok(())
 }
 
-/// Has an operation stopped, unless it was told.
-pub(super) fn cancel<O: Operation>(
-    context: &PlannerContext,
-    change: &mut Change,
-    run: &At<O>,
-) -> Result<(), ObjectError> {
-    if run.value.is_cancelled() {
-        return Ok(());
-    }
-    let mut cancelled = run.value.clone();
-    cancelled.cancel();
-    change.put(context, &cancelled, Some(run.revision))
-}
-
-/// Those whose names are those of runs of one.
-fn runs_of<'a, O>(all: &'a BTreeMap<Named, At<O>>, of: &Named) -> impl Iterator<Item = &'a At<O>> {
-    let from = (of.0.clone(), format!("{}-", of.1));
-    let alike =
-        all.range(from.clone()..).take_while(move |(named, _)| named.0 == from.0 && named.1.starts_with(&from.1));
-    alike.map(|(_, at)| at)
+/// The operations that are named like runs of this one.
+fn runs_of<'a, O: Handler>(mirror: &'a Mirror, namespace: &str, name: &str) -> Vec<At<&'a O>> {
+    mirror.operations.with_prefix(namespace, &format!("{name}-")).collect()
 }
 
 /// Adds a run to a change; or why there can be none now.
@@ -245,17 +208,8 @@ fn below(mirror: &Mirror, rule: &EventRule, (namespace, name): (&str, &str)) -> 
 
 /// Which end another operation has come to, if it is one that is meant.
 fn ended(mirror: &Mirror, namespace: &str, rule: &EventRule) -> Option<String> {
-    fn of<O: Repeated>(all: &BTreeMap<Named, At<O>>, named: &Named, phase: OperationPhase) -> Option<String> {
-        let operation = &all.get(named)?.value;
-        let status = operation.operation_status().filter(|status| status.phase == phase)?;
-        Some(format!("{} {}", operation.meta().uid, status.finished_time?))
-    }
     let meant = rule.operation.as_ref()?;
-    let (named, phase) = ((namespace.to_owned(), meant.name.clone()), rule.phase.unwrap_or(OperationPhase::Complete));
-    match meant.kind {
-        OperationKind::DataLoad => of(&mirror.loads, &named, phase),
-        OperationKind::DataBackup => of(&mirror.backups, &named, phase),
-        OperationKind::DataMigrate => of(&mirror.migrates, &named, phase),
-        OperationKind::DataProcess => of(&mirror.processes, &named, phase),
-    }
+    let operation = &mirror.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
+    let status = operation.status().filter(|status| status.phase == rule.phase.unwrap_or(OperationPhase::Complete))?;
+    Some(format!("{} {}", operation.meta().uid, status.finished_time?))
 }

@@ -1,0 +1,24 @@
+//! What all controllers of the planner share.
+
+use std::sync::Arc;
+
+use fluvial_raft::{Consistency, StoreError};
+
+use crate::clock::SharedClock;
+use crate::liveness::Liveness;
+use crate::objects::Objects;
+
+/// What the planner works with.
+#[derive(Clone)]
+pub struct PlannerContext {
+    pub objects: Objects,
+    pub clock: SharedClock,
+    pub liveness: Arc<Liveness>,
+}
+
+impl PlannerContext {
+    /// A linearizable read, which fails without a quorum. Call it before a step that cannot be undone.
+    pub(super) async fn still_leading(&self) -> Result<(), StoreError> {
+        self.objects.store.get("/system/epoch", Consistency::Linearizable).await.map(|_| ())
+    }
+}

@@ -1,0 +1,89 @@
+//! ③⑧ The one controller of operations: schedule, pause, plan, admit, commit.
+//!
+//! Invariant: the status, the assignments, the event and the writes to other objects of one step are one transaction, with the
+//! operation's revision as a precondition.
+
+use fluvial_model::budget;
+use fluvial_model::kinds::OperationPhase;
+
+use super::handler::{Handler, Plan};
+use super::{event, pause, queue, schedule};
+use crate::objects::ObjectError;
+use crate::planner::context::PlannerContext;
+use crate::planner::mirror::{At, Mirror, Named};
+use crate::quota;
+
+pub(super) async fn reconcile<O: Handler>(
+    context: &PlannerContext,
+    mirror: &mut Mirror,
+    name: &Named,
+) -> Result<(), ObjectError> {
+    let Some(current) = mirror.operations.get::<O>(name) else {
+        return schedule::cancel_runs::<O>(context, mirror, name).await;
+    };
+    let current = At { value: current.value.clone(), revision: current.revision };
+    if let Some(repetition) = current.value.repetition() {
+        return schedule::reconcile(context, mirror, &current, &repetition).await;
+    }
+    mirror.operations.starting.remove(&current.value.meta().uid);
+    if pause::reconcile(context, mirror, &current).await? {
+        return Ok(());
+    }
+    let mut plan = current.value.plan(context, mirror).await?;
+    if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
+        plan = admit(context, mirror, plan).await?;
+    }
+    commit(context, mirror, &current, plan).await
+}
+
+/// Lets an operation start if there are slots and a budget for it. Otherwise only its status changes, to say why not.
+async fn admit<O: Handler>(
+    context: &PlannerContext,
+    mirror: &mut Mirror,
+    mut plan: Plan<O>,
+) -> Result<Plan<O>, ObjectError> {
+    let (slots, now) = (plan.operation.slots(), context.clock.now());
+    if let Some(reason) = queue::wait_reason(mirror, &plan.operation, &slots, now) {
+        plan.operation.operation_status_mut().hold_back(reason);
+        return Ok(Plan::new(plan.operation));
+    }
+    if plan.cost > 0.0 {
+        match quota::charge(&context.objects, &plan.operation.meta().namespace, plan.cost, now).await? {
+            Ok((compares, ops)) => {
+                plan.change.txn.compares.extend(compares);
+                plan.change.txn.ops.extend(ops);
+            }
+            Err(reason) => {
+                budget::refuse(plan.operation.operation_status_mut(), &reason, now);
+                return Ok(Plan::new(plan.operation));
+            }
+        }
+    }
+    mirror.operations.starting.insert(plan.operation.meta().uid.clone(), slots);
+    Ok(plan)
+}
+
+async fn commit<O: Handler>(
+    context: &PlannerContext,
+    mirror: &Mirror,
+    current: &At<O>,
+    plan: Plan<O>,
+) -> Result<(), ObjectError> {
+    let Plan { mut operation, work, mut change, release, .. } = plan;
+    let deleting = operation.meta().deletion_timestamp.is_some();
+    if deleting && release {
+        operation.meta_mut().finalizers.retain(|finalizer| Some(finalizer.as_str()) != O::FINALIZER);
+    }
+    change.rests_on(operation.key(), Some(current.revision));
+    if deleting && operation.meta().finalizers.is_empty() {
+        change.delete(operation.key(), current.revision);
+    } else if operation != current.value {
+        change.put(context, &operation, Some(current.revision))?;
+    }
+    change.set_work(mirror, &operation.meta().uid, &work)?;
+    if let Some(status) = operation.operation_status().filter(|status| status.phase != current.value.phase()) {
+        event::record(context, &mut change, &operation.meta().namespace, operation.as_owner(), status)?;
+    }
+    change.commit(context).await?;
+    Ok(())
+}

@@ -1,0 +1,32 @@
+//! ③ `ttlSecondsAfterFinished`: deletes finished operations.
+
+use std::collections::BTreeSet;
+
+use crate::objects::ObjectError;
+use crate::planner::apply::Change;
+use crate::planner::context::PlannerContext;
+use crate::planner::mirror::Mirror;
+
+/// Deletes the operations whose time to live is over, except those that repeat and those that another one still waits for.
+pub(in crate::planner) async fn expire(context: &PlannerContext, mirror: &Mirror) -> Result<(), ObjectError> {
+    let now = context.clock.now();
+    let mut awaited = BTreeSet::new();
+    for ((_, (namespace, _)), cached) in mirror.operations.iter() {
+        awaited
+            .extend(cached.object.awaits().map(|after| (after.kind.as_str(), (namespace.clone(), after.name.clone()))));
+    }
+    for (key, cached) in mirror.operations.iter() {
+        let operation = &cached.object;
+        if let Some(ttl) = operation.ttl_seconds()
+            && let Some(finished) = operation.status().and_then(|status| status.finished_time)
+            && now.duration_since(finished).as_secs() >= ttl
+            && !operation.repeats()
+            && !awaited.contains(key)
+        {
+            let mut change = Change::default();
+            change.delete(operation.store_key(), cached.revision);
+            change.commit(context).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! ③⑧ DataLoad: the agent of each cluster that caches the dataset prefetches it.
+
+use std::collections::BTreeMap;
+
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::{DataLoad, OperationKind};
+use fluvial_model::loading::{self, Facts};
+use fluvial_model::upkeep::rescan;
+
+use super::dependencies;
+use super::handler::{Handler, Plan, dataset_of};
+use crate::objects::{ObjectError, Stored};
+use crate::planner::context::PlannerContext;
+use crate::planner::mirror::{Mirror, Slots, assignments};
+
+impl Handler for DataLoad {
+    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
+        let dataset = dataset_of(context, self).await?;
+        let (mut caches, mut held) = (BTreeMap::new(), BTreeMap::new());
+        for cache in dataset.iter().flat_map(|stored| mirror.upkeep.caches(&stored.object.metadata)) {
+            caches.insert(cache.cluster.to_owned(), cache.root.to_owned());
+            held.extend(cache.report.map(|report| (cache.cluster.to_owned(), report)));
+        }
+        let (mut assigned, mut reports) = (BTreeMap::new(), BTreeMap::new());
+        for load in assignments!(mirror, &self.metadata.uid, Load) {
+            assigned.insert(load.cluster.to_owned(), load.work.clone());
+            reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
+        }
+        let next = loading::step(&Facts {
+            operation: self,
+            dataset: dataset.as_ref().map(|stored| &stored.object),
+            clusters: &mirror.clusters.keys().cloned().collect(),
+            caches: &caches,
+            held: &held,
+            assigned: &assigned,
+            reports: &reports,
+            turn: dependencies::turn(mirror, OperationKind::DataLoad, self).as_ref(),
+            now: context.clock.now(),
+        });
+        let mut plan =
+            Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignments, Work::Load);
+        if let Some((request, Stored { object: mut dataset, revision })) = next.rescan.zip(dataset) {
+            dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), request);
+            plan.change.put(context, &dataset, Some(revision))?;
+        }
+        Ok(plan)
+    }
+
+    fn slots(&self) -> Slots {
+        let unfinished = self.status.iter().flat_map(|status| &status.clusters).filter(|load| !load.phase.is_final());
+        Slots { clusters: unfinished.map(|load| load.cluster.clone()).collect(), route: None }
+    }
+}

@@ -1,0 +1,87 @@
+//! ③⑧ DataMigrate: one agent copies a dataset, through another one if need be; the dataset cuts over when the copy is verified.
+
+use fluvial_model::bandwidth;
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
+use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
+use fluvial_model::migration::{self, Facts, outside};
+use jiff::Timestamp;
+
+use super::dependencies;
+use super::handler::{Handler, Plan, dataset_of};
+use crate::objects::{ObjectError, Stored};
+use crate::planner::context::PlannerContext;
+use crate::planner::mirror::{DatasetName, Dependent, Mirror, Slots, assignments};
+
+impl Handler for DataMigrate {
+    const FINALIZER: Option<&'static str> = Some(MIGRATE_FINALIZER);
+
+    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
+        let dataset = dataset_of(context, self).await?;
+        let assigned = assignments!(mirror, &self.metadata.uid, Migrate).next();
+        let next = migration::step(&Facts {
+            operation: self,
+            dataset: dataset.as_ref().map(|stored| &stored.object),
+            storages: &mirror.storages,
+            clusters: &mirror.clusters,
+            links: &mirror.links,
+            earlier: earlier_migration(mirror, self),
+            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
+            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            not_served: assignments!(mirror, &self.metadata.uid, Serve)
+                .find_map(|relay| relay.report?.problem.as_ref()),
+            turn: dependencies::turn(mirror, OperationKind::DataMigrate, self).as_ref(),
+            now: context.clock.now(),
+        });
+        let cost = next.status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
+        let plan = Plan::new(Self { status: Some(next.status), ..self.clone() })
+            .assign(next.assignment, Work::Migrate)
+            .assign(next.serving, Work::Serve);
+        let mut plan = Plan { cost, release: next.release, ..plan };
+        let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
+        if let Some(cut_over) = next.cut_over {
+            let status = dataset.status.get_or_insert_default();
+            status.homes = cut_over.homes;
+            status.root = Some(cut_over.version.root);
+            status.digested = cut_over.version.digested;
+            status.files = cut_over.version.totals.files;
+            status.directories = cut_over.version.totals.directories;
+            status.total_bytes = cut_over.version.totals.bytes;
+            plan.change.put(context, &dataset, Some(revision))?;
+        } else if let Some(status) = outside::arrived(&plan.operation, self.phase(), &dataset) {
+            dataset.status = Some(status);
+            plan.change.put(context, &dataset, Some(revision))?;
+        }
+        Ok(plan)
+    }
+
+    fn slots(&self) -> Slots {
+        let Some(plan) = self.status.as_ref().and_then(|status| status.plan.as_ref()) else { return Slots::default() };
+        Slots {
+            clusters: vec![plan.executor.clone()],
+            route: Some((plan.from_cluster.clone(), plan.to_cluster.clone())),
+        }
+    }
+
+    fn dependent(&self) -> Option<Dependent> {
+        self.dataset().map(|(namespace, name)| Dependent::Dataset(DatasetName::new(namespace, name)))
+    }
+
+    /// A running migration pauses while a Link on its route is closed.
+    fn blocked(&self, mirror: &Mirror, now: Timestamp) -> Option<String> {
+        let (from, to) = self
+            .slots()
+            .route
+            .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))?;
+        bandwidth::closed(&mirror.links, &mirror.clusters, (&from, &to), now)
+    }
+}
+
+/// The name of the migration that this one waits for: those of one dataset run one at a time, oldest first.
+fn earlier_migration<'a>(mirror: &'a Mirror, migration: &DataMigrate) -> Option<&'a str> {
+    let (namespace, name) = migration.dataset().filter(|_| !migration.spec.dry_run)?;
+    let mut all = mirror.migrations_of(&DatasetName::new(namespace, name)).into_iter();
+    let first =
+        all.find(|other| !other.spec.dry_run && dependencies::is_due(mirror, OperationKind::DataMigrate, *other))?;
+    (first.metadata.uid != migration.metadata.uid).then_some(&first.metadata.name)
+}

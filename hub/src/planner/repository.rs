@@ -1,0 +1,35 @@
+//! ③⑧ Reconciles a BackupRepository: has an agent list, check or prune it, and follows the report.
+
+use fluvial_model::backup::repository;
+use fluvial_model::desired::Work;
+use fluvial_model::kinds::{BackupRepository, DataBackup};
+
+use super::apply::Change;
+use super::context::PlannerContext;
+use super::mirror::{Mirror, assignments, repository_owner};
+use crate::objects::ObjectError;
+
+pub(super) async fn reconcile(context: &PlannerContext, mirror: &Mirror, name: &str) -> Result<(), ObjectError> {
+    let owner = repository_owner(name);
+    let (mut change, mut work) = (Change::default(), None);
+    if let Some(current) = mirror.repositories.get(name) {
+        let assigned = assignments!(mirror, &owner, Repository).next();
+        let backups = mirror.operations.of_kind::<DataBackup>().filter(|backup| backup.spec.repository == name);
+        let next = repository::step(&repository::Facts {
+            repository: &current.value,
+            clusters: &mirror.clusters,
+            last_backup: backups.filter_map(|backup| backup.status.as_ref()?.operation.finished_time).max(),
+            assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
+            report: assigned.as_ref().and_then(|assigned| assigned.report),
+            now: context.clock.now(),
+        });
+        if next.status != current.value.status.clone().unwrap_or_default() {
+            let updated = BackupRepository { status: Some(next.status), ..current.value.clone() };
+            change.put(context, &updated, Some(current.revision))?;
+        }
+        work = next.assignment.map(|(cluster, work)| (cluster, Work::Repository(work)));
+    }
+    change.set_work(mirror, &owner, work.as_slice())?;
+    change.commit(context).await?;
+    Ok(())
+}
