@@ -51,6 +51,9 @@ pub struct AdmittedHub {
     /// It shall be a member no more.
     #[serde(default)]
     pub leaving: bool,
+    /// A removal that has not begun by this time is cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removal_deadline: Option<Timestamp>,
 }
 
 /// The key of an admitted hub.
@@ -243,7 +246,13 @@ impl Joins {
             .ok()
             .and_then(|text| text.parse().ok())
             .ok_or_else(|| Status::internal(format!("{NEXT_HUB_KEY} holds no number")))?;
-        let hub = AdmittedHub { id, address: address.to_owned(), token: token.to_owned(), leaving: false };
+        let hub = AdmittedHub {
+            id,
+            address: address.to_owned(),
+            token: token.to_owned(),
+            leaving: false,
+            removal_deadline: None,
+        };
         let hub = serde_json::to_vec(&hub).map_err(unavailable)?;
         let mut writes = Txn::replace(NEXT_HUB_KEY, counter.mod_revision, (id + 1).to_string().into_bytes());
         writes.compares.push(Compare::Absent { key: hub_key(id) });

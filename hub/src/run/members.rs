@@ -4,13 +4,17 @@
 //! then adds it: it learns first, then votes (over etcd a hub takes its place by itself). A hub that shall leave is
 //! removed, and then its certificates are revoked and it is forgotten, in one transaction; in this order, because a store of two hubs needs both to remove one. A leader
 //! that leaves hands over first: the next one sees it off.
+//!
+//! Invariant: a removal begins before its deadline or is cancelled, and only while a majority of the remaining voters answers.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use fluvial_certs::Identity;
-use fluvial_model::store::{Op, Txn};
+use fluvial_model::store::{Op, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, MembershipError, Role, Store as _, StoreError};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use thiserror::Error;
 
 use super::HubStore;
@@ -74,13 +78,21 @@ async fn once(
     let members: HashMap<_, _> = store.members().into_iter().map(|m| (m.id, m.role)).collect();
     let hubs = admitted_hubs(objects, Consistency::Stale).await?;
     let mut first_error = None;
-    let leaves = hubs.iter().any(|hub| hub.id == own && hub.leaving);
+    let mut leaves = false;
     for hub in hubs {
+        let is_safe = hub.leaving && quorum_remains(own, hub.id, store, dialler).await;
+        // Earlier versions stored no deadline: nobody is waiting for such a removal any more.
+        let is_overdue = hub.removal_deadline.is_none_or(|deadline| deadline <= clock.now());
         let change = match (hub.leaving, members.get(&hub.id)) {
             (false, Some(Role::Voter)) => Ok(()),
             (false, _) if store.admits_itself() => Ok(()),
             (false, _) => add(store, dialler, &hub).await,
-            (true, _) if hub.id == own => Ok(()),
+            (true, Some(_)) if is_overdue => cancel_removal(objects, clock, &hub).await,
+            (true, Some(_)) if !is_safe => Ok(()),
+            (true, _) if hub.id == own => {
+                leaves = true;
+                Ok(())
+            }
             (true, member) => remove(store, objects, clock, &hub, member.is_some()).await,
         };
         // One hub that is away does not keep out the next.
@@ -93,6 +105,44 @@ async fn once(
         store.hand_over(HAND_OVER).await;
     }
     first_error.map_or(Ok(()), Err)
+}
+
+/// Whether a majority of the voters other than `leaving` answers. Without one, the change of membership would stop all writes
+/// halfway, and complete whenever the missing hubs came back.
+async fn quorum_remains(own: u64, leaving: u64, store: &HubStore, dialler: &Dialler) -> bool {
+    if store.admits_itself() {
+        return true;
+    }
+    let voters = store.members().into_iter().filter(|member| member.role == Role::Voter && member.id != leaving);
+    let mut probes = FuturesUnordered::new();
+    for voter in voters {
+        probes.push(async move { voter.id == own || dialler.probe(voter.id, &voter.address).await.is_ok() });
+    }
+    let mut missing = probes.len() / 2 + 1;
+    while missing > 0 {
+        let Some(answered) = probes.next().await else { return false };
+        missing -= usize::from(answered);
+    }
+    true
+}
+
+async fn cancel_removal(objects: &Objects, clock: &SharedClock, hub: &AdmittedHub) -> Result<(), MemberError> {
+    let key = hub_key(hub.id);
+    let Some(stored) = objects.store.get(&key, Consistency::Linearizable).await? else { return Ok(()) };
+    let corrupt = |_| StoreError::Corrupt { what: format!("the hub at {key}") };
+    if serde_json::from_slice::<AdmittedHub>(&stored.value).map_err(corrupt)? != *hub {
+        // Requested again, with a new deadline.
+        return Ok(());
+    }
+    let stays = AdmittedHub { leaving: false, removal_deadline: None, ..hub.clone() };
+    let value = serde_json::to_vec(&stays).map_err(corrupt)?;
+    let mut txn = Txn::replace(key, stored.mod_revision, value);
+    let act = Act::of_fleet("cancel", "hubs", &hub.id.to_string());
+    txn.audit.push(Origin::system("members").entry(&act, 200, clock.now()));
+    if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
+        tracing::warn!(id = hub.id, "the removal of a hub could not begin before its deadline and is cancelled");
+    }
+    Ok(())
 }
 
 async fn add(store: &HubStore, dialler: &Dialler, hub: &AdmittedHub) -> Result<(), MemberError> {

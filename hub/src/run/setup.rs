@@ -102,8 +102,13 @@ pub(super) async fn fill_store(objects: Objects, record: HubRecord, clock: Share
 }
 
 async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) -> Result<(), FillError> {
-    let own =
-        AdmittedHub { id: record.node_id, address: record.advertise.clone(), token: String::new(), leaving: false };
+    let own = AdmittedHub {
+        id: record.node_id,
+        address: record.advertise.clone(),
+        token: String::new(),
+        leaving: false,
+        removal_deadline: None,
+    };
     let own = serde_json::to_vec(&own).map_err(FillError::Encode)?;
     ensure_defaults(objects, &**clock).await.map_err(FillError::Defaults)?;
     ensure_roles(objects, &**clock).await.map_err(FillError::Defaults)?;

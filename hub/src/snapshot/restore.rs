@@ -239,7 +239,13 @@ impl Restoring {
             first: false,
             etcd: None,
         };
-        let own = AdmittedHub { id: hub, address: self.advertise, token: String::new(), leaving: false };
+        let own = AdmittedHub {
+            id: hub,
+            address: self.advertise,
+            token: String::new(),
+            leaving: false,
+            removal_deadline: None,
+        };
         let recovery = Recovery { settle_seconds: options.settle.as_secs(), until: None };
         self.seeding.put(&hub_key(hub), &to_json(&own)?)?;
         self.seeding.put(NEXT_HUB_KEY, (hub + 1).to_string().as_bytes())?;

@@ -1,7 +1,9 @@
 //! The fleet of hubs: who belongs to it, and leaving it.
 
+use std::time::Duration;
+
 use axum::Extension;
-use axum::extract::{Path, State};
+use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::store::{Txn, TxnOutcome};
@@ -9,9 +11,13 @@ use fluvial_raft::Consistency;
 use serde_json::json;
 
 use super::ViewsState;
+use crate::api::options::Options;
 use crate::api::status::ApiError;
 use crate::audit::{Act, Origin};
 use crate::enrol::join::{AdmittedHub, admitted_hubs, hub_key};
+
+/// How long a removal may take to begin, unless the request says otherwise.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `GET hubs`. `changing`: a change of who votes is half done.
 pub(super) async fn list(State(state): State<ViewsState>) -> Response {
@@ -30,12 +36,21 @@ pub(super) async fn list(State(state): State<ViewsState>) -> Response {
     axum::Json(list).into_response()
 }
 
-/// `DELETE hubs/ID`: the leader removes the hub from the fleet and revokes its certificates, soon after this answers.
+/// `DELETE hubs/ID?timeoutSeconds=`: the leader removes the hub from the fleet and revokes its certificates. It begins
+/// before the `deadline` in the answer, or never.
 pub(super) async fn leave(
     State(state): State<ViewsState>,
     origin: Option<Extension<Origin>>,
     Path(id): Path<u64>,
+    RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
+    let timeout = Options::parse(query.as_deref())?.timeout()?.unwrap_or(REMOVAL_TIMEOUT);
+    let deadline = state.issuer.clock.now().checked_add(timeout).map_err(|_| {
+        ApiError::BadRequest(format!(
+            "timeoutSeconds {} is too long: it must end before the year 9999",
+            timeout.as_secs()
+        ))
+    })?;
     let key = hub_key(id);
     let hubs = admitted_hubs(&state.objects, Consistency::Linearizable).await?;
     let stays = |other: u64| other != id && hubs.iter().any(|hub| hub.id == other && !hub.leaving);
@@ -57,13 +72,15 @@ pub(super) async fn leave(
     let unreadable = |error: serde_json::Error| ApiError::Internal { message: error.to_string() };
     let mut hub: AdmittedHub = serde_json::from_slice(&stored.value).map_err(unreadable)?;
     hub.leaving = true;
+    hub.removal_deadline = Some(deadline);
     let value = serde_json::to_vec(&hub).map_err(unreadable)?;
     let Extension(origin) = origin.unwrap_or_default();
     let act = Act::of_fleet("delete", "hubs", &id.to_string());
     let objects = state.objects.recorded(&origin, act, 202, &state.issuer.clock);
     match objects.store.txn(Txn::replace(key, stored.mod_revision, value)).await? {
         TxnOutcome::Committed { .. } => {
-            Ok((StatusCode::ACCEPTED, axum::Json(json!({ "id": id, "leaving": true }))).into_response())
+            Ok((StatusCode::ACCEPTED, axum::Json(json!({ "id": id, "leaving": true, "deadline": deadline })))
+                .into_response())
         }
         TxnOutcome::Conflict { .. } => Err(ApiError::Unavailable {
             message: format!("hub {id} was changed at the same time: try again"),

@@ -11,6 +11,7 @@ use tonic::Code;
 use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 use super::session::{Agent, assign, register};
 use crate::enrol::TokenRequest;
+use crate::enrol::join::{admitted_hubs, hub_key};
 use crate::run::{JoinOptions, RunError, admin_kubeconfig, join};
 
 async fn another(first: &TestHub, id: u64) -> TestHub {
@@ -136,6 +137,21 @@ async fn agents_are_served_after_the_first_of_three_hubs_is_gone() {
     let assigned = assign(&two, "alpha", "one", None).await;
     let told = agent.assign().await;
     assert_eq!((told.id, told.generation), assigned);
+
+    // Removing a live hub now would leave one of two. That is not begun, and not kept for later either.
+    let path = "/apis/fluvial.io/v1alpha1/hubs/3?timeoutSeconds=2";
+    let (status, answer) = two.rest(Some(&user()), "DELETE", path, Value::Null).await;
+    assert_eq!(status, StatusCode::ACCEPTED);
+    assert!(serde_json::from_slice::<Value>(&answer).unwrap()["deadline"].is_string());
+    let cancelled = || async {
+        let hubs = admitted_hubs(two.hub.objects(), Consistency::Linearizable).await.ok()?;
+        (hubs.iter().filter(|hub| !hub.leaving).count() == 3).then_some(())
+    };
+    eventually("the removal is cancelled", cancelled).await;
+    // So is one that an earlier version left pending, although it could be carried out.
+    two.put(&hub_key(1), br#"{"id": 1, "address": "", "leaving": true}"#.to_vec()).await;
+    eventually("the old removal is cancelled", cancelled).await;
+    voters(&two, 3).await;
     three.hub.shutdown().await;
     two.hub.shutdown().await;
 }
