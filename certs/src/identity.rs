@@ -242,6 +242,12 @@ impl Identity {
         }
     }
 
+    /// Whether a hub renews this identity's certificate after it has expired. Hubs issue their own, pods join again, and a
+    /// user's certificate is meant to end.
+    pub fn has_grace_period(&self) -> bool {
+        matches!(self, Self::Cluster { .. } | Self::Node { .. })
+    }
+
     /// The groups of a user; empty for the others.
     pub fn groups(&self) -> &[String] {
         match self {

@@ -37,6 +37,9 @@ pub struct Peer {
     pub address: SocketAddr,
     /// What its certificate says, if it showed one.
     pub verified: Option<Arc<Verified>>,
+    /// Set in place of `verified` if the certificate is genuine but had expired at the handshake. Such a connection has the
+    /// limits of an unauthenticated one, and is good for a renewal only.
+    pub expired: Option<Arc<Verified>>,
     /// Set by the front once a request proved by itself who is there: the connection may then last without a certificate.
     pub known: Arc<AtomicBool>,
 }

@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::bundle::Bundle;
+use crate::identity::TrustDomain;
 use crate::tls::{self, Error};
 
 /// Everything that belongs to one generation of credentials.
@@ -33,6 +34,8 @@ pub struct Current {
 pub struct Reloadable {
     current: ArcSwap<Current>,
     client_alpn: &'static [&'static [u8]],
+    /// Set on hubs: the trust domain whose expired agents and nodes may connect to renew.
+    renews: Option<TrustDomain>,
 }
 
 impl Reloadable {
@@ -41,8 +44,23 @@ impl Reloadable {
     /// # Errors
     /// As [`tls::server_config`].
     pub fn new(bundle: Bundle, client_alpn: &'static [&'static [u8]]) -> Result<Self, Error> {
-        let current = build(bundle, client_alpn)?;
-        Ok(Self { current: ArcSwap::from_pointee(current), client_alpn })
+        let current = build(bundle, client_alpn, None)?;
+        Ok(Self { current: ArcSwap::from_pointee(current), client_alpn, renews: None })
+    }
+
+    /// A hub's credentials: its listener also accepts expired agents and nodes, as [`crate::listen::Peer::expired`].
+    ///
+    /// # Errors
+    /// As [`tls::server_config`].
+    pub fn for_hub(bundle: Bundle, trust_domain: TrustDomain) -> Result<Self, Error> {
+        let client_alpn = &[tls::ALPN_H2];
+        let current = build(bundle, client_alpn, Some(&trust_domain))?;
+        Ok(Self { current: ArcSwap::from_pointee(current), client_alpn, renews: Some(trust_domain) })
+    }
+
+    /// Whether a handshake can succeed with an expired client certificate.
+    pub(crate) fn accepts_expired(&self) -> bool {
+        self.renews.is_some()
     }
 
     /// Puts another bundle in force and returns its generation. On an error the old one stays.
@@ -50,7 +68,7 @@ impl Reloadable {
     /// # Errors
     /// As [`tls::server_config`].
     pub fn replace(&self, bundle: Bundle) -> Result<u64, Error> {
-        let new = build(bundle, self.client_alpn)?;
+        let new = build(bundle, self.client_alpn, self.renews.as_ref())?;
         let old = self.current.rcu(|old| Current { generation: old.generation + 1, ..new.clone() });
         Ok(old.generation + 1)
     }
@@ -76,8 +94,8 @@ impl Reloadable {
     }
 }
 
-fn build(bundle: Bundle, client_alpn: &[&[u8]]) -> Result<Current, Error> {
-    let server = Arc::new(tls::server_config(&bundle)?);
+fn build(bundle: Bundle, client_alpn: &[&[u8]], renews: Option<&TrustDomain>) -> Result<Current, Error> {
+    let server = Arc::new(tls::server_config_with(&bundle, renews)?);
     let client = Arc::new(tls::client_config(Some(&bundle), bundle.roots(), client_alpn)?);
     Ok(Current { generation: 1, bundle: Arc::new(bundle), server, client })
 }

@@ -8,6 +8,9 @@ use jiff::Timestamp;
 /// Part of the half life by which the moment is moved either way.
 const SPREAD: f64 = 0.10;
 
+/// How long after its expiry the certificate of an agent or a node can still be renewed, by default.
+pub const GRACE_PERIOD: Duration = Duration::from_secs(30 * 86_400);
+
 /// When to renew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {

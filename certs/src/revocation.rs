@@ -64,11 +64,13 @@ impl Denied {
         {
             return Err(Revoked::Replaced { id });
         }
+        // A hub issues its own certificates, so the date of one proves nothing; and hub ids are never reused.
+        let is_hub = matches!(leaf.identity, Identity::Hub { .. });
         // Whoever denies a cluster denies its nodes, and its pods.
         let whole = leaf.identity.cluster().map(|cluster| Identity::Cluster { name: cluster.to_owned() }.path());
         for identity in std::iter::once(leaf.identity.path()).chain(whole) {
             if let Some(&until) = self.identities.get(&identity)
-                && leaf.issued_at <= until
+                && (is_hub || leaf.issued_at <= until)
             {
                 let identity = leaf.identity.path();
                 return Err(Revoked::Identity { identity, issued_at: leaf.issued_at, until });
@@ -165,6 +167,15 @@ mod tests {
         assert_eq!(list.check(&hub(99, 1_000_000)), Err(Revoked::Replaced { id: 99 }));
         assert_eq!(list.check(&hub(100, 0)), Ok(()));
         assert_eq!(list.check(&leaf("a", 0)), Ok(()));
+    }
+
+    #[test]
+    fn a_removed_hub_stays_denied_after_it_renews_its_own_certificate() {
+        let list = DenyList::default();
+        list.deny_identity(&Identity::Hub { id: 2 }, at(100));
+        let later = |id| testing::verified(&Identity::Hub { id }, at(3 * 86_400));
+        assert!(list.check(&later(2)).is_err());
+        assert_eq!(list.check(&later(3)), Ok(()));
     }
 
     #[test]

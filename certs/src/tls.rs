@@ -9,13 +9,16 @@
 //! handshake fails before the first application byte, so a token is never shown to the wrong hub.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::CryptoProvider;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, OtherError, RootCertStore, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, OtherError, RootCertStore, ServerConfig,
+    SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
@@ -62,12 +65,22 @@ pub struct PinMismatch {
 /// # Errors
 /// Credentials or roots that rustls cannot use.
 pub fn server_config(bundle: &Bundle) -> Result<ServerConfig, Error> {
+    server_config_with(bundle, None)
+}
+
+/// As [`server_config`]; expired agents and nodes of the trust domain `renews` also complete the handshake. The listener
+/// never treats those as authenticated ([`crate::listen::Peer::expired`]).
+pub(crate) fn server_config_with(bundle: &Bundle, renews: Option<&TrustDomain>) -> Result<ServerConfig, Error> {
     let provider = provider();
     let roots = Arc::new(root_store(bundle.roots())?);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
         .allow_unauthenticated()
         .build()
         .map_err(Error::Verifier)?;
+    let verifier: Arc<dyn ClientCertVerifier> = match renews.cloned() {
+        Some(trust_domain) => Arc::new(AllowExpired { strict: verifier, trust_domain, provider: provider.clone() }),
+        None => verifier,
+    };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(VERSIONS)
         .map_err(Error::Versions)?
@@ -220,6 +233,45 @@ macro_rules! signatures_of_provider {
             self.provider.signature_verification_algorithms.supported_schemes()
         }
     };
+}
+
+/// Verifies an expired certificate of an agent or a node as of its last valid second. Issuer, purpose and possession of the
+/// key are checked as for any other. The grace period is checked per request, where a refusal can give its reason.
+#[derive(Debug)]
+struct AllowExpired {
+    strict: Arc<dyn ClientCertVerifier>,
+    trust_domain: TrustDomain,
+    provider: Arc<CryptoProvider>,
+}
+
+impl ClientCertVerifier for AllowExpired {
+    fn client_auth_mandatory(&self) -> bool {
+        self.strict.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.strict.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        self.strict.verify_client_cert(end_entity, intermediates, now).or_else(|error| {
+            let expired_at = Identity::from_leaf(end_entity, &self.trust_domain)
+                .ok()
+                .filter(|leaf| leaf.identity.has_grace_period())
+                .and_then(|leaf| u64::try_from(leaf.not_after.as_second()).ok())
+                .filter(|not_after| *not_after < now.as_secs())
+                .ok_or(error)?;
+            let last_valid = UnixTime::since_unix_epoch(Duration::from_secs(expired_at));
+            self.strict.verify_client_cert(end_entity, intermediates, last_valid)
+        })
+    }
+
+    signatures_of_provider!();
 }
 
 /// Trusts the authority in the presented chain whose key has the pin.

@@ -6,7 +6,7 @@
 //!
 //! Invariants: the store holds hashes of tokens, never tokens; a token is consumed by the same transaction that makes
 //! the Cluster object or gives out the hub's number, so neither happens without the other; a certificate is issued only
-//! for the identity that a token or a valid certificate proves.
+//! for the identity that a token proves, or a certificate that is valid or in its grace period.
 //!
 //! Deliberately absent: who may ask for tokens (the API's rules).
 

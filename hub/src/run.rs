@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::authority::LEAF_LIFETIME;
+use fluvial_certs::renewal::GRACE_PERIOD;
 use fluvial_certs::{DenyList, tls};
 use fluvial_proto::v1::agent_service_server::AgentServiceServer;
 use fluvial_proto::v1::hub_service_server::HubServiceServer;
@@ -157,6 +158,8 @@ pub struct HubConfig {
     pub log: LogLimits,
     /// How long a certificate that it makes is good for, its own among them; each is renewed at half its life.
     pub certificate_lifetime: Duration,
+    /// How long after its expiry the certificate of an agent or a node is still renewed.
+    pub certificate_grace_period: Duration,
     /// In place of what the data directory says of etcd.
     pub etcd: Option<EtcdOptions>,
     /// The password of the user there, in place of the one in its file.
@@ -191,6 +194,7 @@ impl HubConfig {
             plans: true,
             log: LogLimits::default(),
             certificate_lifetime: LEAF_LIFETIME,
+            certificate_grace_period: GRACE_PERIOD,
             etcd: None,
             etcd_password: None,
         }
@@ -314,7 +318,8 @@ impl Hub {
             let services = Services { grpc, rest };
             let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
             let rights = Rights::default();
-            let server = server::serve(listener, guard, services, rights.clone(), notes.clone(), clock.clone())
+            let grace = config.certificate_grace_period;
+            let server = server::serve(listener, guard, services, rights.clone(), notes.clone(), clock.clone(), grace)
                 .map_err(|source| RunError::Listen { address: record.listen.to_string(), source })?;
 
             let cancel = CancellationToken::new();

@@ -8,10 +8,12 @@
 //! Deliberately absent: what the services do.
 
 pub mod access;
+mod expired;
 mod front;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use fluvial_seams::Listener;
 
@@ -31,7 +33,8 @@ pub struct Services {
     pub rest: axum::Router,
 }
 
-/// Serves `services` on `listener`, to those who have `rights`; what is refused, and when, is told to `notes`.
+/// Serves `services` on `listener`, to those who have `rights`; what is refused, and when, is told to `notes`. Expired
+/// certificates can be renewed for `grace_period`.
 ///
 /// # Errors
 /// If the listener has no address.
@@ -42,6 +45,7 @@ pub fn serve(
     rights: Rights,
     notes: Notes,
     clock: SharedClock,
+    grace_period: Duration,
 ) -> io::Result<RunningServer> {
     let front = front::Front {
         guard: guard.clone(),
@@ -50,6 +54,7 @@ pub fn serve(
         notes,
         providers: Arc::default(),
         clock,
+        grace_period,
     };
     fluvial_certs::listen::serve(listener, guard, Arc::new(front), MAX_CONNECTIONS)
 }

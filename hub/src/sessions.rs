@@ -228,8 +228,7 @@ impl AgentService for Sessions {
         let issuer = &self.context.issuer;
         let csr = issuer.read(&request.get_ref().csr)?;
         self.is_member(&name).await?;
-        let origin = origin(&request);
-        let certificate = issuer.issue(&csr, &Identity::Cluster { name }, None, &origin).await?;
+        let certificate = issuer.renew(&csr, &request).await?;
         Ok(Response::new(v1::RenewResponse { certificate, ca: issuer.roots() }))
     }
 

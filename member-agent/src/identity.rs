@@ -33,6 +33,8 @@ pub enum Error {
     Bundle(#[source] fluvial_certs::bundle::Error),
     #[error("use agent certificate")]
     Leaf(#[source] fluvial_certs::identity::Error),
+    #[error("use agent certificate: it is for {found}, expected {expected}")]
+    OtherIdentity { found: String, expected: String },
 }
 
 /// Who this agent is and whom it calls: `agent.json`.
@@ -139,12 +141,16 @@ impl DataDir {
         Ok(key)
     }
 
-    /// Puts a certificate and its roots together with the key, and writes them once they fit.
+    /// Puts a certificate and its roots together with the key, and writes them once they fit and are for `agent`.
     ///
     /// # Errors
     /// When they do not belong together or cannot be written; nothing is replaced then.
-    pub fn set_certificate(&self, certificate: &str, ca: &str) -> Result<Bundle, Error> {
+    pub fn set_certificate(&self, agent: &AgentFile, certificate: &str, ca: &str) -> Result<Bundle, Error> {
         let bundle = Bundle::new(certificate, &self.key()?, ca).map_err(Error::Bundle)?;
+        let (found, expected) = (verified(&bundle, &agent.trust_domain)?.identity, agent.identity());
+        if found != expected {
+            return Err(Error::OtherIdentity { found: found.path(), expected: expected.path() });
+        }
         // Roots first: during a rotation the new ones hold the old one too, so either certificate fits them.
         files::write_public(&self.file("ca.pem"), ca).map_err(Error::File)?;
         files::write_public(&self.file("cert.pem"), certificate).map_err(Error::File)?;
@@ -169,4 +175,32 @@ impl DataDir {
 pub fn verified(bundle: &Bundle, trust_domain: &str) -> Result<Verified, Error> {
     let trust_domain = TrustDomain::new(trust_domain).map_err(Error::Leaf)?;
     bundle.verified(&trust_domain).map_err(Error::Leaf)
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_certs::Authority;
+    use fluvial_certs::authority::LEAF_LIFETIME;
+    use jiff::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_for_another_identity_replaces_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(folder.path()).unwrap();
+        let agent = r#"{"cluster": "a", "trust_domain": "one.test", "hubs": [], "instance": "i"}"#;
+        let agent: AgentFile = serde_json::from_str(agent).unwrap();
+        let offer = |domain: &str, cluster: &str| {
+            let (now, identity) = (Timestamp::now(), Identity::Cluster { name: cluster.into() });
+            let authority = Authority::generate(TrustDomain::new(domain).unwrap(), now).unwrap();
+            let leaf = authority.issue_for_key(&dir.key().unwrap(), &identity, &[], now, LEAF_LIFETIME).unwrap();
+            dir.set_certificate(&agent, &leaf.cert_pem, &authority.cert_pem())
+        };
+        let good = offer("one.test", "a").unwrap();
+        assert!(matches!(offer("one.test", "b"), Err(Error::OtherIdentity { .. })));
+        assert!(matches!(offer("other.test", "a"), Err(Error::Leaf(_))));
+        let stored = dir.bundle().unwrap();
+        assert_eq!((stored.chain(), stored.roots()), (good.chain(), good.roots()));
+    }
 }

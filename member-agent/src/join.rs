@@ -191,18 +191,14 @@ fn settle(
     if pin.is_some_and(|pin| pin.find_in(&roots).is_none()) {
         return Err(wrong("the pinned authority is not among its roots"));
     }
-    let bundle = dir.set_certificate(&answer.certificate, &answer.ca).map_err(Error::Identity)?;
-    let leaf = identity::verified(&bundle, &answer.trust_domain).map_err(Error::Identity)?;
     let member = member.or_else(|| known.as_ref().and_then(|known| known.member.clone()));
     let instance = known.map_or_else(|| uuid::Uuid::new_v4().to_string(), |known| known.instance);
-    let JoinResponse { cluster, trust_domain, hubs, dataset, namespace, .. } = answer;
+    let JoinResponse { cluster, trust_domain, hubs, dataset, namespace, certificate, ca, .. } = answer;
     let reads = if dataset.is_empty() { Ok(None) } else { serde_json::from_slice(&dataset).map(Some) };
     let reads = reads.map_err(|_| wrong("its dataset cannot be read"))?;
     let claims_of = Some(namespace).filter(|namespace| !namespace.is_empty());
     let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads, claims_of };
-    if leaf.identity != agent.identity() {
-        return Err(wrong("its certificate is for somebody else"));
-    }
+    dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
     dir.set_agent(&agent).map_err(Error::Identity)?;
     Ok(Joined { cluster: agent.cluster, trust_domain: agent.trust_domain, hubs: agent.hubs })
 }

@@ -11,6 +11,7 @@
 mod ask;
 mod home;
 pub mod pause;
+mod rejoin;
 mod renew;
 mod session;
 
@@ -88,6 +89,8 @@ pub(crate) enum Lost {
     Homeless,
     #[error("hold session: use ledger")]
     Ledger(#[source] ledger::Error),
+    #[error("replace the expired certificate")]
+    Renewal(#[source] renew::Error),
 }
 
 /// How a session ended without a fault.
@@ -135,10 +138,7 @@ impl Uplink {
                 break;
             };
             let started = Instant::now();
-            let ended = match self.agent.node {
-                None => Box::pin(session::hold(&mut self, &address)).await,
-                Some(_) => Box::pin(self.hold_as_node()).await,
-            };
+            let ended = Box::pin(self.attempt(&address)).await;
             self.channel.send_replace(None);
             let pause = match ended {
                 Ok(Ended::Stop) => break,
@@ -159,6 +159,31 @@ impl Uplink {
             }
         }
         self.state.send_replace(UplinkState::Stopped);
+    }
+
+    /// One session, preceded by a renewal if the certificate has expired.
+    async fn attempt(&mut self, hub: &str) -> Result<Ended, Lost> {
+        if renew::has_expired(self) {
+            match self.cancel.run_until_cancelled(Box::pin(self.renew_expired(hub))).await {
+                Some(renewed) => renewed?,
+                None => return Ok(Ended::Stop),
+            }
+        }
+        match self.agent.node {
+            None => Box::pin(session::hold(self, hub)).await,
+            Some(_) => Box::pin(self.hold_as_node()).await,
+        }
+    }
+
+    async fn renew_expired(&self, hub: &str) -> Result<(), Lost> {
+        let channel = match self.agent.node {
+            None => Some(connect::connect(hub, self.credentials.client_config()).await.map_err(Lost::Connect)?),
+            Some(_) => None,
+        };
+        renew::renew(self, channel).await.map_err(|error| match error {
+            renew::Error::Hub(status) => Lost::Refused(status),
+            other => Lost::Renewal(other),
+        })
     }
 
     /// A session with the agent of the cluster.
@@ -185,7 +210,8 @@ impl Uplink {
                     hub = address,
                     error,
                     "this agent's certificate is not accepted; the cache goes on serving. \
-                    If that is not wanted: create a token with `fluvial token create` and join again"
+                    To join again: {}",
+                    rejoin::instructions(self)
                 );
                 self.state.send_replace(UplinkState::Revoked { message });
                 pause::spread(REVOKED_PAUSE, rand::random())
@@ -208,6 +234,14 @@ impl Uplink {
             }
             _ => {
                 tracing::warn!(hub = address, error, "no session with the hub");
+                // Hubs with a new authority cannot explain themselves: the handshake fails. Logged less and less often.
+                if failures >= PATIENT_AFTER && failures.is_power_of_two() && renew::has_expired(self) {
+                    tracing::warn!(
+                        "the certificate has expired and will be renewed when a hub answers. Only if the hubs' \
+                         authority was replaced meanwhile: {}",
+                        rejoin::instructions(self)
+                    );
+                }
                 self.state.send_replace(UplinkState::Connecting);
                 pause::after(failures, rand::random())
             }

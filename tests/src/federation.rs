@@ -41,6 +41,8 @@ pub struct Up {
     folder: TempDir,
     arguments: Vec<String>,
     process: Option<Process>,
+    /// Added to its environment from the next [`Up::run`] on.
+    pub environment: Vec<(String, String)>,
     /// The line that it printed when it was ready.
     pub ready: Value,
     pub api: Api,
@@ -58,6 +60,8 @@ pub struct Federation {
     hub_arguments: Vec<String>,
     /// What the environment of a hub has beside that of the test.
     pub hub_environment: BTreeMap<usize, Vec<(String, String)>>,
+    /// Added to the environment of every member and node.
+    pub agent_environment: Vec<(String, String)>,
     /// What every `hub init` and `hub join` is given beside its folder and address.
     made_with: Vec<String>,
     /// What every `member run` is given beside its folder and name.
@@ -213,7 +217,7 @@ impl Up {
             format!("127.0.0.1:{}", free_port()),
         ];
         let api = Api { kubeconfig: folder.path().join("data/kubeconfig") };
-        let mut up = Self { folder, arguments, process: None, ready: Value::Null, api };
+        let mut up = Self { folder, arguments, process: None, environment: Vec::new(), ready: Value::Null, api };
         up.run();
         up
     }
@@ -225,6 +229,7 @@ impl Up {
         let stderr = File::options().create(true).append(true).open(&log).expect("a log file can be written");
         let mut child = Command::new(fluvial_bin())
             .args(&self.arguments)
+            .envs(self.environment.clone())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(stderr)
@@ -352,6 +357,7 @@ impl Federation {
             made_with: owned(made_with),
             member_arguments: Vec::new(),
             hub_environment: BTreeMap::new(),
+            agent_environment: Vec::new(),
             urls: Vec::new(),
             host: "127.0.0.1".to_owned(),
         }
@@ -552,7 +558,8 @@ impl Federation {
         command
             .args(["member", "run", "--node-name", name, "--data-dir"])
             .arg(self.member_dir(name))
-            .args(&self.member_arguments);
+            .args(&self.member_arguments)
+            .envs(self.agent_environment.clone());
         let process = Process::start(&mut command, &self.folder.path().join(format!("member-{name}.log")));
         self.members.insert(name.to_owned(), process);
     }
@@ -586,6 +593,7 @@ impl Federation {
     pub fn run_node(&mut self, name: &str) {
         let mut command = Command::new(fluvial_bin());
         command.args(["node", "run", "--listen", "127.0.0.1:0", "--data-dir"]).arg(self.node_dir(name));
+        command.envs(self.agent_environment.clone());
         let process = Process::start(&mut command, &self.folder.path().join(format!("node-{name}.log")));
         self.nodes.insert(name.to_owned(), process);
     }

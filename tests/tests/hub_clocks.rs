@@ -1,5 +1,7 @@
 //! Hubs whose wall clocks jump an hour, to and fro: one of them, the leader, all of them.
 
+mod certificate_expiry;
+
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_tests::clock::Clock;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_seams::{Listener, Stream};
+use jiff::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio_rustls::rustls::server::Acceptor as ClientHello;
@@ -170,7 +171,7 @@ async fn handshake(
 /// Who is at the other end; nothing if it showed a certificate that says nothing we know.
 pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, guard: &Guard) -> Option<Peer> {
     let Some(leaf) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) else {
-        return Some(Peer { address, verified: None, known: Arc::default() });
+        return Some(Peer { address, verified: None, expired: None, known: Arc::default() });
     };
     match Identity::from_leaf(leaf, &guard.trust_domain) {
         // One that was revoked is let in to be told so, request by request.
@@ -180,7 +181,10 @@ pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, guard: &
                 debug!(%address, "the authority of this certificate went during the handshake");
                 return None;
             }
-            Some(Peer { address, verified: Some(Arc::new(verified)), known: Arc::default() })
+            let is_expired = guard.credentials.accepts_expired() && verified.not_after < Timestamp::now();
+            let leaf = Some(Arc::new(verified));
+            let (verified, expired) = if is_expired { (None, leaf) } else { (leaf, None) };
+            Some(Peer { address, verified, expired, known: Arc::default() })
         }
         Err(error) => {
             warn!(%address, %error, "connection with a certificate that this trust domain does not issue");

@@ -33,6 +33,8 @@ const REVOKED_LIFE: Duration = Duration::from_secs(5);
 const AGING: Duration = Duration::from_secs(30);
 /// How long requests may go on after the connection's certificate was revoked or has ended.
 const LAST_WORDS: Duration = Duration::from_millis(500);
+/// How often a connection's expiry is compared with the wall clock: timers do not notice a suspend or a clock that was set.
+const CLOCK_CHECK: Duration = Duration::from_secs(30);
 /// How long a client may take to send the head of an HTTP/1 request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most bytes of all headers of one request.
@@ -136,7 +138,11 @@ pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
         return "its certificate was revoked before";
     }
     let mut changed = guard.denied_changed.clone();
-    let expiry = tokio::time::sleep(time_left(verified));
+    let expiry = async {
+        while !time_left(verified).is_zero() {
+            tokio::time::sleep(time_left(verified).min(CLOCK_CHECK)).await;
+        }
+    };
     let revoked = async {
         loop {
             if guard.denied.check(verified).is_err() {

@@ -70,6 +70,9 @@ pub(crate) enum Command {
         /// How long certificates are good for that this hub makes; each is renewed at half its life.
         #[arg(long, default_value = "24h", value_parser = certificate_lifetime)]
         certificate_lifetime: Duration,
+        /// How long after its expiry the certificate of an agent or a node is still renewed; 0 for never.
+        #[arg(long, default_value = "30d", value_parser = grace_period)]
+        certificate_grace_period: Duration,
         /// In place of what the hub was made with: another address or user of the same etcd.
         #[command(flatten)]
         store: StoreArgs,
@@ -96,7 +99,7 @@ pub(crate) enum Command {
     Remove {
         /// Its id or name, as `members` shows them.
         id: String,
-        /// How long to wait until it is out.
+        /// How long to wait until it is out. A removal that has not begun by then is cancelled.
         #[arg(long, default_value = "60s", value_parser = duration)]
         timeout: Duration,
     },
@@ -142,8 +145,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             eprintln!("hub {} may join; start it: fluvial hub run --data-dir {}", record.node_id, data_dir.display());
             Ok(())
         }
-        Command::Run { data_dir, certificate_lifetime, log, store } => {
-            serve(data_dir, certificate_lifetime, log, store).await
+        Command::Run { data_dir, certificate_lifetime, certificate_grace_period, log, store } => {
+            serve(data_dir, certificate_lifetime, certificate_grace_period, log, store).await
         }
         Command::Members { output } => {
             let client = client::connect(kubeconfig).await?;
@@ -184,8 +187,9 @@ fn table(items: &[Value]) -> String {
 
 /// Takes a hub out of the fleet and waits until it is.
 async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
-    client::write(client, Method::DELETE, &format!("{HUBS}/{id}"), None).await?;
-    let deadline = Instant::now() + within;
+    client::write(client, Method::DELETE, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs()), None).await?;
+    // Two more seconds for a removal that began at the last moment.
+    let deadline = Instant::now() + within + Duration::from_secs(2);
     loop {
         match members(client).await {
             Ok(hubs) if !hubs.iter().any(|hub| hub.get("id").and_then(Value::as_u64) == Some(id)) => return Ok(()),
@@ -194,7 +198,10 @@ async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
             Err(failure) => return Err(failure.into()),
         }
         if Instant::now() >= deadline {
-            bail!("hub {id} is still in the fleet after {within:?}; its removal goes on");
+            bail!(
+                "hub {id} is still in the fleet after {within:?}, and its removal is cancelled unless it has already \
+                 begun (see `fluvial hub members`). A majority of the remaining hubs must be running"
+            );
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -207,11 +214,22 @@ fn certificate_lifetime(text: &str) -> Result<Duration, String> {
     if ALLOWED.contains(&lifetime) { Ok(lifetime) } else { Err(format!("\"{text}\" must be from 10s to 365d")) }
 }
 
-async fn serve(data_dir: PathBuf, certificate_lifetime: Duration, log: Log, store: StoreArgs) -> Result<()> {
+fn grace_period(text: &str) -> Result<Duration, String> {
+    if matches!(text, "0" | "0s" | "0m" | "0h" | "0d") { Ok(Duration::ZERO) } else { duration(text) }
+}
+
+async fn serve(
+    data_dir: PathBuf,
+    certificate_lifetime: Duration,
+    certificate_grace_period: Duration,
+    log: Log,
+    store: StoreArgs,
+) -> Result<()> {
     let log = LogLimits { snapshot_after: log.snapshot_after, keep: log.keep_log, ..LogLimits::default() };
     let etcd = store.etcd()?;
     let config = || HubConfig {
         certificate_lifetime,
+        certificate_grace_period,
         log,
         etcd: etcd.clone(),
         etcd_password: password(),

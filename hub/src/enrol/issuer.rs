@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::authority;
+use fluvial_certs::listen::Peer;
 use fluvial_certs::{Csr, Identity, SubjectAltName, csr};
 use fluvial_model::store::Txn;
 use fluvial_raft::{Consistency, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
-use tonic::Status;
+use tonic::{Request, Status};
 
-use super::revocations::{Revocation, RevocationError, revocation_key};
+use super::revocations::{self, Revocation, RevocationError, revocation_key};
 use crate::audit::{Act, Origin};
 use crate::clock::SharedClock;
 use crate::keys::Keys;
@@ -111,6 +112,21 @@ impl Issuer {
         let recorded = self.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
         recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
         Ok(leaf.cert_pem)
+    }
+
+    /// A new certificate, in PEM, for the agent or node that sent `request`.
+    ///
+    /// # Errors
+    /// If its present certificate is revoked, and as [`Self::issue`].
+    pub async fn renew<T>(&self, csr: &Csr, request: &Request<T>) -> Result<String, Status> {
+        let leaf = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_deref());
+        let leaf = leaf.ok_or_else(|| Status::unauthenticated("a renewal needs a client certificate"))?;
+        let certificate = self.issue(csr, &leaf.identity, None, &Origin::of(request.extensions())).await?;
+        // Checked last: the new certificate is dated after every revocation so far, and would escape it.
+        let denied = revocations::concerning(&*self.objects.store, leaf).await;
+        let denied = denied.map_err(|source| IssueError::Store { identity: leaf.identity.path(), source })?;
+        denied.check(leaf).map_err(|revoked| Status::permission_denied(revoked.to_string()))?;
+        Ok(certificate)
     }
 
     /// The certificates of the authorities that everyone trusts, in PEM.

@@ -10,7 +10,6 @@ use fluvial_raft::Consistency;
 use tonic::{Request, Response, Status};
 
 use super::Issuer;
-use crate::audit::Origin;
 use crate::objects::Objects;
 use crate::server::Peer;
 
@@ -28,9 +27,9 @@ impl NodeCalls {
     }
 
     /// The cluster of a node that calls.
-    async fn cluster<T>(&self, request: &Request<T>) -> Result<(Identity, Cluster), Status> {
+    async fn cluster<T>(&self, request: &Request<T>) -> Result<Cluster, Status> {
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
-        let Some(identity @ Identity::Node { cluster, .. }) = peer.map(|verified| &verified.identity) else {
+        let Some(Identity::Node { cluster, .. }) = peer.map(|verified| &verified.identity) else {
             return Err(Status::permission_denied("only the node of a cluster may call this"));
         };
         let found = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await;
@@ -39,7 +38,7 @@ impl NodeCalls {
             Status::unavailable("the store did not answer: try again")
         })?;
         let removed = || Status::permission_denied(format!("cluster \"{cluster}\" was removed: join again"));
-        Ok((identity.clone(), found.ok_or_else(removed)?.object))
+        Ok(found.ok_or_else(removed)?.object)
     }
 }
 
@@ -50,9 +49,8 @@ impl NodeService for NodeCalls {
         request: Request<v1::RenewNodeRequest>,
     ) -> Result<Response<v1::RenewNodeResponse>, Status> {
         let csr = self.issuer.read(&request.get_ref().csr)?;
-        let (identity, _) = self.cluster(&request).await?;
-        let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
-        let certificate = self.issuer.issue(&csr, &identity, None, &origin).await?;
+        self.cluster(&request).await?;
+        let certificate = self.issuer.renew(&csr, &request).await?;
         Ok(Response::new(v1::RenewNodeResponse { certificate, ca: self.issuer.roots() }))
     }
 
@@ -60,7 +58,7 @@ impl NodeService for NodeCalls {
         &self,
         request: Request<v1::FindMemberRequest>,
     ) -> Result<Response<v1::FindMemberResponse>, Status> {
-        let (_, cluster) = self.cluster(&request).await?;
+        let cluster = self.cluster(&request).await?;
         let address = cluster.status.map(|status| status.address).unwrap_or_default();
         Ok(Response::new(v1::FindMemberResponse { address }))
     }

@@ -5,13 +5,16 @@
 //! `/revocations/hubs` holds `{"below": NUMBER}`: hubs with a smaller number belong to what a restore replaced; they hold
 //! the authority's key and could make certificates of any date, so that no time would keep them out.
 //! `/revocations/authority/PIN` holds `{"before": TIME}` too, and denies whatever that authority issued: it was replaced then.
+//!
+//! Invariant: a revocation is never deleted, so it outlives any grace period in which an expired certificate is renewed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::revocation::Denied;
-use fluvial_certs::{DenyList, Identity, SpkiPin};
-use fluvial_model::store::Revision;
+use fluvial_certs::{DenyList, Identity, SpkiPin, Verified};
+use fluvial_model::store::{KeyValue, Revision};
 use fluvial_raft::{Consistency, ListRequest, Store, StoreError};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -115,6 +118,45 @@ fn identity_of(key: &str) -> Result<Identity, RevocationError> {
     identity.ok_or_else(|| RevocationError::Key { key: key.to_owned() })
 }
 
+/// What stored revocations deny.
+fn deny_list(stored: &[KeyValue]) -> Denied {
+    let mut denied = Denied::default();
+    for kv in stored {
+        if kv.key == HUBS_BELOW {
+            match serde_json::from_slice::<HubsBelow>(&kv.value) {
+                Ok(HubsBelow { below }) => denied.hubs_below = below,
+                Err(error) => tracing::error!(%error, "hubs that a restore replaced are not denied"),
+            }
+            continue;
+        }
+        if let Some(pin) = kv.key.strip_prefix(AUTHORITIES) {
+            match SpkiPin::from_hex(pin) {
+                Ok(pin) => _ = denied.authorities.insert(pin),
+                Err(error) => tracing::error!(%error, "an authority that was replaced is not denied"),
+            }
+            continue;
+        }
+        match (identity_of(&kv.key), Revocation::read(&kv.key, &kv.value)) {
+            (Ok(identity), Ok(revocation)) => denied.deny_identity(&identity, revocation.before),
+            (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "a revocation is not in force"),
+        }
+    }
+    denied
+}
+
+/// The revocations that concern the certificate of an agent or a node, by linearizable reads. The list in force on a hub
+/// that has just come back may be weeks old.
+pub(super) async fn concerning(store: &dyn Store, leaf: &Verified) -> Result<Denied, StoreError> {
+    let mut keys = BTreeSet::from([revocation_key(&leaf.identity)]);
+    keys.extend(leaf.identity.cluster().map(|name| revocation_key(&Identity::Cluster { name: name.to_owned() })));
+    keys.extend(leaf.authority.map(|pin| format!("{AUTHORITIES}{}", pin.to_hex())));
+    let mut stored = Vec::new();
+    for key in keys {
+        stored.extend(store.get(&key, Consistency::Linearizable).await?);
+    }
+    Ok(deny_list(&stored))
+}
+
 /// Keeps a deny list equal to the store's, for as long as it is polled.
 pub struct RevocationWatcher {
     store: Arc<dyn Store>,
@@ -138,28 +180,7 @@ impl RevocationWatcher {
         let request =
             ListRequest { prefix: REVOCATIONS.to_owned(), consistency: Consistency::Stale, ..ListRequest::default() };
         let listing = self.store.list(request).await?;
-        let mut denied = Denied::default();
-        for kv in &listing.items {
-            if kv.key == HUBS_BELOW {
-                match serde_json::from_slice::<HubsBelow>(&kv.value) {
-                    Ok(HubsBelow { below }) => denied.hubs_below = below,
-                    Err(error) => tracing::error!(%error, "hubs that a restore replaced are not denied"),
-                }
-                continue;
-            }
-            if let Some(pin) = kv.key.strip_prefix(AUTHORITIES) {
-                match SpkiPin::from_hex(pin) {
-                    Ok(pin) => _ = denied.authorities.insert(pin),
-                    Err(error) => tracing::error!(%error, "an authority that was replaced is not denied"),
-                }
-                continue;
-            }
-            match (identity_of(&kv.key), Revocation::read(&kv.key, &kv.value)) {
-                (Ok(identity), Ok(revocation)) => denied.deny_identity(&identity, revocation.before),
-                (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "a revocation is not in force"),
-            }
-        }
-        self.denied.replace(denied);
+        self.denied.replace(deny_list(&listing.items));
         self.changed.send_modify(|n| *n += 1);
         Ok(listing.revision)
     }

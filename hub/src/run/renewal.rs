@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, due, tls};
+use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, due};
 use jiff::{SignedDuration, Timestamp};
 
 use super::RunError;
@@ -14,8 +14,8 @@ use crate::clock::SharedClock;
 use crate::enrol::issuer::server_names;
 use crate::keys::{Keys, Trust};
 
-/// The longest sleep: a machine that was suspended finds out soon after.
-const LOOK_EVERY: Duration = Duration::from_secs(300);
+/// The longest sleep: after a suspend or a clock jump, nobody can connect until the hub has noticed.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Pause after a renewal that failed, for example because the disk is full.
 const RETRY: Duration = Duration::from_secs(60);
 /// Where in its span around half the life a certificate is renewed at a start.
@@ -72,7 +72,7 @@ impl OwnCertificate {
         lifetime: Duration,
     ) -> Result<Self, RunError> {
         let bundle = usable(&home, &keys.trust(), &record, clock.now(), lifetime, AT_START)?;
-        let credentials = Arc::new(Reloadable::new(bundle, &[tls::ALPN_H2]).map_err(RunError::Tls)?);
+        let credentials = Arc::new(Reloadable::for_hub(bundle, keys.trust_domain().clone()).map_err(RunError::Tls)?);
         Ok(Self { home, keys, record, clock, lifetime, credentials, turn: Mutex::default() })
     }
 

@@ -2,6 +2,7 @@
 
 mod audit;
 mod enrolment;
+mod expiry;
 mod fixture;
 mod fleet;
 mod hooks;

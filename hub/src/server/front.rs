@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, Response, StatusCode, header};
@@ -9,11 +10,12 @@ use axum::response::IntoResponse as _;
 use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer};
 use fluvial_certs::{Identity, UserSecret};
 use hyper::body::Incoming;
+use jiff::Timestamp;
 use secrecy::{ExposeSecret as _, SecretString};
 use tower::ServiceExt as _;
 
-use super::Services;
 use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_token};
+use super::{Services, expired};
 use crate::api::Caller;
 use crate::api::access::{Bearer, Proof};
 use crate::api::impersonation::acts_as;
@@ -43,6 +45,7 @@ pub(super) struct Front {
     pub(super) providers: Arc<Providers>,
     pub(super) notes: Notes,
     pub(super) clock: SharedClock,
+    pub(super) grace_period: Duration,
 }
 
 impl listen::Front for Front {
@@ -86,6 +89,7 @@ impl Front {
         origin: &mut Origin,
         mut request: Request<Incoming>,
     ) -> Result<(axum::Router, Request<Incoming>), Box<Response<Body>>> {
+        let peer = &self.check_expiry(peer, origin, &request)?;
         let verified = peer.verified.as_deref();
         let bearer = if verified.is_none() { self.bearer(&request).await? } else { None };
         let identity = verified.map(|v| &v.identity).or(bearer.as_ref().map(|(_, identity)| identity));
@@ -117,6 +121,26 @@ impl Front {
         };
         request.extensions_mut().insert(origin.clone());
         Ok((router.clone(), request))
+    }
+
+    /// The peer as this request sees it: one whose certificate has expired is authenticated for a renewal only.
+    fn check_expiry(
+        &self,
+        peer: &Peer,
+        origin: &mut Origin,
+        request: &Request<Incoming>,
+    ) -> Result<Peer, Box<Response<Body>>> {
+        // The clock of the handshake. It may have jumped since the connection was opened.
+        let now = Timestamp::now();
+        let lapsed = peer.verified.as_ref().filter(|leaf| leaf.identity.has_grace_period() && leaf.not_after < now);
+        let Some(leaf) = peer.expired.as_ref().or(lapsed) else { return Ok(peer.clone()) };
+        origin.is(Some(&leaf.identity));
+        let path = request.uri().path();
+        expired::check(leaf, path, now, self.grace_period).map_err(|error| {
+            let family = if is_grpc(path, request.headers()) { Family::Grpc } else { Family::Rest };
+            Box::new(refusal(family, error.code(), &error.to_string()))
+        })?;
+        Ok(Peer { verified: Some(leaf.clone()), ..peer.clone() })
     }
 
     /// The user's token that a request carries, if it carries one, and whose it is.

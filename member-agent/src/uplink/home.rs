@@ -8,7 +8,7 @@ use std::time::Duration;
 use fluvial_model::causes::chain;
 use fluvial_proto::v1;
 use fluvial_proto::v1::node_service_client::NodeServiceClient;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::{Lost, Uplink};
 use crate::connect;
@@ -35,6 +35,8 @@ async fn ask(uplink: &Uplink, question: &Question) -> Result<Answer, Status> {
     for hub in &uplink.agent.hubs {
         match tokio::time::timeout(ANSWER, Box::pin(ask_hub(uplink, hub, question))).await {
             Ok(Ok(answer)) => return Ok(answer),
+            // A refusal says more than another hub's absence.
+            _ if matches!(last.code(), Code::Unauthenticated | Code::PermissionDenied) => {}
             Ok(Err(status)) => last = status,
             Err(_) => last = Status::deadline_exceeded(format!("hub {hub} did not answer within {ANSWER:?}")),
         }

@@ -1,4 +1,4 @@
-//! A new certificate before the old one ends: same key, same identity, put in force at once.
+//! A new certificate before the old one ends, or in the grace period after: same key, same identity, put in force at once.
 
 use std::time::Duration;
 
@@ -16,13 +16,11 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why there is no new certificate yet.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error("renew certificate: use identity files")]
     Identity(#[source] identity::Error),
     #[error("renew certificate: the hub does not answer or refuses")]
     Hub(#[source] Box<tonic::Status>),
-    #[error("renew certificate: the answer is for somebody else")]
-    Somebody,
     #[error("renew certificate: put it in force")]
     Tls(#[source] fluvial_certs::tls::Error),
     #[error("renew certificate: the agent is ending")]
@@ -41,6 +39,12 @@ pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<(Duration, Durati
         Due::Now => (Duration::ZERO, again),
         Due::In(wait) => (wait, again),
     })
+}
+
+/// Whether the certificate in force has expired, so that it opens no session.
+pub(super) fn has_expired(uplink: &Uplink) -> bool {
+    let leaf = identity::verified(&uplink.credentials.current().bundle, &uplink.agent.trust_domain);
+    leaf.is_ok_and(|leaf| leaf.not_after <= Timestamp::now())
 }
 
 /// Fetches a certificate, writes it down and puts it in force.
@@ -63,18 +67,8 @@ pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(
     };
     let answer = answer.map_err(|status| Error::Hub(Box::new(status)))?;
 
-    let ours = uplink.agent.identity();
-    let trust_domain = uplink.agent.trust_domain.clone();
-    let bundle = blocking(move || {
-        let offered = fluvial_certs::Bundle::new(&answer.certificate, &dir.key()?, &answer.ca);
-        let leaf = identity::verified(&offered.map_err(identity::Error::Bundle)?, &trust_domain)?;
-        if leaf.identity != ours {
-            return Ok(None);
-        }
-        dir.set_certificate(&answer.certificate, &answer.ca).map(Some)
-    })
-    .await?
-    .ok_or(Error::Somebody)?;
+    let agent = uplink.agent.clone();
+    let bundle = blocking(move || dir.set_certificate(&agent, &answer.certificate, &answer.ca)).await?;
     let generation = uplink.credentials.replace(bundle).map_err(Error::Tls)?;
     tracing::info!(generation, "certificate renewed");
     Ok(())

@@ -154,6 +154,13 @@ impl Session<'_> {
                     }
                 }
                 _ = beat.tick() => {
+                    // The timer does not notice a suspend or a clock that was set.
+                    if renewal.deadline() > Instant::now() + renew_again
+                        && let Ok((Duration::ZERO, again)) = renew::schedule(self.uplink, jitter)
+                    {
+                        renewal.as_mut().reset(Instant::now());
+                        renew_again = again;
+                    }
                     self.heartbeats += 1;
                     self.say(Said::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
                     self.send_reports().await?;

@@ -77,7 +77,7 @@ impl Fleet {
         let key = dir.key().expect("a key");
         let leaf = self.authority.issue_for_key(&key, &agent.identity(), &[], Timestamp::now(), LEAF_LIFETIME);
         let leaf = leaf.expect("a certificate");
-        dir.set_certificate(&leaf.cert_pem, &self.authority.cert_pem()).expect("the certificate is kept");
+        dir.set_certificate(&agent, &leaf.cert_pem, &self.authority.cert_pem()).expect("the certificate is kept");
         dir.set_agent(&agent).expect("who it is, is kept");
     }
 }

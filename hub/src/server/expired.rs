@@ -1,0 +1,50 @@
+//! What an expired certificate is good for: its own renewal, within the grace period, and nothing else.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use fluvial_certs::Verified;
+use jiff::{SignedDuration, Timestamp};
+use thiserror::Error;
+
+/// The only methods open to an expired certificate. Their access rules and the deny list still apply.
+const RENEWALS: [&str; 2] = ["/fluvial.v1.AgentService/Renew", "/fluvial.v1.NodeService/RenewNode"];
+
+/// Why a request with an expired certificate is refused.
+#[derive(Debug, Error)]
+pub(super) enum Expired {
+    #[error("the certificate of {identity} expired at {at} and is good for its renewal only")]
+    RenewFirst { identity: String, at: Timestamp },
+    #[error(
+        "the certificate of {identity} expired at {at}, longer ago than this hub's --certificate-grace-period \
+         ({grace:#}): join again"
+    )]
+    TooLate { identity: String, at: Timestamp, grace: SignedDuration },
+    #[error("the certificate of {identity} expired at {at}: connect again with a new one")]
+    NotRenewable { identity: String, at: Timestamp },
+}
+
+impl Expired {
+    pub(super) fn code(&self) -> StatusCode {
+        match self {
+            // Agents retry this soon; they take 401 to mean that somebody has to act.
+            Self::RenewFirst { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            Self::TooLate { .. } | Self::NotRenewable { .. } => StatusCode::UNAUTHORIZED,
+        }
+    }
+}
+
+/// Decides whether the holder of the expired certificate `leaf` may call `path`.
+pub(super) fn check(leaf: &Verified, path: &str, now: Timestamp, grace: Duration) -> Result<(), Expired> {
+    let (identity, at) = (leaf.identity.path(), leaf.not_after);
+    let grace = SignedDuration::try_from(grace).unwrap_or(SignedDuration::MAX);
+    if !leaf.identity.has_grace_period() {
+        Err(Expired::NotRenewable { identity, at })
+    } else if now.duration_since(at) > grace {
+        Err(Expired::TooLate { identity, at, grace })
+    } else if RENEWALS.contains(&path) {
+        Ok(())
+    } else {
+        Err(Expired::RenewFirst { identity, at })
+    }
+}
