@@ -312,6 +312,9 @@ spec:
                   properties:
                     storage:
                       type: string
+                    storageUid:
+                      description: The uid of the Storage that it was made in.
+                      type: string
                     cluster:
                       type: string
                     uri:

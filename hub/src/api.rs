@@ -14,6 +14,7 @@
 pub mod access;
 pub mod body;
 pub mod continuation;
+mod copies;
 pub mod defaults;
 pub mod delete;
 pub mod discovery;

@@ -18,6 +18,7 @@ pub mod enrol;
 pub mod hooks;
 pub mod keys;
 pub mod liveness;
+pub mod metrics;
 pub mod objects;
 mod offers;
 pub mod oidc;

@@ -63,6 +63,7 @@ use crate::api::watches::Watches;
 use crate::audit::Notes;
 use crate::blocks::keep::keep;
 use crate::blocks::{BlockError, Blocks};
+use crate::catalog::{Limits, QueryEngine};
 use crate::clock::{SharedClock, SystemClock};
 use crate::enrol::revocations::RevocationWatcher;
 use crate::enrol::{Issuer, Joins, NodeCalls};
@@ -71,6 +72,7 @@ use crate::keys::Keys;
 use crate::keys::follow::Follower;
 use crate::keys::lead::lead;
 use crate::liveness::Liveness;
+use crate::metrics::RequestMetrics;
 use crate::objects::Objects;
 use crate::peers::{Dialler, MAX_MESSAGE, Membership, Peers};
 use crate::planner::{self, PlannerContext};
@@ -80,7 +82,7 @@ use crate::server::{self, Guard, RunningServer, Services};
 use crate::sessions::hubs::{HubCalls, tell_beats};
 use crate::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
 use crate::snapshot::save::Saver;
-use crate::views::{self, ViewsState};
+use crate::views::{self, MetricSources, ViewsState};
 use home::Home;
 
 /// How long requests may go on after the hub was told to stop.
@@ -306,6 +308,13 @@ impl Hub {
                 .into_axum_router();
             let namespaces = Namespaces::default();
             let api = crate::api::router(api_state(&objects, &clock, &store, &namespaces));
+            let requests = RequestMetrics::default();
+            let metrics = MetricSources {
+                started: clock.now(),
+                credentials: credentials.clone(),
+                requests: requests.clone(),
+                catalog: QueryEngine::open(Arc::new(store.clone()), Limits { connections: 1, ..Limits::default() }),
+            };
             let views = ViewsState::new(
                 issuer,
                 blocks,
@@ -313,9 +322,10 @@ impl Hub {
                 peers.clone(),
                 record.advertise.clone(),
                 Arc::new(saver),
+                Arc::new(metrics),
             );
             let (rest, notices) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
-            let services = Services { grpc, rest };
+            let services = Services { grpc, rest, requests };
             let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
             let rights = Rights::default();
             let grace = config.certificate_grace_period;
@@ -395,8 +405,7 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, RunError> {
 }
 
 fn api_state(objects: &Objects, clock: &SharedClock, store: &HubStore, namespaces: &Namespaces) -> ApiState {
-    let catalog =
-        Arc::new(crate::catalog::QueryEngine::open(Arc::new(store.clone()), crate::catalog::Limits::default()));
+    let catalog = Arc::new(QueryEngine::open(Arc::new(store.clone()), Limits::default()));
     ApiState {
         objects: objects.clone(),
         clock: clock.clone(),

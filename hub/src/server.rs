@@ -21,6 +21,7 @@ pub use fluvial_certs::listen::{Guard, Peer, RunningServer};
 
 use crate::audit::Notes;
 use crate::clock::SharedClock;
+use crate::metrics::RequestMetrics;
 use crate::rights::Rights;
 
 /// The most connections at a time: 10,000 agents with one each, and a fifth more for users and hubs.
@@ -31,6 +32,8 @@ const MAX_CONNECTIONS: usize = 12_000;
 pub struct Services {
     pub grpc: axum::Router,
     pub rest: axum::Router,
+    /// Counts the requests to both.
+    pub requests: RequestMetrics,
 }
 
 /// Serves `services` on `listener`, to those who have `rights`; what is refused, and when, is told to `notes`. Expired

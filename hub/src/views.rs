@@ -2,6 +2,7 @@
 //!
 //! | call | answer |
 //! |---|---|
+//! | `GET /metrics` | Prometheus metrics ([`metrics`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/tokens` | a join token ([`tokens`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/hubs` | the hubs ([`hubs`]) |
 //! | `DELETE /apis/fluvial.io/v1alpha1/hubs/ID` | the hub leaves the fleet ([`hubs`]) |
@@ -14,6 +15,7 @@
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=` | a directory of a version ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=` | a file's bytes ([`mod@file`]) |
+//! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | its copies in Storages are removed ([`copies`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
 //!
 //! Invariants: each call needs the right that [`rights`] says; a file's bytes are those of the version that was asked for,
@@ -22,11 +24,13 @@
 //! Deliberately absent: objects (the API's), and bytes kept on the hub: files pass through.
 
 mod agents;
+mod copies;
 mod credentials;
 mod file;
 mod hubs;
 mod keys;
 mod log;
+mod metrics;
 mod rights;
 mod snapshot;
 mod tokens;
@@ -44,6 +48,7 @@ use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
 use tokio::sync::Semaphore;
 
+pub use self::metrics::MetricSources;
 use crate::api::status::{ApiError, Subject};
 use crate::blocks::Blocks;
 use crate::enrol::Issuer;
@@ -68,6 +73,7 @@ pub struct ViewsState {
     /// Where this hub is reached, `host:port`.
     pub advertise: String,
     pub saver: Arc<Saver>,
+    metrics: Arc<MetricSources>,
     turns: Arc<Semaphore>,
 }
 
@@ -80,9 +86,20 @@ impl ViewsState {
         peers: Arc<Peers>,
         advertise: String,
         saver: Arc<Saver>,
+        metrics: Arc<MetricSources>,
     ) -> Self {
         let objects = issuer.objects.clone();
-        Self { objects, issuer, blocks, registry, peers, advertise, saver, turns: Arc::new(Semaphore::new(MAX_TREES)) }
+        Self {
+            objects,
+            issuer,
+            blocks,
+            registry,
+            peers,
+            advertise,
+            saver,
+            metrics,
+            turns: Arc::new(Semaphore::new(MAX_TREES)),
+        }
     }
 }
 
@@ -95,6 +112,7 @@ pub fn router(state: ViewsState, rest: Router) -> Router {
 /// Every route, so that none is without a test of who may call it.
 pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
     vec![
+        ("/metrics", get(metrics::scrape)),
         ("/apis/fluvial.io/v1alpha1/tokens", post(tokens::create)),
         ("/apis/fluvial.io/v1alpha1/hubs", get(hubs::list)),
         ("/apis/fluvial.io/v1alpha1/hubs/{id}", delete(hubs::leave)),
@@ -106,6 +124,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(tree::list)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(tree::diff)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(file::read)),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies", delete(copies::remove)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(log::read)),
     ]
 }

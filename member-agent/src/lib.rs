@@ -27,6 +27,7 @@
 //! | [`volumes`] | datasets that pods of this machine read | 1 for each |
 //! | [`csi`] | answers the kubelet that asks for them | 1 |
 //! | [`reconciler`] | compares the ledger with what runs and starts, stops, cleans up | 1 and one for each work |
+//! | [`metrics`] | answers Prometheus | 1 and one for each scrape |
 //! | [`platform`] | the machine: node name, cache tiers, room | |
 //! | [`run`] | puts all of it together, for `up` and for `member run` | 1 (what the agent says of itself) |
 //!
@@ -46,6 +47,7 @@ pub mod join;
 pub mod ledger;
 pub mod listener;
 mod memory;
+pub mod metrics;
 pub mod mounts;
 pub mod nodes;
 pub mod platform;

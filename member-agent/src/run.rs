@@ -40,6 +40,7 @@ use crate::join::PodConfig;
 use crate::ledger::{self, Ledger};
 use crate::listener::{self, AgentFront, Port, Rules};
 use crate::memory::MemoryLimit;
+use crate::metrics::{self, endpoint};
 use crate::mounts::{self, Mounts, Starter};
 use crate::nodes::Nodes;
 use crate::platform::host::{self, TierConfig};
@@ -90,6 +91,8 @@ pub struct AgentConfig {
     pub listen: Option<SocketAddr>,
     /// How others reach it, `HOST:PORT`; the address that it listens on if not given.
     pub advertise: Option<String>,
+    /// Where to serve metrics; nowhere if not given.
+    pub metrics: Option<endpoint::Config>,
     /// The socket at which the kubelet of this machine is given datasets as volumes; none if not given.
     pub csi: Option<PathBuf>,
     /// The folder of this machine's kubelet, which is told there of the driver at that socket.
@@ -142,6 +145,8 @@ pub enum StartError {
     Denied(#[source] denied::Error),
     #[error("start agent")]
     Listen(#[source] listener::Error),
+    #[error("start agent")]
+    Metrics(#[source] endpoint::Error),
     #[error("start agent: serve other agents")]
     Serve(#[source] std::io::Error),
     #[error("start agent: read identity")]
@@ -199,6 +204,7 @@ impl Agent {
             let staging_bytes = config.staging_bytes.unwrap_or(STAGING_BYTES);
             let (caches, control_groups, pod) =
                 (!config.without_cache, config.control_groups.clone(), config.pod.clone());
+            let metrics = config.metrics.clone();
             let port = match config.listen {
                 Some(listen) => Some(Port::open(listen, config.advertise.clone()).await.map_err(StartError::Listen)?),
                 None => None,
@@ -312,6 +318,18 @@ impl Agent {
             };
 
             let mut tasks = JoinSet::new();
+            if let Some(config) = metrics {
+                let sources = metrics::Sources {
+                    started: jiff::Timestamp::now(),
+                    credentials: credentials.clone(),
+                    trust_domain: agent.trust_domain.clone(),
+                    state: state.clone(),
+                    ledger: ledger.clone(),
+                    engine: engine.clone(),
+                };
+                let endpoint = endpoint::Endpoint::open(config, sources).await.map_err(StartError::Metrics)?;
+                tasks.spawn(endpoint.run(cancel.clone()));
+            }
             let uplink = Uplink {
                 dir,
                 agent: agent.clone(),

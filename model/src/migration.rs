@@ -137,9 +137,10 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
         let why = problem.map_or(String::new(), |c| format!(": {}", c.message));
         return wait(status, format!("waits until the dataset's sources were listed{why}"));
     }
-    let there = known.homes.iter().find(|home| {
-        home.storage == target_name && home.state == HomeState::Ready && Some(&home.root) == known.root.as_ref()
-    });
+    let there = known
+        .homes
+        .iter()
+        .find(|home| home.is_in(target) && home.state == HomeState::Ready && Some(&home.root) == known.root.as_ref());
     if let Some(home) = there
         && !facts.operation.spec.dry_run
     {
@@ -417,6 +418,7 @@ fn cut_over(
         .ok_or_else(|| ("StorageNotFound", format!("Storage {target} was deleted meanwhile")))?;
     let home = Home {
         storage: target.to_owned(),
+        storage_uid: storage.metadata.uid.clone(),
         cluster: storage.spec.cluster.clone(),
         uri: work.target.uri.to_string(),
         root: version.root.clone(),
@@ -426,6 +428,10 @@ fn cut_over(
         verified_time: facts.now,
         operation: facts.operation.metadata.uid.clone(),
     };
+    let planned = status.plan.as_ref().map(|plan| &plan.to_cluster);
+    if !home.is_in(storage) || planned.is_some_and(|cluster| *cluster != home.cluster) {
+        return Err(("StorageNotFound", format!("Storage {target} was replaced meanwhile by one at another location")));
+    }
     let present = dataset.status.as_ref().map(|s| s.homes.clone()).unwrap_or_default();
     let mut homes = match facts.operation.spec.mode {
         MigrateMode::Move => retire_others(&present, &home),

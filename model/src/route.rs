@@ -94,7 +94,7 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
         .iter()
         .filter(|home| home.state == HomeState::Ready && status.root.as_deref() == Some(&home.root))
         .filter_map(|home| {
-            let storage = storages.get(&home.storage)?;
+            let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage))?;
             let uri = Uri::parse(&home.uri).ok()?;
             Some(Source {
                 endpoints: vec![storage_endpoint(storage, uri)],

@@ -1,6 +1,9 @@
 //! What many members need of the hubs, tried with a few: a place that fails over and does not come back at once, and members
 //! that do not read what they are sent.
 
+mod copies;
+mod metrics;
+
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;

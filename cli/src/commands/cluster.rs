@@ -11,6 +11,7 @@ use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
+use super::delete::copies::{CopyOptions, Target};
 use super::delete::{gone, remove as delete};
 use super::get::{self, Form, Which};
 use crate::args::duration;
@@ -57,6 +58,8 @@ pub(crate) struct Remove {
     /// How long to wait.
     #[arg(long, default_value = "60s", value_parser = duration)]
     timeout: Duration,
+    #[command(flatten)]
+    copies: CopyOptions,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
@@ -81,6 +84,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             ))
         }
         Command::Remove(arguments) => {
+            let target =
+                Target { kind: "cluster", namespace: "", name: &arguments.name, path: &path(&arguments.name)? };
+            arguments.copies.apply(&client, target, arguments.timeout).await?;
             let within = (!arguments.no_wait).then_some(arguments.timeout);
             remove(&client, &arguments.name, within, &mut |line| eprintln!("{line}")).await?;
             let done = if arguments.no_wait { "is being removed" } else { "is removed: its certificates are revoked" };

@@ -1,17 +1,20 @@
 //! `fluvial delete`: removes an object, and waits until it is gone if asked to.
 
+pub(crate) mod copies;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use http::Method;
 use kube::Client;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use self::copies::{CopyOptions, Target};
 use crate::args::{Namespace, duration};
-use crate::client::{self, JSON};
+use crate::client::{self, ANSWER_WITHIN, Call, Failure, JSON};
 use crate::kinds::Kinds;
 use crate::output;
 
@@ -31,6 +34,8 @@ pub(crate) struct Arguments {
     /// How long to wait.
     #[arg(long, default_value = "60s", value_parser = duration)]
     timeout: Duration,
+    #[command(flatten)]
+    copies: CopyOptions,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
@@ -38,7 +43,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let kinds = Kinds::discover(&client).await?;
     let kind = kinds.named(&arguments.kind)?;
     let shown = kind.object(&arguments.name);
-    let path = kind.one(arguments.namespace.of(&client), &arguments.name)?;
+    let (namespace, name) = (arguments.namespace.of(&client), &arguments.name);
+    let path = kind.one(namespace, name)?;
+    let target = Target { kind: &kind.singular, namespace, name, path: &path };
+    arguments.copies.apply(&client, target, arguments.timeout).await?;
     match remove(&client, &path).await? {
         None => output::print(&format!("{shown} deleted")),
         Some(left) if arguments.wait => {
@@ -49,12 +57,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
 }
 
-/// Deletes what is at a path. The object as it is now, if it stays until its finalizers are done.
+/// Deletes what is at a path and prints the hub's warnings. The object as it is now, if it stays until its finalizers are done.
 ///
 /// # Errors
 /// With what the hub says.
 pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>> {
-    let answer = client::write(client, Method::DELETE, path, None).await?;
+    let response = client::open(client, Call { method: Method::DELETE, path, content: None, accept: JSON }).await?;
+    for header in response.headers().get_all(http::header::WARNING) {
+        let header = String::from_utf8_lossy(header.as_bytes());
+        // The text is quoted and escaped like a JSON string.
+        let text = header.strip_prefix("299 - ").and_then(|quoted| serde_json::from_str::<String>(quoted).ok());
+        eprintln!("warning: {}", output::plain(text.as_deref().unwrap_or(&header)));
+    }
+    let body = tokio::time::timeout(ANSWER_WITHIN, response.into_body().collect_bytes()).await;
+    let body = body.map_err(|_| Failure::Silent)?.context("reading the hub's answer")?;
+    let answer: Value = serde_json::from_slice(&body).context("reading the hub's answer")?;
     let done = answer.get("kind").and_then(Value::as_str) == Some("Status");
     Ok((!done).then_some(answer))
 }

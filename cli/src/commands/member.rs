@@ -4,6 +4,7 @@ mod image;
 mod install;
 mod manifest;
 mod materials;
+pub(super) mod metrics;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -80,6 +81,8 @@ pub(crate) enum Command {
         process_user: (u32, u32),
         #[command(flatten)]
         volumes: Volumes,
+        #[command(flatten)]
+        metrics: Box<metrics::MetricsOptions>,
         #[command(flatten)]
         kubernetes: Box<kubernetes::Options>,
     },
@@ -214,6 +217,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             advertise,
             process_user,
             volumes,
+            metrics,
             kubernetes,
         } => {
             let (labels, staging_bytes) = (node_labels.into_iter().collect(), Some(staging));
@@ -222,7 +226,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 platform.identify(&data_dir).await?;
             }
             let process_user = Some(process_user);
-            let rest = AgentConfig { memory, without_cache, kubernetes, process_user, ..volumes.config() };
+            let rest = AgentConfig {
+                memory,
+                without_cache,
+                kubernetes,
+                process_user,
+                metrics: metrics.config(),
+                ..volumes.config()
+            };
             serve(AgentConfig { data_dir, tiers, staging_bytes, node_name, labels, listen, advertise, ..rest }).await
         }
         Command::Crds { output } => definitions(output.as_deref()),

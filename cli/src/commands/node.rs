@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use secrecy::SecretString;
 use serde_json::json;
 
+use super::member::metrics::MetricsOptions;
 use super::member::{Volumes, label, memory, serve, tier};
 use super::until_told_to_stop;
 use crate::args::join_token;
@@ -72,6 +73,8 @@ pub(crate) enum Command {
         advertise: Option<String>,
         #[command(flatten)]
         volumes: Volumes,
+        #[command(flatten)]
+        metrics: Box<MetricsOptions>,
     },
     /// In a pod whose machine has no agent: show the dataset of a claim in a volume of the pod, until SIGTERM.
     Sidecar {
@@ -170,14 +173,26 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             Ok(())
         }
         Command::Remove { cluster, node } => remove(kubeconfig, &cluster, &node).await,
-        Command::Run { data_dir, pod_identity, node_name, tiers, memory, node_labels, listen, advertise, volumes } => {
+        Command::Run {
+            data_dir,
+            pod_identity,
+            node_name,
+            tiers,
+            memory,
+            node_labels,
+            listen,
+            advertise,
+            volumes,
+            metrics,
+        } => {
             if let Some((given, node)) = pod_identity.zip(node_name) {
                 let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Node(node) };
                 if !joins(&pod, until_told_to_stop()?).await? {
                     return Ok(());
                 }
             }
-            let (labels, rest) = (node_labels.into_iter().collect(), volumes.config());
+            let labels = node_labels.into_iter().collect();
+            let rest = AgentConfig { metrics: metrics.config(), ..volumes.config() };
             serve(AgentConfig { data_dir, tiers, memory, labels, listen, advertise, ..rest }).await
         }
         Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory } => {

@@ -16,14 +16,14 @@ use serde_json::{Value, json};
 use super::ApiState;
 use super::body::{self, Notation};
 use super::defaults::DEFAULT_NAMESPACE;
-use super::garbage;
 use super::negotiate::content_type;
 use super::options::Options;
 use super::path::Target;
 use super::read::{answer, collect};
 use super::status::{ApiError, Subject, deleted, json_response};
 use super::stored;
-use super::write::{ROUNDS, seconds, too_busy};
+use super::write::{ROUNDS, seconds, too_busy, warn};
+use super::{copies, garbage};
 use crate::admission;
 use crate::objects::Objects;
 
@@ -139,7 +139,7 @@ pub async fn delete_object(
             push_finalizer(&mut object, ORPHAN_FINALIZER);
         }
         let gone = stored::finalizers(&object).is_empty();
-        let txn = if gone {
+        let mut txn = if gone {
             let mut txn = Txn::delete(key.clone(), held.revision);
             txn.ops.extend(admission::with_its_deletion(&kind.info, name, now));
             txn
@@ -147,6 +147,7 @@ pub async fn delete_object(
             mark(&mut object, now, is_namespace);
             Txn::replace(key.clone(), held.revision, stored::encode(objects, kind, &key, &object)?)
         };
+        txn.audit.extend(copies::audit(&kind.info, &object, now));
         let revision = if how.dry_run {
             held.revision
         } else {
@@ -217,20 +218,25 @@ pub async fn delete(
     may_delete(target.kind)?;
     let how = how(options, headers, bytes)?;
     let now = state.clock.now();
+    let mut kept = copies::within(state, &target.kind.info, name).await;
     let fate = delete_object(&state.objects, now, target.kind, target.namespace_text(), name, &how).await?;
-    match fate {
+    let (Fate::Gone(object) | Fate::Marked(object)) = &fate;
+    kept.extend(copies::of_dataset(&target.kind.info, object));
+    let mut response = match fate {
         Fate::Gone(object) => {
             let subject = Subject::new(&target.kind.info, name);
-            Ok(json_response(StatusCode::OK, &deleted(&subject, stored::meta(&object, "uid"))))
+            json_response(StatusCode::OK, &deleted(&subject, stored::meta(&object, "uid")))
         }
         Fate::Marked(object) => {
             if target.kind.info.plural == Namespace::INFO.plural && !how.dry_run {
                 // Most namespaces are small: their deletion is over when it is answered.
                 garbage::empty_namespace(&state.objects, now, name, AT_ONCE).await?;
             }
-            answer(state, target, headers, options, StatusCode::OK, &object)
+            answer(state, target, headers, options, StatusCode::OK, &object)?
         }
-    }
+    };
+    warn(&mut response, &copies::warnings(kept));
+    Ok(response)
 }
 
 /// `DELETE` of a collection: everything that is selected.
@@ -248,9 +254,10 @@ pub async fn delete_collection(
     let how = how(options, headers, bytes)?;
     let info = &target.kind.info;
     let listed = collect(state, target, options).await?;
-    let mut items = Vec::new();
+    let (mut items, mut kept) = (Vec::new(), Vec::new());
     for object in listed.objects {
         let (namespace, name) = (stored::meta(&object, "namespace"), stored::meta(&object, "name"));
+        kept.extend(copies::within(state, info, name).await);
         match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &how).await {
             Ok(Fate::Gone(object) | Fate::Marked(object)) => items.push(object),
             // Somebody else was faster.
@@ -258,9 +265,12 @@ pub async fn delete_collection(
             Err(error) => return Err(error),
         }
     }
+    kept.extend(items.iter().flat_map(|object| copies::of_dataset(info, object)));
     let metadata = json!({ "resourceVersion": state.objects.store.revision().to_string() });
     let list = json!({
         "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items,
     });
-    Ok(json_response(StatusCode::OK, &list))
+    let mut response = json_response(StatusCode::OK, &list);
+    warn(&mut response, &copies::warnings(kept));
+    Ok(response)
 }

@@ -107,7 +107,7 @@ pub(crate) fn refused(subject: Subject, error: AdmissionError) -> ApiError {
 }
 
 /// Adds a `Warning` header for each thing that the caller should know.
-fn warn(response: &mut Response, warnings: &[String]) {
+pub(super) fn warn(response: &mut Response, warnings: &[String]) {
     for warning in warnings {
         let text = warning.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{text}\"")) {

@@ -61,6 +61,7 @@ impl listen::Front for Front {
     fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer {
         let (front, peer) = (self.clone(), peer.clone());
         Box::pin(async move {
+            let started = tokio::time::Instant::now();
             let is_grpc = is_grpc(request.uri().path(), request.headers());
             let (method, uri) = (request.method().clone(), request.uri().clone());
             let mut origin = Origin::new(&peer);
@@ -71,6 +72,7 @@ impl listen::Front for Front {
                 },
                 Err(refusal) => *refusal,
             };
+            front.services.requests.record(is_grpc, &response, started.elapsed());
             if Call::may_matter(is_grpc, &uri, &response)
                 && let Some(entry) = Call::new(origin, is_grpc, &method, &uri).note(&response, front.clock.now())
             {

@@ -72,6 +72,11 @@ fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, On<'a>)> {
             &Method::GET | &Method::HEAD,
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "dataprocesses", name, subresource @ "log"],
         ) => Some((Verb::Get, On::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
+        (
+            &Method::DELETE,
+            ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
+        ) => Some((Verb::Delete, On::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
+        (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, On::Path("/metrics"))),
         _ => None,
     }
 }

@@ -8,6 +8,7 @@
 //! | `view` | a RoleBinding | reading the namespace's objects, Secrets and contents left out |
 //! | `fluvial:fleet-admin` | a ClusterRoleBinding | clusters, storages, links, repositories, and tokens for clusters |
 //! | `fluvial:fleet-view` | a ClusterRoleBinding | reading these, and the list of hubs |
+//! | `fluvial:metrics` | a ClusterRoleBinding | scraping `/metrics` |
 //! | `system:discovery`, `system:basic-user`, `system:query` | everybody | what there is, what one may do, questions to the catalog |
 //!
 //! Invariant: nobody gets anything of a fleet by these but what `system:authenticated` is given here.
@@ -74,6 +75,7 @@ fn edit() -> Vec<PolicyRule> {
     let mut rules = view();
     rules.extend(of_namespaces(WRITE, Some(Writers::Users)));
     rules.push(rule(&["get"], DATA_GROUP, &["datasets/file"]));
+    rules.push(rule(&["delete"], DATA_GROUP, &["datasets/copies"]));
     rules.push(rule(WRITE, "", &["secrets", "events"]));
     rules
 }
@@ -132,6 +134,7 @@ pub fn roles() -> Vec<ClusterRole> {
         role("view", view()),
         role("fluvial:fleet-admin", fleet_admin()),
         role("fluvial:fleet-view", fleet_view()),
+        role("fluvial:metrics", vec![paths(&["get"], &["/metrics"])]),
         role("system:discovery", vec![discovery]),
         role("system:basic-user", basic),
         // What a question shows is another matter: rows that its asker may not list are not there.
@@ -216,6 +219,8 @@ mod tests {
             ("view", "get", DATA_GROUP, "datasets/tree", "n", true),
             ("view", "list", FLUVIAL_GROUP, "clusters", "", false),
             ("edit", "create", DATA_GROUP, "datamigrates", "n", true),
+            ("view", "delete", DATA_GROUP, "datasets/copies", "n", false),
+            ("edit", "delete", DATA_GROUP, "datasets/copies", "n", true),
             ("edit", "get", "", "secrets", "n", true),
             ("edit", "get", DATA_GROUP, "datasets/file", "n", true),
             ("edit", "create", DATA_GROUP, "datasets", "m", false),

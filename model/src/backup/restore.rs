@@ -225,6 +225,7 @@ fn complete(
         storage.ok_or_else(|| ("StorageNotFound", format!("Storage {} was deleted meanwhile", spec.storage)))?;
     let home = Home {
         storage: spec.storage.clone(),
+        storage_uid: storage.metadata.uid.clone(),
         cluster: storage.spec.cluster.clone(),
         uri: work.copy.target.uri.to_string(),
         root: version.root.clone(),
@@ -234,6 +235,10 @@ fn complete(
         verified_time: facts.now,
         operation: facts.operation.metadata.uid.clone(),
     };
+    if !home.is_in(storage) {
+        let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
+        return Err(("StorageNotFound", message));
+    }
     let dataset = match facts.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();

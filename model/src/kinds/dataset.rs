@@ -159,6 +159,9 @@ impl HomeState {
 #[serde(rename_all = "camelCase")]
 pub struct Home {
     pub storage: String,
+    /// The uid of the Storage that it was made in.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub storage_uid: String,
     pub cluster: String,
     pub uri: String,
     /// The manifest root that was verified there.

@@ -283,6 +283,7 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
         world.operation.spec.mode = mode;
         let other = Home {
             storage: "elsewhere".into(),
+            storage_uid: String::new(),
             cluster: "a".into(),
             uri: "file:///home".into(),
             root: "listed".into(),

@@ -214,6 +214,7 @@ mod tests {
         dataset.metadata.labels.insert("of".into(), label.into());
         let home = |(storage, bytes): &(&str, u64)| StoredHome {
             storage: (*storage).into(),
+            storage_uid: String::new(),
             cluster: String::new(),
             uri: String::new(),
             root: String::new(),

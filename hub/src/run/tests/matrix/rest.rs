@@ -79,6 +79,8 @@ const LINES: &[Line] = &[
     ("DELETE", "/apis/fluvial.io/v1alpha1/hubs/recovery", "{fleet}/hubs/recovery", Open::Righted, 200),
     ("GET", "/apis/fluvial.io/v1alpha1/hubs/keys", "{fleet}/hubs/keys", Open::Righted, 200),
     ("POST", "/apis/fluvial.io/v1alpha1/hubs/keys/authority", "{fleet}/hubs/keys/{key}", Open::Righted, 400),
+    ("GET", "/metrics", "/metrics", Open::Righted, 200),
+    ("DELETE", "{dataset}/copies", "{dataset}/copies", Open::Righted, 404),
     ("GET", "{dataset}/tree", "{dataset}/tree", Open::Righted, 404),
     ("GET", "{dataset}/diff?from=x", "{dataset}/diff", Open::Righted, 404),
     ("GET", "{dataset}/file?path=x", "{dataset}/file", Open::Righted, 404),
@@ -99,7 +101,6 @@ const LINES: &[Line] = &[
     ),
     // What nobody serves, and what looks like something that somebody does.
     ("GET", "/", "", Open::Righted, 404),
-    ("GET", "/metrics", "", Open::Righted, 404),
     ("GET", "/healthz/x", "", Open::Righted, 404),
     ("GET", "//livez", "", Open::Righted, 404),
     ("GET", "/apis/fluvial.io/v1alpha1/nothing", "/apis/{*rest}", Open::Users, 404),

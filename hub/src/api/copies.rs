@@ -1,0 +1,95 @@
+//! ① Tells whoever deletes a dataset, a namespace, a Storage or a cluster which copies stay, and where.
+//!
+//! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted, because the
+//! caller may have no right to list others.
+
+use fluvial_model::audit::Entry;
+use fluvial_model::kinds::{Cluster, Dataset, Home, Namespace, Storage};
+use fluvial_model::resource::{KindInfo, Resource as _};
+use fluvial_model::upkeep::human_bytes;
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::status::ApiError;
+use super::{ApiState, stored};
+use crate::audit::{Act, Origin};
+use crate::catalog::{Format, Sight};
+
+/// Warnings in one answer: clients limit the number and size of headers.
+const MAX_WARNINGS: usize = 20;
+
+/// The copies in one Storage.
+#[derive(Deserialize)]
+struct Total {
+    storage: String,
+    cluster: String,
+    uri: String,
+    copies: u64,
+    bytes: u64,
+}
+
+/// One line for each copy of `object`, if it is a dataset.
+pub(super) fn of_dataset(info: &KindInfo, object: &Value) -> Vec<String> {
+    let homes = object.pointer("/status/homes").filter(|_| info.kind == Dataset::INFO.kind);
+    let homes = homes.and_then(|homes| Vec::<Home>::deserialize(homes).ok()).unwrap_or_default();
+    let line = |Home { uri, storage, cluster, bytes, .. }| {
+        let (name, size) = (stored::meta(object, "name"), human_bytes(bytes));
+        format!("a copy of dataset {name} stays at {uri} ({size}, Storage {storage}, cluster {cluster})")
+    };
+    homes.into_iter().map(line).collect()
+}
+
+/// The same for the audit trail, which also covers datasets that are deleted with their owner or namespace.
+pub(super) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entry> {
+    let entry = |line: String| {
+        let namespace = stored::meta(object, "namespace").to_owned();
+        let act = Act { namespace, ..Act::of_fleet("keep", "copies", stored::meta(object, "name")) };
+        let mut entry = Origin::system("copies").entry(&act, 200, now);
+        entry.add(&line);
+        entry
+    };
+    of_dataset(info, object).into_iter().map(entry).collect()
+}
+
+/// One line for each Storage with copies that belong to a namespace, a Storage or a cluster. Ask before deleting it.
+pub(super) async fn within(state: &ApiState, info: &KindInfo, name: &str) -> Vec<String> {
+    if ![Namespace::INFO.kind, Storage::INFO.kind, Cluster::INFO.kind].contains(&info.kind) {
+        return Vec::new();
+    }
+    let line = |Total { storage, cluster, uri, copies, bytes }| {
+        let copies =
+            if copies == 1 { "1 dataset copy stays".to_owned() } else { format!("{copies} dataset copies stay") };
+        format!("{copies} under {uri} ({}, Storage {storage}, cluster {cluster})", human_bytes(bytes))
+    };
+    match totals(state, info.singular, name).await {
+        Ok(totals) => totals.into_iter().map(line).collect(),
+        // A busy catalog must not keep anybody from removing a cluster.
+        Err(error) => vec![format!("dataset copies may stay in Storages; they could not be counted: {error}")],
+    }
+}
+
+async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>, ApiError> {
+    // After this read the catalog has everything that was acknowledged.
+    state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
+    let sql = format!(
+        "select h.storage as storage, s.cluster as cluster, s.uri as uri, count(*) as copies, sum(h.bytes) as bytes \
+         from homes h join storages s on s.name = h.storage where h.{column} = '{}' group by h.storage",
+        name.replace('\'', "''")
+    );
+    let answer = state.catalog.query(&sql, Format::Json, &Sight::All).await?;
+    serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
+}
+
+/// The lines as warnings of one answer.
+pub(super) fn warnings(mut lines: Vec<String>) -> Vec<String> {
+    let omitted = lines.len().saturating_sub(MAX_WARNINGS);
+    lines.truncate(MAX_WARNINGS);
+    if omitted > 0 {
+        lines.push(format!("copies stay in {omitted} more locations"));
+    }
+    if !lines.is_empty() {
+        lines.push("copies are kept unless the deletion is made with `fluvial delete --remove-copies`".to_owned());
+    }
+    lines
+}

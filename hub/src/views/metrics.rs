@@ -1,0 +1,82 @@
+//! `GET /metrics`: the state of this hub, and of the fleet as its catalog has it.
+//!
+//! Invariant: a scrape needs no quorum, so it is answered when it is needed most.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_certs::Reloadable;
+use fluvial_model::metrics::{CONTENT_TYPE, Family, Scrape, families};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use super::ViewsState;
+use crate::catalog::{Format, QueryEngine, QueryError, Sight};
+use crate::metrics::RequestMetrics;
+
+/// Each query has a column for every label of its family, and the value as `n`.
+const FLEET: &[(Family, &str)] = &[
+    (families::CLUSTERS, "select state, count(*) as n from clusters group by state"),
+    (families::DATASETS, "select phase, count(*) as n from datasets group by phase"),
+    (families::DATASET_BYTES, "select sum(total_bytes) as n from datasets"),
+    (families::OPERATIONS, "select kind, phase, count(*) as n from operations group by kind, phase"),
+    // The phase of a cache is a text that agents report, hence the limit.
+    (families::CACHES, "select phase, count(*) as n from cache_locations group by phase order by n desc limit 16"),
+    (families::MOUNTS, "select phase, count(*) as n from mounts group by phase"),
+    (families::CLUSTER_USED, "select name as member, used_bytes as n from clusters"),
+    (families::CLUSTER_CAPACITY, "select name as member, capacity_bytes as n from clusters"),
+    (families::STORAGE_USED, "select name as storage, used_bytes as n from storages"),
+];
+
+/// What a scrape reads beside the state that all views share.
+pub struct MetricSources {
+    pub started: Timestamp,
+    pub credentials: Arc<Reloadable>,
+    pub requests: RequestMetrics,
+    /// Not the API's engine: scrapes and users' queries do not wait for each other.
+    pub catalog: QueryEngine,
+}
+
+pub(super) async fn scrape(State(state): State<ViewsState>) -> Response {
+    let sources = &state.metrics;
+    let leaf = sources.credentials.current().bundle.verified(state.issuer.keys.trust_domain());
+    let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
+    let mut scrape = Scrape::of_process(sources.started, leaf.ok().map(|leaf| leaf.not_after), &status);
+    own(&state, &mut scrape);
+    sources.requests.write(&mut scrape);
+    let read = fleet(&sources.catalog, &mut scrape).await;
+    if let Err(error) = &read {
+        tracing::warn!(error = error as &dyn std::error::Error, "fleet metrics are missing from a scrape");
+    }
+    scrape.sample(&families::CATALOG_UP, &[], u8::from(read.is_ok()));
+    ([(http::header::CONTENT_TYPE, CONTENT_TYPE)], scrape.into_text()).into_response()
+}
+
+fn own(state: &ViewsState, scrape: &mut Scrape) {
+    let hubs = state.peers.hubs();
+    for (role, voter) in [("voter", true), ("learner", false)] {
+        scrape.sample(&families::HUBS, &[role], hubs.iter().filter(|hub| hub.voter == voter).count());
+    }
+    scrape.sample(&families::SESSIONS, &[], state.registry.sessions());
+    scrape.sample(&families::REVISION, &[], state.objects.store.revision());
+    let leadership = state.objects.store.leadership();
+    let leadership = leadership.borrow();
+    scrape.sample(&families::HAS_LEADER, &[], u8::from(leadership.leader.is_some()));
+    scrape.sample(&families::IS_LEADER, &[], u8::from(leadership.is_self));
+    scrape.sample(&families::TERM, &[], leadership.term);
+}
+
+async fn fleet(catalog: &QueryEngine, scrape: &mut Scrape) -> Result<(), QueryError> {
+    for (family, sql) in FLEET {
+        let answer = catalog.query(sql, Format::Json, &Sight::All).await?;
+        let rows: Vec<Value> = serde_json::from_slice(&answer.bytes)
+            .map_err(|error| QueryError::Encode { format: "metrics", source: error.into() })?;
+        for row in rows {
+            let labels: Vec<&str> =
+                family.labels.iter().map(|label| row[*label].as_str().unwrap_or_default()).collect();
+            scrape.sample(family, &labels, row["n"].as_u64().unwrap_or_default());
+        }
+    }
+    Ok(())
+}

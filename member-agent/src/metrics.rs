@@ -1,0 +1,99 @@
+//! What an agent or a node reports at `/metrics`; [`endpoint`] serves it.
+//!
+//! Invariant: a scrape needs no hub.
+
+pub mod endpoint;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use fluvial_certs::Reloadable;
+use fluvial_engine::Engine;
+use fluvial_model::metrics::{Scrape, families};
+use fluvial_model::report::Report;
+use jiff::Timestamp;
+use tokio::sync::watch;
+
+use crate::identity;
+use crate::ledger::Ledger;
+use crate::uplink::UplinkState;
+
+/// What a scrape reads.
+pub(crate) struct Sources {
+    pub started: Timestamp,
+    pub credentials: Arc<Reloadable>,
+    pub trust_domain: String,
+    pub state: watch::Receiver<UplinkState>,
+    pub ledger: Ledger,
+    pub engine: Arc<dyn Engine>,
+}
+
+impl Sources {
+    async fn scrape(&self) -> String {
+        let leaf = identity::verified(&self.credentials.current().bundle, &self.trust_domain);
+        let status = tokio::fs::read_to_string("/proc/self/status").await.unwrap_or_default();
+        let mut scrape = Scrape::of_process(self.started, leaf.ok().map(|leaf| leaf.not_after), &status);
+        self.connection(&mut scrape);
+        self.assignments(&mut scrape);
+        self.cache(&mut scrape).await;
+        scrape.into_text()
+    }
+
+    fn connection(&self, scrape: &mut Scrape) {
+        let current = match *self.state.borrow() {
+            UplinkState::Connecting | UplinkState::Stopped => "connecting",
+            UplinkState::Connected { .. } => "connected",
+            UplinkState::Conflict { .. } => "conflict",
+            UplinkState::Revoked { .. } => "refused",
+        };
+        for state in ["connecting", "connected", "conflict", "refused"] {
+            scrape.sample(&families::CONNECTION, &[state], u8::from(state == current));
+        }
+    }
+
+    fn assignments(&self, scrape: &mut Scrape) {
+        let entries = self.ledger.beginning("");
+        let (mut all, mut failing) = (BTreeMap::<&str, u64>::new(), BTreeMap::<&str, u64>::new());
+        for entry in entries.iter().filter(|entry| !entry.assignment.withdrawn) {
+            // Every id begins with the kind of its work.
+            let kind = entry.assignment.id.split('/').next().unwrap_or_default();
+            let fails = entry.said.as_ref().is_some_and(|stored| has_problem(&stored.report));
+            *all.entry(kind).or_default() += 1;
+            *failing.entry(kind).or_default() += u64::from(fails);
+        }
+        for (family, counts) in [(families::ASSIGNMENTS, all), (families::FAILING, failing)] {
+            counts.into_iter().for_each(|(kind, count)| scrape.sample(&family, &[kind], count));
+        }
+    }
+
+    async fn cache(&self, scrape: &mut Scrape) {
+        // The agent's own periodic report logs the error.
+        let nodes = self.engine.usage().await.unwrap_or_default();
+        let (mut used, mut capacity) = (BTreeMap::<&str, u128>::new(), BTreeMap::<&str, u128>::new());
+        for tier in nodes.iter().flat_map(|node| &node.media) {
+            *used.entry(&tier.medium).or_default() += u128::from(tier.cached_bytes);
+            *capacity.entry(&tier.medium).or_default() += u128::from(tier.capacity_bytes);
+        }
+        for (family, sizes) in [(families::CACHE_USED, used), (families::CACHE_CAPACITY, capacity)] {
+            sizes.into_iter().for_each(|(medium, bytes)| scrape.sample(&family, &[medium], bytes));
+        }
+    }
+}
+
+fn has_problem(report: &Report) -> bool {
+    let problem = match report {
+        Report::Scan(report) => &report.problem,
+        Report::Cache(report) => &report.problem,
+        Report::Migrate(report) => &report.problem,
+        Report::Remove(report) => &report.problem,
+        Report::Mount(report) => &report.problem,
+        Report::Serve(report) => &report.problem,
+        Report::Backup(report) => &report.problem,
+        Report::Restore(report) => &report.copy.problem,
+        Report::Repository(report) => &report.problem,
+        Report::Load(report) => &report.problem,
+        Report::Process(report) => &report.problem,
+        Report::Leave(report) => &report.problem,
+    };
+    problem.is_some()
+}

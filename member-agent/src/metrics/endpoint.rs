@@ -1,0 +1,147 @@
+//! The port on which an agent is scraped: plain HTTP, `GET /metrics` and nothing else.
+//!
+//! Agents know nothing of users and roles, and must be observable while no hub answers, so the right to scrape is a bearer token
+//! of its own. Invariants: beyond loopback a token is required; connections are bounded in number and time.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::{IntoResponse as _, Response};
+use fluvial_model::manifest::BlockHash;
+use fluvial_model::metrics::CONTENT_TYPE;
+use http::request::Parts;
+use http::{Method, Request, StatusCode, header};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::Sources;
+
+/// Connections at a time; more wait in the kernel's queue.
+const MAX_CONNECTIONS: usize = 32;
+/// How long a connection lives: Prometheus' default scrape timeout.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The most bytes of a request's head.
+const MAX_HEAD: usize = 16 * 1024;
+/// Pause after a connection could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+
+/// Where metrics are served, and to whom.
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub listen: SocketAddr,
+    /// Holds the bearer token. It is read at every scrape, so it can be replaced without a restart.
+    pub token_file: Option<PathBuf>,
+}
+
+/// Why metrics cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("serve metrics on {0}: an address other than loopback needs --metrics-token-file")]
+    NoToken(SocketAddr),
+    #[error("read the metrics token from {0}")]
+    Token(PathBuf, #[source] io::Error),
+    #[error("serve metrics on {0}")]
+    Listen(SocketAddr, #[source] io::Error),
+}
+
+/// The open port.
+pub(crate) struct Endpoint {
+    listener: TcpListener,
+    token_file: Option<PathBuf>,
+    sources: Sources,
+}
+
+/// The hash of the token: the time it takes to compare hashes tells nothing about it.
+async fn token(file: &Path) -> Result<BlockHash, Error> {
+    let failed = |error| Error::Token(file.to_owned(), error);
+    match tokio::fs::read_to_string(file).await.map_err(failed)?.trim() {
+        "" => Err(failed(io::Error::other("the file is empty"))),
+        text => Ok(BlockHash::of(text.as_bytes())),
+    }
+}
+
+impl Config {
+    async fn check(&self) -> Result<(), Error> {
+        match &self.token_file {
+            Some(file) => token(file).await.map(drop),
+            None if self.listen.ip().is_loopback() => Ok(()),
+            None => Err(Error::NoToken(self.listen)),
+        }
+    }
+}
+
+impl Endpoint {
+    pub(crate) async fn open(config: Config, sources: Sources) -> Result<Arc<Self>, Error> {
+        config.check().await?;
+        let listener = TcpListener::bind(config.listen).await.map_err(|error| Error::Listen(config.listen, error))?;
+        Ok(Arc::new(Self { listener, token_file: config.token_file, sources }))
+    }
+
+    pub(crate) async fn run(self: Arc<Self>, cancel: CancellationToken) {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                () = cancel.cancelled() => return,
+                Some(_) = connections.join_next() => {}
+                accepted = self.listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
+                    Ok((stream, _)) => _ = connections.spawn(self.clone().serve(stream)),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept a connection for metrics");
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+            }
+        }
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream) {
+        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let (endpoint, (head, _)) = (self.clone(), request.into_parts());
+            async move { Ok::<_, Infallible>(endpoint.answer(&head).await) }
+        });
+        let mut http = hyper::server::conn::http1::Builder::new();
+        let connection = http.keep_alive(false).max_buf_size(MAX_HEAD).serve_connection(TokioIo::new(stream), service);
+        // The scraper reports its own failures.
+        let _ = tokio::time::timeout(TIMEOUT, connection).await;
+    }
+
+    async fn answer(&self, request: &Parts) -> Response {
+        if !self.is_authorized(request).await {
+            let message = "send the token of --metrics-token-file as a bearer token\n";
+            return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], message).into_response();
+        }
+        if request.uri.path() != "/metrics" || !matches!(request.method, Method::GET | Method::HEAD) {
+            return (StatusCode::NOT_FOUND, "only GET /metrics is served here\n").into_response();
+        }
+        ([(header::CONTENT_TYPE, CONTENT_TYPE)], self.sources.scrape().await).into_response()
+    }
+
+    async fn is_authorized(&self, request: &Parts) -> bool {
+        let Some(file) = &self.token_file else { return true };
+        let sent =
+            request.headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+        let Some(sent) = sent.map(BlockHash::of) else { return false };
+        token(file).await.is_ok_and(|expected| expected == sent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn beyond_loopback_a_token_is_required_and_an_empty_one_is_refused() {
+        let config = |listen: &str, token_file| Config { listen: listen.parse().unwrap(), token_file };
+        config("127.0.0.1:0", None).check().await.unwrap();
+        assert!(matches!(config("0.0.0.0:0", None).check().await, Err(Error::NoToken(_))));
+        let empty = tempfile::NamedTempFile::new().unwrap();
+        assert!(matches!(config("127.0.0.1:0", Some(empty.path().into())).check().await, Err(Error::Token(..))));
+    }
+}

@@ -1,0 +1,169 @@
+//! ③ Copies of datasets in Storages (homes): which Storage each belongs to, and when they may be removed.
+//!
+//! Invariants: a copy counts for the Storage object that it was made in, not for a later one of the same name; the record of a
+//! copy whose files stay is never dropped without a note of where they are.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use thiserror::Error;
+
+use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, Storage};
+use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::uri::Uri;
+
+/// The condition of a Dataset that lists the copies which stayed in deleted Storages.
+pub const UNTRACKED: &str = "UntrackedCopies";
+/// How many of them it lists, newest first.
+const MAX_LISTED: usize = 10;
+
+impl Home {
+    /// Whether this copy was made in `storage`. Earlier versions recorded no uid: their copies are known by location.
+    #[must_use]
+    pub fn is_in(&self, storage: &Storage) -> bool {
+        self.storage == storage.metadata.name
+            && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
+            && self.cluster == storage.spec.cluster
+            && contains(&storage.spec.uri, &self.uri)
+    }
+}
+
+fn contains(outer: &str, inner: &str) -> bool {
+    matches!((Uri::parse(outer), Uri::parse(inner)), (Ok(outer), Ok(inner)) if outer.contains(&inner))
+}
+
+/// Records its Storage's uid in every home that lacks it, and moves homes whose Storage is gone to the [`UNTRACKED`] condition.
+pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage>, now: Timestamp) {
+    let mut notes = Vec::new();
+    status.homes.retain_mut(|home| {
+        let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
+        match storage {
+            Some(storage) => home.storage_uid.clone_from(&storage.metadata.uid),
+            None => notes.push(format!("{} (Storage {}, cluster {})", home.uri, home.storage, home.cluster)),
+        }
+        storage.is_some()
+    });
+    if notes.is_empty() {
+        return;
+    }
+    let earlier = status.conditions.iter().filter(|condition| condition.kind == UNTRACKED);
+    notes.extend(earlier.flat_map(|condition| condition.message.split("; ")).take(MAX_LISTED - 1).map(str::to_owned));
+    let condition = Condition {
+        kind: UNTRACKED.to_owned(),
+        status: ConditionStatus::True,
+        observed_generation: status.observed_generation,
+        reason: "StorageDeleted".to_owned(),
+        message: notes.join("; "),
+        last_transition_time: now,
+    };
+    set_condition(&mut status.conditions, condition);
+}
+
+/// Which copies of a dataset are meant; all of them by default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Filter<'a> {
+    pub storage: Option<&'a str>,
+    pub cluster: Option<&'a str>,
+}
+
+impl Filter<'_> {
+    fn matches(self, home: &Home) -> bool {
+        self.storage.is_none_or(|name| name == home.storage) && self.cluster.is_none_or(|name| name == home.cluster)
+    }
+}
+
+/// Why copies are not removed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Refusal {
+    #[error("it is already being deleted: remove the files of its copies by hand")]
+    Deleting,
+    #[error("it is in use by {0}: wait for that operation, or cancel it")]
+    InUse(String),
+    #[error("{0} is its only copy and it has no other source: migrate it to another Storage, or delete the dataset")]
+    OnlyCopy(String),
+}
+
+/// Marks the chosen copies for removal, and returns them. With a filter, the dataset must keep a source or a current copy;
+/// without one the caller gives up all copies, as before deleting the dataset.
+///
+/// # Errors
+/// See [`Refusal`]; nothing is marked then.
+pub fn remove(dataset: &mut Dataset, filter: Filter<'_>) -> Result<Vec<Home>, Refusal> {
+    let Some(status) = &mut dataset.status else { return Ok(Vec::new()) };
+    let (chosen, others): (Vec<Home>, Vec<Home>) = status.homes.iter().cloned().partition(|home| filter.matches(home));
+    let Some(first) = chosen.first() else { return Ok(chosen) };
+    if dataset.metadata.deletion_timestamp.is_some() {
+        return Err(Refusal::Deleting);
+    }
+    if let Some((kind, names)) = status.operation_ref.iter().next() {
+        return Err(Refusal::InUse(format!("{kind} {names}")));
+    }
+    let mounts = &dataset.spec.mounts;
+    let is_removed = |uri: &str| chosen.iter().any(|home| contains(&home.uri, uri));
+    let has_source = !mounts.is_empty() && !mounts.iter().any(|mount| is_removed(&mount.mount_point));
+    let has_copy = others.iter().any(|home| home.state == HomeState::Ready && Some(&home.root) == status.root.as_ref());
+    if filter != Filter::default() && !has_source && !has_copy {
+        return Err(Refusal::OnlyCopy(first.uri.clone()));
+    }
+    status.homes.iter_mut().filter(|home| filter.matches(home)).for_each(|home| home.state = HomeState::Removing);
+    Ok(chosen)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::kinds::{DatasetSpec, StorageSpec};
+
+    /// A status as earlier versions wrote it.
+    fn status(storages: &[&str]) -> DatasetStatus {
+        let home = |storage: &&str| {
+            let home = json!({
+                "storage": storage, "cluster": "a", "uri": format!("file:///{storage}/default/d/1"), "root": "r",
+                "bytes": 1, "files": 1, "state": "Ready", "verifiedTime": "2026-01-01T00:00:00Z",
+            });
+            serde_json::from_value(home).unwrap()
+        };
+        DatasetStatus { root: Some("r".into()), homes: storages.iter().map(home).collect(), ..Default::default() }
+    }
+
+    fn storages(uid: &str, cluster: &str, uri: &str) -> BTreeMap<String, Storage> {
+        let spec = StorageSpec { uri: uri.into(), cluster: cluster.into(), ..StorageSpec::default() };
+        let mut storage = Storage::new("", "st", spec);
+        storage.metadata.uid = uid.into();
+        BTreeMap::from([("st".to_owned(), storage)])
+    }
+
+    #[test]
+    fn a_copy_counts_for_its_own_storage_and_old_records_stay_valid() {
+        let mut bound = status(&["st"]);
+        reconcile(&mut bound, &storages("one", "a", "file:///st/"), Timestamp::UNIX_EPOCH);
+        assert_eq!((bound.homes[0].storage_uid.as_str(), bound.conditions.len()), ("one", 0));
+        for (mut status, storages) in [
+            (bound.clone(), storages("two", "a", "file:///st")),
+            (bound, BTreeMap::new()),
+            (status(&["st"]), storages("two", "a", "file:///elsewhere")),
+            (status(&["st"]), storages("two", "b", "file:///st")),
+        ] {
+            for _ in 0..2 {
+                reconcile(&mut status, &storages, Timestamp::UNIX_EPOCH);
+                assert!(status.homes.is_empty(), "{storages:?}");
+                assert_eq!(status.conditions[0].message, "file:///st/default/d/1 (Storage st, cluster a)");
+            }
+        }
+    }
+
+    #[test]
+    fn the_only_copy_and_copies_in_use_are_not_removed() {
+        let mut dataset = Dataset::new("default", "d", DatasetSpec::default());
+        dataset.status = Some(status(&["one", "two"]));
+        let of = |storage| Filter { storage: Some(storage), cluster: None };
+        assert_eq!(remove(&mut dataset, of("other")), Ok(Vec::new()));
+        assert_eq!(remove(&mut dataset, of("one")).unwrap().len(), 1);
+        assert_eq!(remove(&mut dataset, of("two")), Err(Refusal::OnlyCopy("file:///two/default/d/1".into())));
+        assert_eq!(remove(&mut dataset.clone(), Filter::default()).unwrap().len(), 2);
+        dataset.status.as_mut().unwrap().operation_ref.insert("DataMigrate".into(), "m".into());
+        assert_eq!(remove(&mut dataset, Filter::default()), Err(Refusal::InUse("DataMigrate m".into())));
+    }
+}

@@ -1,0 +1,84 @@
+//! Every metric that hubs and agents export. `docs/metrics.md` is generated from this file.
+
+use super::{Family, Kind};
+
+/// Declares a constant for each family, and one that lists them.
+macro_rules! families {
+    ($list:ident = $($id:ident: $kind:ident $name:literal [$($label:literal),*] $help:literal)*) => {
+        $(
+            #[doc = $help]
+            pub const $id: Family = Family { name: $name, kind: Kind::$kind, labels: &[$($label),*], help: $help };
+        )*
+        pub const $list: &[Family] = &[$($id),*];
+    };
+}
+
+families! {
+    COMMON =
+    BUILD_INFO: Gauge "fluvial_build_info" ["version"]
+        "Always 1; the label is the version of the program."
+    CERTIFICATE_EXPIRY: Gauge "fluvial_certificate_expiration_timestamp_seconds" []
+        "When this process's certificate expires, in Unix time."
+    START_TIME: Gauge "process_start_time_seconds" []
+        "When the hub or agent started, in Unix time."
+    RESIDENT_MEMORY: Gauge "process_resident_memory_bytes" []
+        "Resident memory of the process."
+}
+
+families! {
+    HUB =
+    HAS_LEADER: Gauge "fluvial_hub_has_leader" []
+        "1 if this hub knows a leader."
+    IS_LEADER: Gauge "fluvial_hub_is_leader" []
+        "1 if this hub is the leader."
+    TERM: Gauge "fluvial_hub_term" []
+        "The leadership term; it grows with every election."
+    REVISION: Gauge "fluvial_hub_revision" []
+        "The store revision that this hub has applied."
+    HUBS: Gauge "fluvial_hub_members" ["role"]
+        "Hubs in the fleet: voter or learner."
+    SESSIONS: Gauge "fluvial_hub_agent_sessions" []
+        "Agents connected to this hub."
+    REQUESTS: Counter "fluvial_hub_requests_total" ["protocol", "code"]
+        "Requests answered, refusals included: rest by HTTP status, grpc by the status in the response headers."
+    REQUEST_DURATION: Histogram "fluvial_hub_request_duration_seconds" ["protocol"]
+        "Time until the response headers were ready."
+    CATALOG_UP: Gauge "fluvial_hub_catalog_up" []
+        "1 if all fleet metrics could be read for this scrape."
+}
+
+families! {
+    FLEET =
+    CLUSTERS: Gauge "fluvial_clusters" ["state"]
+        "Member clusters."
+    DATASETS: Gauge "fluvial_datasets" ["phase"]
+        "Datasets."
+    DATASET_BYTES: Gauge "fluvial_datasets_size_bytes" []
+        "Total size of all datasets."
+    OPERATIONS: Gauge "fluvial_operations" ["kind", "phase"]
+        "Operations that have not been deleted."
+    CACHES: Gauge "fluvial_caches" ["phase"]
+        "Caches; one is one dataset in one cluster."
+    MOUNTS: Gauge "fluvial_mounts" ["phase"]
+        "DatasetMounts."
+    CLUSTER_USED: Gauge "fluvial_cluster_cache_used_bytes" ["member"]
+        "Cached bytes in a member cluster."
+    CLUSTER_CAPACITY: Gauge "fluvial_cluster_cache_capacity_bytes" ["member"]
+        "Cache capacity of a member cluster."
+    STORAGE_USED: Gauge "fluvial_storage_used_bytes" ["storage"]
+        "Size of the dataset copies in a Storage."
+}
+
+families! {
+    AGENT =
+    CONNECTION: Gauge "fluvial_agent_connection_state" ["state"]
+        "1 for the current state, 0 for the others: connecting, connected, conflict, refused."
+    CACHE_USED: Gauge "fluvial_agent_cache_used_bytes" ["medium"]
+        "Cached bytes on this machine."
+    CACHE_CAPACITY: Gauge "fluvial_agent_cache_capacity_bytes" ["medium"]
+        "Cache capacity of this machine."
+    ASSIGNMENTS: Gauge "fluvial_agent_assignments" ["kind"]
+        "Assigned work, such as cache, mount or migrate."
+    FAILING: Gauge "fluvial_agent_failing_assignments" ["kind"]
+        "Assignments whose last report names a problem."
+}

@@ -1,0 +1,102 @@
+//! `/metrics` of hubs and agents, and its reference page.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+
+use fluvial_model::metrics::families::{AGENT, COMMON, FLEET, HUB};
+use fluvial_model::metrics::{Family, Kind};
+use fluvial_tests::bed::free_port;
+use fluvial_tests::federation::{Api, DEADLINE, Federation};
+use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
+
+#[test]
+fn the_reference_page_is_generated_from_the_code_and_names_follow_the_conventions() {
+    const MARKER: &str = "<!-- Generated from model/src/metrics/families.rs; do not edit below. -->\n";
+    const BOUNDED: &[&str] =
+        &["code", "kind", "medium", "member", "phase", "protocol", "role", "state", "storage", "version"];
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
+    let page = fs::read_to_string(&path).unwrap();
+    let mut expected = format!("{}{MARKER}", page.split_once(MARKER).unwrap().0);
+    for (title, families) in [("Every process", COMMON), ("Hub", HUB), ("Fleet", FLEET), ("Agent and node", AGENT)] {
+        writeln!(expected, "\n### {title}\n| metric | type | labels | meaning |\n|---|---|---|---|").unwrap();
+        for Family { name, kind, labels, help } in families {
+            assert_eq!(name.ends_with("_total"), *kind == Kind::Counter, "{name}");
+            assert!(name.starts_with("fluvial_") || name.starts_with("process_"), "{name}");
+            assert!(labels.iter().all(|label| BOUNDED.contains(label)), "a label of {name} may grow with datasets");
+            writeln!(expected, "| `{name}` | {} | {} | {help} |", kind.as_str(), labels.join(", ")).unwrap();
+        }
+    }
+    if std::env::var_os("FLUVIAL_UPDATE_DOCS").is_some() {
+        return fs::write(path, expected).unwrap();
+    }
+    assert!(page == expected, "docs/metrics.md is out of date: run this test with FLUVIAL_UPDATE_DOCS=1");
+}
+
+/// Waits for a scrape with every one of `families` and `lines`.
+#[track_caller]
+fn shows(scrape: impl Fn() -> Result<String, String>, families: &[Family], lines: &[&str]) {
+    wait_for(DEADLINE, "the expected metrics", || {
+        let text = scrape()?;
+        assert!(!text.contains("photos"), "a dataset is named: {text}");
+        let complete = families.iter().all(|family| text.matches(&format!("# TYPE {} ", family.name)).count() == 1)
+            && lines.iter().all(|expected| text.lines().any(|line| line == *expected));
+        if complete { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
+fn hubs_and_agents_serve_metrics_to_those_with_the_right() {
+    let mut federation = Federation::start(1, &[]);
+    let (api, folder) = (federation.api.clone(), federation.folder().to_owned());
+    let (address, token_file) = (format!("127.0.0.1:{}", free_port()), folder.join("token"));
+    fs::write(&token_file, "first\n").unwrap();
+    federation.member_arguments =
+        vec![format!("--metrics-listen={address}"), format!("--metrics-token-file={}", token_file.display())];
+    federation.add_member("a");
+    api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
+    tree::make(&folder.join("source"), 1, 5, 100);
+    api.path_dataset("photos", &folder.join("source"));
+    api.path_storage("disk", "a", &folder.join("disk"));
+    api.begin_migration("move-photos", "photos", "disk");
+    // A mount that fails: its directory is not empty.
+    api.apply(&format!(
+        "apiVersion: fluvial.io/v1alpha1\nkind: DatasetMount\nmetadata: {{name: photos}}\n\
+         spec: {{dataset: photos, cluster: a, directory: {}}}",
+        folder.join("source").display()
+    ))
+    .unwrap();
+
+    let scraper = Api { kubeconfig: folder.join("scraper") };
+    api.fluvial(&["user", "create", "prometheus", "-f", scraper.kubeconfig.to_str().unwrap()]).unwrap();
+    let hub = || scraper.kubectl(&["get", "--raw", "/metrics"]);
+    assert!(hub().unwrap_err().contains("Forbidden"));
+    api.kubectl(&["create", "clusterrolebinding", "p", "--clusterrole=fluvial:metrics", "--user=prometheus"]).unwrap();
+    let lines = [
+        "fluvial_hub_is_leader 1",
+        "fluvial_hub_catalog_up 1",
+        r#"fluvial_clusters{state="Ready"} 1"#,
+        r#"fluvial_operations{kind="DataMigrate",phase="Complete"} 1"#,
+    ];
+    shows(hub, &[COMMON, HUB, FLEET].concat(), &lines);
+    assert!(scraper.kubectl(&["get", "datasets"]).unwrap_err().contains("Forbidden"));
+
+    let agent = |token: &str| {
+        let client = ureq::Agent::new_with_config(ureq::Agent::config_builder().proxy(None).build());
+        let request =
+            client.get(format!("http://{address}/metrics")).header("authorization", format!("Bearer {token}"));
+        request.call().and_then(|mut response| response.body_mut().read_to_string()).map_err(|error| error.to_string())
+    };
+    let lines = [
+        r#"fluvial_agent_connection_state{state="connected"} 1"#,
+        r#"fluvial_agent_failing_assignments{kind="mount"} 1"#,
+    ];
+    shows(|| agent("first"), &[COMMON, AGENT].concat(), &lines);
+    fs::write(&token_file, "second").unwrap();
+    for wrong in ["", "first"] {
+        assert!(agent(wrong).unwrap_err().contains("401"));
+    }
+    federation.kill_hub(1);
+    shows(|| agent("second"), AGENT, &[r#"fluvial_agent_connection_state{state="connected"} 0"#]);
+}
