@@ -231,6 +231,7 @@ fn scanners(facts: &Facts<'_>) -> Vec<String> {
 
 /// Homes that were replaced are removed by an agent that reaches them, and then forgotten.
 fn homes(facts: &Facts<'_>, next: &mut Next) {
+    crate::copies::reconcile(&mut next.status, facts.storages, facts.now);
     let mut kept: Vec<Home> = Vec::new();
     let mut stuck = Vec::new();
     for home in std::mem::take(&mut next.status.homes) {
@@ -239,10 +240,7 @@ fn homes(facts: &Facts<'_>, next: &mut Next) {
             continue;
         }
         let place = facts.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok());
-        let Some((storage, uri)) = place else {
-            // Its Storage is gone, and with it the key to the place: there is nothing left to do.
-            continue;
-        };
+        let Some((storage, uri)) = place else { continue };
         let work =
             Work::Remove(RemoveWork { dataset: key(facts.dataset), target: route::storage_endpoint(storage, uri) });
         match report(facts, &home.cluster, &work) {

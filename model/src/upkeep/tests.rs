@@ -398,6 +398,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
     world.storages.insert("st".into(), Storage::new("", "st", spec));
     let home = Home {
         storage: "st".into(),
+        storage_uid: String::new(),
         cluster: "a".into(),
         uri: "file:///homes/default/d/12345678".into(),
         root: "r".into(),

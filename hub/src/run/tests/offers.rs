@@ -130,6 +130,7 @@ async fn copies_of_record_outlive_the_cluster_that_brought_the_dataset() {
     let mut migrated = dataset(&hub, "set").await.unwrap();
     let home = Home {
         storage: "cloud".into(),
+        storage_uid: String::new(),
         cluster: "beta".into(),
         uri: "s3://homes/set".into(),
         root: "r".into(),
