@@ -30,13 +30,19 @@ pub use read::{Listed, ReadError, Walk, list, lookup, totals, walk};
 
 use serde::{Deserialize, Serialize};
 
+/// The mode of a directory for which none is recorded, and of the root.
+pub const DIRECTORY_MODE: u32 = 0o755;
+
 /// One entry of a tree, without its path.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Entry {
     /// A regular file.
     File(File),
-    /// A directory; needed explicitly only when nothing is in it.
-    Directory,
+    /// A directory; needed explicitly only when it is empty or its mode is not [`DIRECTORY_MODE`].
+    Directory {
+        /// Permission bits, at most `0o7777`.
+        mode: u32,
+    },
     /// A symbolic link whose target stays inside the tree.
     Symlink {
         /// The target as written in the link, relative to the directory of the link.
@@ -83,12 +89,21 @@ impl Totals {
 }
 
 impl Entry {
+    /// A directory with the default mode.
+    pub const DIRECTORY: Self = Self::Directory { mode: DIRECTORY_MODE };
+
+    /// Whether it is a directory, of any mode.
+    #[must_use]
+    pub const fn is_directory(&self) -> bool {
+        matches!(self, Self::Directory { .. })
+    }
+
     /// What this entry adds to the totals of its tree.
     #[must_use]
     pub fn totals(&self) -> Totals {
         match self {
             Entry::File(file) => Totals { files: 1, dirs: 0, bytes: file.size },
-            Entry::Directory => Totals { files: 0, dirs: 1, bytes: 0 },
+            Entry::Directory { .. } => Totals { files: 0, dirs: 1, bytes: 0 },
             Entry::Symlink { .. } => Totals { files: 1, dirs: 0, bytes: 0 },
         }
     }

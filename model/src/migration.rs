@@ -21,6 +21,7 @@ use crate::kinds::{
 };
 use crate::report::{MigratePhase, MigrateReport, Problem, Version};
 use crate::route::{self, Route};
+use crate::upkeep::human_bytes;
 use crate::uri::Uri;
 
 pub mod outside;
@@ -409,9 +410,13 @@ fn cut_over(
         bytes_total: totals.bytes,
         ..status.operation.progress
     };
-    let complete =
-        |status| finish(facts, status, OperationPhase::Complete, "Verified", "the copy is complete and verified");
-    let Some(target) = facts.operation.target() else { return Ok(complete(status)) };
+    let mut message = "the copy is complete and verified".to_owned();
+    if report.unchanged_bytes > 0 {
+        let (unchanged, sent) = (report.unchanged_bytes, totals.bytes.saturating_sub(report.unchanged_bytes));
+        message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
+    }
+    let complete = |status, message: &str| finish(facts, status, OperationPhase::Complete, "Verified", message);
+    let Some(target) = facts.operation.target() else { return Ok(complete(status, &message)) };
     let storage = facts
         .storages
         .get(target)
@@ -441,8 +446,15 @@ fn cut_over(
         }
     };
     homes.retain(|h| h.uri != home.uri);
+    for old in &homes {
+        if old.state == HomeState::Removing {
+            message += &format!("; the previous copy at {} is being removed", old.uri);
+        } else if old.root != home.root {
+            message += &format!("; an older version stays in Storage {} at {}", old.storage, old.uri);
+        }
+    }
     homes.push(home);
-    let mut next = complete(status);
+    let mut next = complete(status, &message);
     next.cut_over = Some(CutOver { homes, version });
     Ok(next)
 }

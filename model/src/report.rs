@@ -85,6 +85,9 @@ pub struct ScanReport {
     #[serde(default)]
     pub request: String,
     pub found: Option<Version>,
+    /// What the sources have and the version does not, for people; empty if nothing was left out.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub skipped: String,
     pub problem: Option<Problem>,
 }
 
@@ -230,6 +233,9 @@ pub enum MigratePhase {
 pub struct MigrateReport {
     pub phase: MigratePhase,
     pub progress: Progress,
+    /// With `Done`: bytes taken from the previous copy at the target instead of the sources.
+    #[serde(default)]
+    pub unchanged_bytes: u64,
     /// With `Done`: the version at the target.
     pub version: Option<Version>,
     pub problem: Option<Problem>,

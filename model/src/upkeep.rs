@@ -142,7 +142,7 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
             _ => None,
         };
         match current {
-            Some(ScanReport { found: Some(version), .. }) => {
+            Some(ScanReport { found: Some(version), skipped, .. }) => {
                 let status = &mut next.status;
                 // What the sources hold is what they held: the version stays, with all that is known of it since.
                 let same = known && status.scanned_root.as_ref() == Some(&version.root);
@@ -160,7 +160,8 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
                 status.source_cluster = Some(cluster.clone());
                 status.scanned_time = Some(facts.now);
                 let has_appeared = !known && is_unreadable(status);
-                let message = format!("listed by {cluster}");
+                let separator = if skipped.is_empty() { "" } else { "; " };
+                let message = format!("listed by {cluster}{separator}{skipped}");
                 condition(facts, status, "Scanned", ConditionStatus::True, "Listed", &message);
                 await_files(facts, status, has_appeared, !same);
                 // Known now: nobody needs to list it any more.

@@ -380,6 +380,7 @@ fn done(work: &Work) -> Option<Report> {
             request: scan.request.clone(),
             found: Some(Version { root: "ab".repeat(32), totals, digested: false }),
             problem: None,
+            skipped: String::new(),
         })),
         Work::Cache(cache) => Some(Report::Cache(CacheReport {
             phase: "Ready".to_owned(),

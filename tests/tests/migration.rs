@@ -1,12 +1,13 @@
 //! Migrations between the stores of two clusters, as users start them; what arrives is compared by `diff`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use fluvial_tests::azurite::Azurite;
 use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
-use fluvial_tests::mount::{HomeKind, writable_dataset};
+use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
 use fluvial_tests::tree;
 use serde_json::json;
 
@@ -248,4 +249,67 @@ fn a_tree_goes_to_azure_and_back_and_a_wrong_key_is_told_and_not_shown() {
         }
     }
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
+}
+
+#[test]
+fn a_migration_outlasts_its_credentials_and_the_next_one_sends_only_what_changed() {
+    let minio = Minio::start();
+    minio.create_bucket("bucket");
+    let up = Up::start(1, &["onprem", "cloud"]);
+    let api = &up.api;
+    let source = up.folder().join("source");
+    fs::create_dir_all(source.join("private")).unwrap();
+    fs::set_permissions(source.join("private"), fs::Permissions::from_mode(0o700)).unwrap();
+    (0..16).for_each(|n| fs::write(source.join(format!("private/{n}")), tree::bytes(n, 256 << 10)).unwrap());
+    std::os::unix::fs::symlink("/usr/bin/python3", source.join("python")).unwrap();
+    api.s3_storage("s3", "cloud", "bucket", &minio);
+    api.path_storage("disk", "onprem", &source);
+    let create = [
+        "dataset",
+        "create",
+        "tree",
+        "--mount",
+        source.to_str().unwrap(),
+        "--option",
+        "skip_unsupported=true",
+        "--wait",
+    ];
+    api.fluvial(&create).unwrap();
+    let status = || api.get("dataset", "tree").unwrap()["status"].clone();
+    assert!(status()["conditions"].to_string().contains("1 left out"), "{}", status());
+    let set_rate = |rate: u64| {
+        let spec = json!({ "from": "onprem", "to": "cloud", "bandwidthBytesPerSecond": rate });
+        let link = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "Link", "metadata": { "name": "link" }, "spec": spec });
+        api.apply(&link.to_string()).unwrap();
+    };
+    let set_key = |key: &str| {
+        let patch = json!({ "stringData": { "secret_access_key": key } }).to_string();
+        api.kubectl(&["patch", "secret", "s3-storage-options", "--type=merge", "-p", &patch]).unwrap();
+    };
+
+    // At this rate the copy would take a minute.
+    set_rate(64 << 10);
+    api.begin_migration("first", "tree", "s3");
+    api.wait_until("datamigrate", "first", "/status/progress/filesDone", |files| files.as_u64() > Some(0));
+    set_key("expired");
+    api.wait_until("datamigrate", "first", "/status/message", |text| text.to_string().contains("new credentials"));
+    set_rate(1 << 30);
+    set_key(&minio.secret_key);
+    api.complete("first");
+
+    let first = status()["root"].as_str().unwrap().to_owned();
+    fs::write(source.join("new"), "four").unwrap();
+    api.fluvial(&["dataset", "rescan", "tree"]).unwrap();
+    let differences = api.fluvial(&["dataset", "diff", "tree", &first]).unwrap();
+    assert!(differences.contains("new") && !differences.contains("private"), "{differences}");
+    api.begin_migration("second", "tree", "s3");
+    let (_, message) = api.ended("second");
+    assert!(message.contains("4.00B transferred, 4.00MiB unchanged; the previous copy"), "{message}");
+    api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
+    assert_eq!(minio.keys("bucket").len(), 18, "17 files and the marker of the private folder");
+
+    let mount = Mounted { directory: up.folder().join("mount") };
+    api.fluvial(&["mount", "tree", mount.directory.to_str().unwrap(), "--cluster", "cloud", "--detach"]).unwrap();
+    assert_eq!(mount.directory.join("private").metadata().unwrap().permissions().mode() & 0o7777, 0o700);
+    mount.end(api);
 }

@@ -113,6 +113,11 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let found = at("first").metadata().unwrap();
     assert_eq!((found.mode() & 0o7777, found.modified().unwrap(), found.len()), (0o751, then, 5));
     assert_eq!(home("first").unwrap(), b"first");
+    // What `tar` and `cp -a` do to a directory.
+    File::open(at("empty")).unwrap().set_modified(then).unwrap();
+    std::os::unix::fs::chown(at("empty"), Some(1234), Some(1234)).unwrap();
+    fs::set_permissions(at("empty"), Permissions::from_mode(0o700)).unwrap();
+    assert_eq!(at("empty").metadata().unwrap().mode() & 0o7777, 0o700);
 
     promised("writable-mounts/unsupported");
     assert_eq!(errno(fs::hard_link(at("first"), at("second"))), 1);

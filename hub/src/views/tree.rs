@@ -95,7 +95,7 @@ pub(super) async fn list(
 fn named(name: &str, item: &Item) -> Value {
     let mut shown = entry(&item.entry());
     shown["name"] = json!(name);
-    if let Item::Directory(_) = item {
+    if let Item::Directory { .. } = item {
         let totals = item.totals();
         shown["bytes"] = json!(totals.bytes);
         shown["files"] = json!(totals.files);
@@ -112,7 +112,7 @@ fn entry(entry: &Entry) -> Value {
             "mode": format!("{:04o}", file.mode),
             "digest": file.digest,
         }),
-        Entry::Directory => json!({ "type": "directory" }),
+        Entry::Directory { mode } => json!({ "type": "directory", "mode": format!("{mode:04o}") }),
         Entry::Symlink { target } => json!({ "type": "symlink", "target": target }),
     }
 }
@@ -148,7 +148,8 @@ fn compare(
     mut send: impl FnMut(Value) -> bool,
 ) {
     let mut visit = |difference: Difference| {
-        if send(line(&difference)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let open = difference.ignoring_unknown_digests().is_none_or(|difference| send(line(&difference)));
+        if open { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     };
     if let Err(error) = diff_trees(from, to, get, &mut visit) {
         send(json!({ "error": error.to_string() }));

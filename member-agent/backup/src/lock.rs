@@ -164,8 +164,9 @@ impl Shared {
     /// Fails if somebody holds a lock beside which this one cannot be. Abandoned ones are removed.
     fn look(&self, own: &str) -> Result<(), BackupError> {
         let now = Timestamp::now();
-        for (name, _) in self.files.list(Folder::Locks)? {
-            if name == own || hex::decode(&name).is_err() {
+        for (name, size) in self.files.list(Folder::Locks)? {
+            // An empty file is left by an interrupted upload and locks nothing.
+            if size == 0 || name == own || hex::decode(&name).is_err() {
                 continue;
             }
             let sealed = match self.files.read(Located::In(Folder::Locks, &name)) {

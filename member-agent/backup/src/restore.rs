@@ -132,20 +132,31 @@ fn top(
     let paths: Vec<PathBuf> = snapshot.paths.iter().map(PathBuf::from).collect();
     let path = match (owner, paths.as_slice()) {
         (Some(owner), _) => owner.files(),
-        (None, [one]) => one.clone(),
+        (None, [one]) => return foreign_top(indexed, snapshot.tree, one, repository.files.place()),
         (None, _) => return Ok(snapshot.tree),
     };
     let node = indexed.node_from_path(snapshot.tree, &path);
     let damaged = |what: String| BackupError::Damaged { place: repository.files.place().to_owned(), what };
     let node = node.map_err(|error| damaged(format!("snapshot {}: {}", snapshot.id, error.display_log())))?;
-    match node.subtree {
-        Some(tree) => Ok(tree),
-        // A snapshot of a single file is shown from the directory that holds it.
-        None => match indexed.node_from_path(snapshot.tree, path.parent().unwrap_or(Path::new("/"))) {
-            Ok(parent) => parent.subtree.ok_or_else(|| damaged(format!("snapshot {} has no directory", snapshot.id))),
-            Err(_) => Ok(snapshot.tree),
-        },
+    node.subtree.ok_or_else(|| damaged(format!("snapshot {} has no directory", snapshot.id)))
+}
+
+/// The tree of the one `path` that restic backed up; for a file, the tree that holds it.
+///
+/// A snapshot records the absolute path, but its tree has only the components that were typed: a suffix, or none for `.`.
+fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, place: &str) -> Result<TreeId, BackupError> {
+    let (mut top, mut tree, mut typed) = (root, root, PathBuf::new());
+    for _ in path.components() {
+        let nodes = indexed.get_tree(&tree).map_err(|error| BackupError::library("read tree", place, &error))?.nodes;
+        let [only] = nodes.as_slice() else { break };
+        typed.push(only.name());
+        if path.ends_with(&typed) {
+            top = only.subtree.unwrap_or(tree);
+        }
+        let Some(below) = only.subtree else { break };
+        tree = below;
     }
+    Ok(top)
 }
 
 /// The manifest of what is chosen, if the snapshot has digests. Also finds out whether every path that was asked for is
@@ -169,7 +180,7 @@ fn manifest(
             (Some(digests), NodeType::File) => digests.next()?,
             _ => None,
         };
-        if !selection.has(&path) {
+        if !selection.includes(&path, &node) {
             continue;
         }
         missing.retain(|wanted| *wanted != path);

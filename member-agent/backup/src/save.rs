@@ -135,6 +135,7 @@ fn run(
     cancel: CancellationToken,
 ) -> Result<Saved, BackupError> {
     if let Some(root) = job.source_root {
+        listing.apply_directory_modes(root, &blocks)?;
         fluvial_transfer::source_has_manifest(&listing, Detail::Full, root, &blocks)?;
     }
     let bare = listing.build_undigested(&blocks)?;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use bytes::{Buf as _, Bytes};
-use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::listing::{Listed, OpenMount};
 use rustic_core::repofile::{Metadata, Node, NodeType};
@@ -155,7 +155,7 @@ impl Entries {
     /// Fetches ahead until the window is full or everything is in it.
     fn fill(&mut self) -> Result<(), BackupError> {
         if self.state == State::Top {
-            self.window.push_back((0, directory(self.dataset.files())));
+            self.window.push_back((0, directory(self.dataset.files(), DIRECTORY_MODE)));
             self.state = State::Files;
         }
         while self.state == State::Files && self.window.len() < WINDOW_FILES && self.ahead < WINDOW_BYTES {
@@ -181,7 +181,7 @@ impl Entries {
     fn entry(&mut self, row: Listed) -> Result<(u64, ReadSourceEntry<Opened>), BackupError> {
         let path = self.dataset.files().join(row.path.as_str());
         let file = match &row.entry {
-            Entry::Directory => return Ok((0, directory(path))),
+            Entry::Directory { mode } => return Ok((0, directory(path, *mode))),
             Entry::Symlink { target } => {
                 self.shared.meter.file_done();
                 return Ok((
@@ -231,7 +231,7 @@ impl Entries {
 
     fn catalog(&mut self) -> Result<(), BackupError> {
         let folder = self.dataset.catalog();
-        self.window.push_back((0, directory(folder.clone())));
+        self.window.push_back((0, directory(folder.clone(), DIRECTORY_MODE)));
         for (name, size, opened) in [
             ("dataset.json", self.catalog.entry_size()?, Opened::Entry(self.catalog.clone())),
             ("digests", self.catalog.digests_size(), Opened::Digests(self.catalog.clone())),
@@ -289,13 +289,13 @@ fn node(path: PathBuf, kind: NodeType, meta: Metadata) -> ReadSourceEntry<Opened
     ReadSourceEntry { path, node, open: None }
 }
 
-/// A directory. Manifests know neither time nor mode of directories: they get the ones that change nothing.
-fn directory(path: PathBuf) -> ReadSourceEntry<Opened> {
+/// A directory. Manifests have no times of directories, so it gets a constant one.
+fn directory(path: PathBuf, mode: u32) -> ReadSourceEntry<Opened> {
     let epoch = Some(jiff::Timestamp::UNIX_EPOCH);
     node(
         path,
         NodeType::Dir,
-        Metadata { mode: Some(0o755), mtime: epoch, atime: epoch, ctime: epoch, ..Metadata::default() },
+        Metadata { mode: Some(mode_to_restic(mode)), mtime: epoch, atime: epoch, ctime: epoch, ..Metadata::default() },
     )
 }
 

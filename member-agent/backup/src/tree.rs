@@ -61,7 +61,9 @@ pub(crate) fn entry_of(
             let mode = mode_from_restic(node.meta.mode.unwrap_or(0o644));
             Ok(Entry::File(File { size, mtime_ns, mode, digest }))
         }
-        NodeType::Dir => Ok(Entry::Directory),
+        NodeType::Dir => {
+            Ok(node.meta.mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode: mode_from_restic(mode) }))
+        }
         NodeType::Symlink { .. } => {
             let target =
                 node.node_type.to_link().to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
@@ -82,6 +84,11 @@ impl Selection {
     /// Whether a path is chosen, or lies below one that is.
     pub(crate) fn has(&self, path: &RelativePath) -> bool {
         self.0.is_empty() || self.0.iter().any(|chosen| path.strip_prefix(chosen).is_some())
+    }
+
+    /// Whether a node is restored: it is chosen, or is a directory above a chosen path, whose mode protects that path.
+    pub(crate) fn includes(&self, path: &RelativePath, node: &Node) -> bool {
+        if node.is_dir() { self.leads_through(path) } else { self.has(path) }
     }
 
     /// Whether something below a path may be chosen.
@@ -144,7 +151,7 @@ impl Walk {
             if let Some(tree) = node.subtree {
                 self.enter(path.clone(), tree)?;
             }
-            if self.selection.has(&path) {
+            if self.selection.includes(&path, &node) {
                 return Ok(Some((path, node)));
             }
         }

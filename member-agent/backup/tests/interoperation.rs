@@ -3,6 +3,7 @@
 mod support;
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use fluvial_backup::{BackupError, Retention};
 use fluvial_transfer::{Location, TransferError};
@@ -38,6 +39,10 @@ async fn restic_lists_checks_and_restores_what_was_backed_up() {
 async fn what_was_backed_up_is_restored_whole_or_in_part() {
     let bench = Bench::new().await;
     make_tree(&bench.path("source"));
+    fs::set_permissions(bench.path("source/deep"), fs::Permissions::from_mode(0o700)).unwrap();
+    // As an interrupted upload leaves it.
+    fs::create_dir_all(bench.path("repository/locks")).unwrap();
+    fs::write(bench.path("repository/locks").join("0".repeat(64)), "").unwrap();
     let saved = bench.save(&bench.path("source")).await.unwrap();
     let restored = bench.restore("whole", "latest", &[]).await.unwrap();
     assert_eq!(restored.copy.root, saved.root, "the same manifest, digests included");
@@ -52,6 +57,9 @@ async fn what_was_backed_up_is_restored_whole_or_in_part() {
     let names: Vec<_> = files_below(&bench.path("part"));
     let expected = [bench.path("part/Grüße/日本語/ütf"), bench.path("part/deep/a/b/c/d/large.bin")];
     assert_eq!(names, expected);
+    for private in ["whole/deep", "part/deep"] {
+        assert_eq!(bench.path(private).metadata().unwrap().permissions().mode() & 0o7777, 0o700, "{private}");
+    }
     assert_eq!(fs::read(&names[1]).unwrap(), noise(2, 9 << 20));
 
     let missing = bench.restore("missing", "latest", &["deep/z"]).await.unwrap_err();
@@ -181,4 +189,21 @@ async fn retention_keeps_what_it_says_and_prune_gives_the_room_back() {
     bench.restic(&["check", "--read-data"]).unwrap();
     bench.restore("restored", "latest", &[]).await.unwrap();
     assert_eq!(fs::read(bench.path("restored/f")).unwrap(), noise(13, 4 << 20));
+}
+
+#[tokio::test]
+async fn a_snapshot_of_a_relative_path_is_restored() {
+    let bench = Bench::new().await;
+    fs::write(bench.path("source/file"), "1").unwrap();
+    for (id, directory, typed) in [("name", "", "source"), ("dot", "source", "."), ("file", "", "source/file")] {
+        let mut restic = std::process::Command::new("restic");
+        restic.args(["--no-cache", "backup", "--json", "--quiet", typed, "--repo"]).arg(bench.path("repository"));
+        let output =
+            restic.env("RESTIC_PASSWORD", support::PASSWORD).current_dir(bench.path(directory)).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let lines = String::from_utf8(output.stdout).unwrap();
+        let summary: serde_json::Value = serde_json::from_str(lines.lines().last().unwrap()).unwrap();
+        bench.restore(id, summary["snapshot_id"].as_str().unwrap(), &[]).await.unwrap();
+        assert_eq!(describe(&bench.path(id)), describe(&bench.path("source")), "{typed}");
+    }
 }

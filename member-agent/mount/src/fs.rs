@@ -49,7 +49,6 @@ pub const MOST_READ: u32 = 1 << 20;
 const MOST_BACKGROUND: u16 = 64;
 /// What programs are told to read at a time.
 const BLOCK_SIZE: u32 = 256 << 10;
-const DIRECTORY_MODE: u16 = 0o755;
 const LINK_MODE: u16 = 0o777;
 
 /// A file that a program has open.
@@ -307,7 +306,7 @@ impl DatasetFs {
     fn directory(&self, ino: INodeNo) -> Result<(Inode, BlockRef), Errno> {
         let inode = self.inode(ino)?;
         match inode.place.item {
-            Item::Directory(block) => Ok((inode, block)),
+            Item::Directory { block, .. } => Ok((inode, block)),
             Item::File(_) | Item::Symlink { .. } => Err(Errno::ENOTDIR),
         }
     }
@@ -317,7 +316,7 @@ impl DatasetFs {
         let inode = self.inode(ino)?;
         match inode.place.item {
             Item::File(file) => Ok((inode, file.size)),
-            Item::Directory(_) | Item::Symlink { .. } => Err(Errno::EISDIR),
+            Item::Directory { .. } | Item::Symlink { .. } => Err(Errno::EISDIR),
         }
     }
 
@@ -327,7 +326,7 @@ impl DatasetFs {
         let mut siblings = self.shared.siblings.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(from) = siblings.step(inode.version, parent, inode.rank) else { return };
         let Ok(Some(directory)) = inode.tree.place(parent) else { return };
-        let Item::Directory(block) = directory.item else { return };
+        let Item::Directory { block, .. } = directory.item else { return };
         let (mut paths, mut looked, mut to) = (Vec::new(), 0, from);
         // What cannot be read is met by who opens it.
         let _ = inode.tree.entries(&block, parent, from, &mut |rank, entry| {
@@ -379,7 +378,7 @@ impl DatasetFs {
                 let perm = u16::try_from(file.mode & 0o7777).unwrap_or_default();
                 (file.size, file.mtime_ns, FileType::RegularFile, perm, 1)
             }
-            Item::Directory(_) => (0, 0, FileType::Directory, DIRECTORY_MODE, 2),
+            Item::Directory { mode, .. } => (0, 0, FileType::Directory, u16::try_from(*mode).unwrap_or_default(), 2),
             Item::Symlink { target } => (target.len() as u64, 0, FileType::Symlink, LINK_MODE, 1),
         };
         let since = Duration::from_nanos(mtime_ns.unsigned_abs());

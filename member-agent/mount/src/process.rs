@@ -498,7 +498,7 @@ fn forget_names(notifier: &Notifier, tree: &Tree) {
     let root = INodeNo(1);
     let forgotten = notifier.inval_inode(root, 0, 0);
     let Ok(Some(place)) = tree.place(0) else { return };
-    let Item::Directory(block) = place.item else { return };
+    let Item::Directory { block, .. } = place.item else { return };
     let mut failed = forgotten.err();
     let listed = tree.entries(&block, 0, 1, &mut |_, entry| {
         if let Err(error) = notifier.inval_entry(root, OsStr::new(&entry.name)) {

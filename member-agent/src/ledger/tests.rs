@@ -33,7 +33,13 @@ fn withdrawn(assignment: &Assignment) -> Assignment {
 
 fn said(text: &str) -> Report {
     let problem = fluvial_model::report::Problem { reason: text.into(), message: String::new(), retrying: true };
-    Report::Scan(ScanReport { generation: 1, request: String::new(), found: None, problem: Some(problem) })
+    Report::Scan(ScanReport {
+        generation: 1,
+        request: String::new(),
+        found: None,
+        problem: Some(problem),
+        skipped: String::new(),
+    })
 }
 
 fn all(ledger: &Ledger) -> Vec<Assignment> {

@@ -37,7 +37,9 @@ impl Trouble {
 fn reason(error: &TransferError) -> &'static str {
     match error {
         TransferError::NotFound { .. } | TransferError::NoSuchBucket { .. } => "NotFound",
-        TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } => "AccessDenied",
+        TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } | TransferError::Refused { .. } => {
+            "AccessDenied"
+        }
         TransferError::ReadOnly { .. } => "ReadOnly",
         TransferError::NoSpace { .. } => "NoSpace",
         TransferError::Unreachable { .. } | TransferError::Damaged { .. } | TransferError::Server { .. } => {
@@ -197,7 +199,13 @@ pub fn copied(copied: &CopyReport) -> MigrateReport {
         ..kinds::Progress::default()
     };
     let version = Some(Version { root: copied.root.to_string(), totals, digested: true });
-    MigrateReport { phase: MigratePhase::Done, progress, version, problem: None }
+    MigrateReport {
+        phase: MigratePhase::Done,
+        progress,
+        version,
+        problem: None,
+        unchanged_bytes: copied.bytes_unchanged,
+    }
 }
 
 /// How far a copy is, as reports have it.

@@ -55,6 +55,8 @@ const LOADS: usize = 4;
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 /// The longest.
 const RETRY_LONGEST: Duration = Duration::from_secs(30);
+/// Attempts of a migration or backup that may end with a changing source before it fails.
+const CHANGED_ATTEMPTS: u32 = 3;
 /// At most so often it is said how far a piece of work is.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
@@ -126,6 +128,7 @@ impl Works {
     /// Does an assignment at this generation, until it is done, cannot be done, or is cancelled.
     pub(super) async fn work(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut pause = RETRY_FIRST;
+        let mut changed_attempts = 0;
         let mut reported = None;
         loop {
             let started = tokio::time::Instant::now();
@@ -135,11 +138,21 @@ impl Works {
                 () = cancel.cancelled() => return Outcome::Stopped,
                 ended = attempt => ended,
             };
-            let (work, problem) = match ended {
+            let (work, mut problem) = match ended {
                 Ok(()) => return Outcome::Settled,
                 Err((_, Trouble::Cancelled)) => return Outcome::Stopped,
                 Err((work, Trouble::Problem(problem))) => (work, problem),
             };
+            if problem.retrying
+                && problem.reason == "SourceChanged"
+                && matches!(work, Some(Work::Migrate(_) | Work::Backup(_)))
+            {
+                changed_attempts += 1;
+                if changed_attempts == CHANGED_ATTEMPTS {
+                    problem.retrying = false;
+                    problem.message.push_str("; stop what writes to the source, or copy a snapshot of it");
+                }
+            }
             // A source may appear or become readable at any time, and nothing announces it. The hub gets the failure once, so that it
             // can ask another cluster, and the scan is retried for as long as it stays assigned.
             let polling = !problem.retrying && matches!(work, Some(Work::Scan(_)));
@@ -276,7 +289,13 @@ impl Works {
         match work.itself() {
             Work::Scan(scan) => {
                 let (generation, request) = (scan.generation, scan.request.clone());
-                Report::Scan(ScanReport { generation, request, found: None, problem: Some(problem) })
+                Report::Scan(ScanReport {
+                    generation,
+                    request,
+                    found: None,
+                    problem: Some(problem),
+                    skipped: String::new(),
+                })
             }
             Work::Cache(cache) => {
                 let held = self.engine.status(&cache.dataset.uid).await.ok().flatten();
@@ -287,7 +306,8 @@ impl Works {
             Work::Migrate(_) | Work::Restore(_) => {
                 let phase = if problem.retrying { MigratePhase::Copying } else { MigratePhase::Failed };
                 let progress = self.last_progress(id);
-                let report = MigrateReport { phase, progress, version: None, problem: Some(problem) };
+                let report =
+                    MigrateReport { phase, progress, version: None, problem: Some(problem), unchanged_bytes: 0 };
                 if matches!(work, Work::Migrate(_)) { Report::Migrate(report) } else { backup::unfinished(report) }
             }
             Work::Backup(_) => {
@@ -334,7 +354,13 @@ impl Works {
         let totals = report::totals(found.totals);
         let version = Version { root: found.root.to_string(), totals, digested: found.digested };
         let (generation, request) = (work.generation, work.request.clone());
-        Ok(Report::Scan(ScanReport { generation, request, found: Some(version), problem: None }))
+        Ok(Report::Scan(ScanReport {
+            generation,
+            request,
+            found: Some(version),
+            problem: None,
+            skipped: found.skipped.summary(),
+        }))
     }
 
     /// Waits for what a node says of a folder that all machines of the cluster have, and this one does not.
@@ -386,8 +412,12 @@ impl Works {
                 // A finished copy is a home by now: it is the hub's to remove. Its journal stays: it is what answers
                 // for the copy if the same operation is ever asked for again.
                 if !done {
-                    let target = locate::location(&work.target, &assignment.secrets)?;
-                    fluvial_transfer::discard(&work.operation, &target, &self.journal).await?;
+                    let mut secrets = assignment.secrets.clone();
+                    if let Some(kubernetes) = &self.peers.kubernetes {
+                        // A Secret that the target needs and that is gone is reported by name below.
+                        let _ = kubernetes.complete(&assignment.work, &mut secrets).await;
+                    }
+                    self.discard(work, &secrets).await?;
                 }
             }
             Work::Process(work) => self.remove_process(work).await?,

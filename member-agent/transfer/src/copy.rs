@@ -11,6 +11,7 @@
 //! bytes were compared, by a checksum at the target or by reading them back. The steps of one file are in [`mod@file`], what
 //! makes them durable in [`record`].
 
+mod directories;
 mod file;
 mod progress;
 mod record;
@@ -72,6 +73,9 @@ pub struct CopyJob {
     pub part_size: u64,
     /// How the copy is verified.
     pub verify: Verify,
+    /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
+    /// series are copied from it inside the store, not read from the sources.
+    pub series: Option<String>,
 }
 
 impl CopyJob {
@@ -87,6 +91,7 @@ impl CopyJob {
             memory: None,
             part_size: DEFAULT_PART_SIZE,
             verify: Verify::default(),
+            series: None,
         }
     }
 
@@ -148,6 +153,9 @@ pub struct CopyReport {
     /// Those among them that the store copied by itself.
     #[serde(default)]
     pub bytes_server_side: u64,
+    /// Bytes that the last run took from the previous copy of its series.
+    #[serde(default)]
+    pub bytes_unchanged: u64,
     /// Bytes that earlier runs had copied.
     pub bytes_reused: u64,
     /// Parts of unfinished files among them.
@@ -218,6 +226,7 @@ async fn run(
             if let Ok(report) = serde_json::from_str(json) {
                 ctx.journal.set_stage(&job.id, &Stage::Done(json.clone()))?;
                 round::remove_listings(&ctx.journal, &job.id);
+                ctx.journal.finish(&job.id, job.series.as_deref())?;
                 return Ok(report);
             }
         }

@@ -63,6 +63,20 @@ pub enum TransferError {
         /// The path below it.
         path: String,
     },
+    /// The store refuses for a known reason other than its access policy.
+    #[error("{op} {place}: the store refused {path:?} ({code}): {advice}")]
+    Refused {
+        /// What was being done.
+        op: &'static str,
+        /// The place.
+        place: String,
+        /// The path below it.
+        path: String,
+        /// The store's error code.
+        code: String,
+        /// What to do about it.
+        advice: &'static str,
+    },
     /// The place can be read but not written.
     #[error("{op} {place}: it is read-only (at {path:?})")]
     ReadOnly {
@@ -279,20 +293,33 @@ fn mismatch(missing: &[RelativePath], extra: &[RelativePath], different: &[Relat
         .join("; ")
 }
 
+/// Faults of network file systems, and shortages of this machine.
+fn is_transient_io(error: &io::Error) -> bool {
+    use nix::libc::{EAGAIN, EHOSTDOWN, EHOSTUNREACH, EINTR, EMFILE, ENETUNREACH, ENFILE, ESTALE, ETIMEDOUT};
+    let transient = [EAGAIN, EHOSTDOWN, EHOSTUNREACH, EINTR, EMFILE, ENETUNREACH, ENFILE, ESTALE, ETIMEDOUT];
+    error.raw_os_error().is_some_and(|number| transient.contains(&number))
+}
+
 impl TransferError {
     /// Whether the same call may succeed later without anybody changing anything.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Damaged { .. } | Self::Changed { .. })
             || matches!(self, Self::SourceChanged { .. })
-            || matches!(self, Self::Server { status, .. } if (*status >= 500 && *status != 501) || *status == 429)
+            || matches!(self, Self::Server { status, .. } if (*status >= 500 && *status != 501) || matches!(status, 408 | 429))
+            || matches!(self, Self::Io { source, .. } if is_transient_io(source))
             || self.lost_part()
+    }
+
+    /// Whether the store asks for fewer requests.
+    pub(crate) fn is_throttled(&self) -> bool {
+        matches!(self, Self::Server { status, code, .. } if *status == 429 || code == "SlowDown")
     }
 
     /// Whether parts of an upload are not what was confirmed, or not yet: a server may still be busy with the same part as
     /// an abandoned run sent it.
     pub(crate) fn lost_part(&self) -> bool {
-        matches!(self, Self::Server { code, .. } if code == "InvalidPart")
+        matches!(self, Self::Server { code, .. } if code == "InvalidPart" || code == "NoSuchUpload")
     }
 
     /// An I/O error as the thing that it means.

@@ -83,7 +83,11 @@ CREATE TABLE IF NOT EXISTS uploads (
 CREATE TABLE IF NOT EXISTS parts (
   job TEXT NOT NULL, key BLOB NOT NULL, number INTEGER NOT NULL, value BLOB NOT NULL, receipt TEXT NOT NULL,
   PRIMARY KEY (job, key, number)
-) WITHOUT ROWID;";
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
+
+/// How long the rows of the last copy of a series are kept, some 250 bytes a file: nothing reports that a series has ended.
+const SERIES_SECONDS: i64 = 180 * 24 * 3600;
 
 impl Journal {
     /// Opens the journal, making it when it does not exist.
@@ -172,6 +176,40 @@ impl Journal {
                 transaction.execute("DELETE FROM jobs WHERE job = ?1", [job])?;
             }
             transaction.commit()
+        })
+    }
+
+    /// Drops the rows of a complete job, or keeps them in place of those of the previous job of its series.
+    pub(crate) fn finish(&self, job: &str, series: Option<&str>) -> Result<(), TransferError> {
+        let Some(series) = series else { return self.forget(job, true) };
+        self.with("finish job", |connection| {
+            let transaction = connection.transaction()?;
+            let old = "FROM series WHERE name = ?1 OR finished < unixepoch() - ?2";
+            for sql in [format!("DELETE FROM files WHERE job IN (SELECT job {old})"), format!("DELETE {old}")] {
+                transaction.execute(&sql, params![series, SERIES_SECONDS])?;
+            }
+            transaction.execute("INSERT INTO series VALUES (?1, ?2, unixepoch())", [series, job])?;
+            transaction.commit()
+        })
+    }
+
+    /// Id and target of the last complete job of a series.
+    pub(crate) fn last_of(&self, series: &str) -> Result<Option<(String, String)>, TransferError> {
+        self.with("read series", |connection| {
+            let sql = "SELECT job, target FROM series JOIN jobs USING (job) WHERE name = ?1";
+            connection.query_row(sql, [series], |row| row.try_into()).optional()
+        })
+    }
+
+    /// Whether the job has a file or an upload at its target.
+    ///
+    /// # Errors
+    /// When the journal cannot be read.
+    pub fn has_progress(&self, job: &str) -> Result<bool, TransferError> {
+        self.with("read progress", |connection| {
+            let sql =
+                "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 UNION ALL SELECT 1 FROM uploads WHERE job = ?1)";
+            connection.query_row(sql, [job], |row| row.get(0))
         })
     }
 

@@ -5,13 +5,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_model::manifest::{BuildError, Built, Digest, Entry, File, RelativePath, Totals, TreeBuilder};
+use fluvial_model::manifest::{
+    BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root, Totals, TreeBuilder, walk,
+};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 use tokio::sync::mpsc;
 
 use crate::place::local::blocking;
+use crate::place::skipped::SkipLog;
 use crate::place::{Detail, Found, LISTING_QUEUE, Place, Tag};
 use crate::{BlockStore, TransferError};
 
@@ -51,6 +54,8 @@ pub struct Listed {
 pub struct Listing {
     file: PathBuf,
     connection: Arc<Mutex<Connection>>,
+    /// What was left out while it was made.
+    pub(crate) skipped: SkipLog,
 }
 
 impl Listing {
@@ -94,7 +99,7 @@ impl Listing {
             file: file.display().to_string(),
             source,
         })?;
-        Ok(Self { file: file.to_owned(), connection: Arc::new(Mutex::new(connection)) })
+        Ok(Self { file: file.to_owned(), connection: Arc::new(Mutex::new(connection)), skipped: SkipLog::default() })
     }
 
     /// Its file.
@@ -130,7 +135,9 @@ impl Listing {
             let listing = blocking(move || Self::create(&path)).await?;
             for (number, mount) in mounts.iter().enumerate() {
                 if !mount.path.is_root() {
-                    let own = Found { path: RelativePath::root(), entry: Entry::Directory, tag: Tag(String::new()) };
+                    let mode = mount.place.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
+                    let own =
+                        Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
                     listing.clone().store(mount.path.clone(), number, vec![own]).await?;
                 }
                 let (sender, mut receiver) = mpsc::channel(LISTING_QUEUE);
@@ -144,8 +151,9 @@ impl Listing {
                     Ok(())
                 };
                 futures::try_join!(list.boxed(), store.boxed())?;
+                listing.skipped.extend(mount.place.take_skipped());
             }
-            Ok(listing)
+            blocking(move || listing.drop_shadowed().map(|()| listing)).await
         }
         .boxed()
     }
@@ -161,10 +169,67 @@ impl Listing {
                 })?;
                 rows.push(Listed { path, entry, tag, mount: number });
             }
-            let conflict = self.with("write listing", |connection| insert(connection, &rows))?;
+            let conflict = self.with("write listing", |connection| insert(connection, &rows, &self.skipped))?;
             conflict.map_or(Ok(()), |path| Err(TransferError::MountConflict { path }))
         })
         .await
+    }
+
+    /// Drops each object `a` that its store has beside `a/b`. In path order the two are neighbours, however the store lists.
+    fn drop_shadowed(&self) -> Result<(), TransferError> {
+        let mut rows = Rows::of(self);
+        let mut last_file: Option<Listed> = None;
+        while let Some(row) = rows.next()? {
+            if let Some(file) =
+                last_file.filter(|file| file.mount == row.mount && row.path.strip_prefix(&file.path).is_some())
+            {
+                record_shadowed(&self.skipped, file.path.as_str(), file.entry.totals().bytes.cast_signed());
+                let key = file.path.sort_key();
+                self.with("write listing", |connection| {
+                    connection.execute("DELETE FROM entries WHERE key = ?1", [key])
+                })?;
+            }
+            last_file = (!row.entry.is_directory()).then_some(row);
+        }
+        Ok(())
+    }
+
+    /// Gives directories the modes that a manifest records. For a copy, the manifest decides: some stores keep no modes
+    /// of directories, and copies made by earlier releases have those of the agent's umask.
+    ///
+    /// # Errors
+    /// When the file cannot be written or a block is missing.
+    pub fn apply_directory_modes(&self, root: Root, blocks: &BlockStore) -> Result<(), TransferError> {
+        for entry in walk(root, blocks.getter()) {
+            let entry = entry.map_err(|source| TransferError::Manifest { op: "read directory modes", source })?;
+            if let (path, Entry::Directory { mode }) = entry {
+                self.set_directory_mode(&path, mode)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the mode of a directory that is listed or implied by its contents; any other path stays as it is.
+    pub(crate) fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        let mount = match self.get(path)? {
+            Some(Listed { entry: Entry::Directory { mode: listed }, mount, .. }) if listed != mode => mount,
+            None if mode != DIRECTORY_MODE && self.holds_something(path)? => 0,
+            _ => return Ok(()),
+        };
+        self.with("write listing", |connection| put_directory(connection, path, mode, mount))
+    }
+
+    /// Up to a page of the directories before `before`, in reverse path order: children come before their parents.
+    pub(crate) fn directories(&self, before: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
+        self.with("read listing", |connection| {
+            let mut statement = connection.prepare_cached(
+                "SELECT path, kind, size, mtime, mode, target, tag, mount FROM entries
+                 WHERE key < ?1 AND kind = ?2 ORDER BY key DESC LIMIT ?3",
+            )?;
+            // UTF-8 has no byte 0xff.
+            let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
+            statement.query_map(params![key, DIRECTORY, PAGE as i64], listed)?.collect()
+        })
     }
 
     /// Up to a page of entries after `after` in path order.
@@ -248,7 +313,7 @@ impl Listing {
                     b = right.next()?;
                 }
                 (_, Some(row), Some(other)) => {
-                    let directories = (row.entry == Entry::Directory, other.entry == Entry::Directory);
+                    let directories = (row.entry.is_directory(), other.entry.is_directory());
                     if directories.0 != directories.1 || (!directories.0 && row.tag != other.tag) {
                         changed.push(row.path.clone());
                     }
@@ -320,15 +385,15 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// Inserts rows; returns a path that is there already and is not a directory both times.
-fn insert(connection: &mut Connection, rows: &[Listed]) -> rusqlite::Result<Option<String>> {
+/// Inserts rows; returns a path that another mount has already and that is not a directory both times.
+fn insert(connection: &mut Connection, rows: &[Listed], skipped: &SkipLog) -> rusqlite::Result<Option<String>> {
     let transaction = connection.transaction()?;
     {
         let mut statement = transaction.prepare_cached(
             "INSERT INTO entries (key, path, kind, size, mtime, mode, target, tag, mount)
              VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) ON CONFLICT DO NOTHING",
         )?;
-        let mut kind_of = transaction.prepare_cached("SELECT kind FROM entries WHERE key = ?1")?;
+        let mut kind_of = transaction.prepare_cached("SELECT kind, size, mount FROM entries WHERE key = ?1")?;
         for row in rows {
             let (kind, size, mtime, mode, target) = columns(&row.entry);
             let key = row.path.sort_key();
@@ -336,15 +401,36 @@ fn insert(connection: &mut Connection, rows: &[Listed]) -> rusqlite::Result<Opti
             let written =
                 statement.execute(params![key, path, kind, size, mtime, mode, target, row.tag.0, row.mount as i64])?;
             if written == 0 {
-                let there: i64 = kind_of.query_row([&key], |row| row.get(0))?;
-                if (there, kind) != (DIRECTORY, DIRECTORY) {
-                    return Ok(Some(row.path.to_string()));
+                let (old_kind, old_size, old_mount): (i64, i64, i64) =
+                    kind_of.query_row([&key], |row| row.try_into())?;
+                match (old_kind == DIRECTORY, kind == DIRECTORY) {
+                    (true, true) => {}
+                    _ if old_mount != row.mount as i64 => return Ok(Some(row.path.to_string())),
+                    // Listed twice while it was replaced.
+                    (false, false) => {}
+                    (true, false) => record_shadowed(skipped, path, size),
+                    (false, true) => {
+                        record_shadowed(skipped, path, old_size);
+                        put_directory(&transaction, &row.path, mode, row.mount)?;
+                    }
                 }
             }
         }
     }
     transaction.commit()?;
     Ok(None)
+}
+
+fn put_directory(connection: &Connection, path: &RelativePath, mode: u32, mount: usize) -> rusqlite::Result<()> {
+    let mut statement = connection.prepare_cached("REPLACE INTO entries VALUES (?1, ?2, ?3, 0, 0, ?4, '', '', ?5)")?;
+    statement.execute(params![path.sort_key(), path.as_str(), DIRECTORY, mode, mount as i64]).map(drop)
+}
+
+/// An empty object with the name of a directory is another tool's marker for it: nothing is lost with it.
+fn record_shadowed(skipped: &SkipLog, path: &str, size: i64) {
+    if size != 0 {
+        skipped.record(path.escape_debug(), "a directory has the same name");
+    }
 }
 
 pub(crate) const FILE: i64 = 0;
@@ -355,7 +441,7 @@ pub(crate) const SYMLINK: i64 = 2;
 pub(crate) fn columns(entry: &Entry) -> (i64, i64, i64, u32, &str) {
     match entry {
         Entry::File(file) => (FILE, file.size.cast_signed(), file.mtime_ns, file.mode, ""),
-        Entry::Directory => (DIRECTORY, 0, 0, 0, ""),
+        Entry::Directory { mode } => (DIRECTORY, 0, 0, *mode, ""),
         Entry::Symlink { target } => (SYMLINK, 0, 0, 0, target),
     }
 }
@@ -370,7 +456,7 @@ pub(crate) fn entry_at(row: &Row<'_>, at: usize, digest: Option<Digest>) -> rusq
             digest,
         }),
         SYMLINK => Entry::Symlink { target: row.get(at + 4)? },
-        _ => Entry::Directory,
+        _ => Entry::Directory { mode: row.get(at + 3)? },
     })
 }
 

@@ -77,7 +77,11 @@ impl SourceMount {
     /// # Errors
     /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
-        Ok(OpenMount { path: self.path.clone(), place: self.location.open()? })
+        let place: Arc<dyn Place> = match self.location.split()? {
+            ("s3", rest) => Arc::new(S3Place::new(&self.location, rest)?.or_single_object()),
+            _ => self.location.open()?,
+        };
+        Ok(OpenMount { path: self.path.clone(), place })
     }
 }
 
@@ -107,6 +111,12 @@ impl Location {
         secret.or_else(|| self.options.get(key).map(String::as_str))
     }
 
+    /// An option that is `true` or `false`; off if absent.
+    pub(crate) fn flag(&self, key: &str) -> Result<bool, TransferError> {
+        let value = self.option(key).unwrap_or("false");
+        value.parse().map_err(|_| self.bad(format!("option `{key}` must be true or false")))
+    }
+
     /// The names of all options, secret or not.
     pub(crate) fn option_keys(&self) -> impl Iterator<Item = &str> {
         self.options.keys().chain(self.secrets.keys()).map(String::as_str)
@@ -122,7 +132,9 @@ impl Location {
     /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
     pub fn open(&self) -> Result<Arc<dyn Place>, TransferError> {
         match self.split()? {
-            ("file", rest) => Ok(Arc::new(LocalPlace::new(self.directory(rest)?))),
+            ("file", rest) => {
+                Ok(Arc::new(LocalPlace::new(self.directory(rest)?).skipping(self.flag("skip_unsupported")?)))
+            }
             ("s3", rest) => Ok(Arc::new(S3Place::new(self, rest)?)),
             ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
             ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),

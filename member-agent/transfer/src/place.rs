@@ -11,6 +11,7 @@ pub mod local;
 pub(crate) mod objects;
 pub mod readonly;
 pub mod s3;
+pub mod skipped;
 pub(crate) mod store;
 pub(crate) mod web;
 
@@ -72,6 +73,26 @@ pub trait Place: Send + Sync + 'static {
     /// Sends every entry, in any order, parents of entries not necessarily among them. A place that does not exist is
     /// [`TransferError::NotFound`]. Ends without an error when the receiver is gone.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
+
+    /// What listings have left out since the last call, because a dataset cannot hold it.
+    fn take_skipped(&self) -> skipped::Skipped {
+        skipped::Skipped::default()
+    }
+
+    /// The mode of a directory or of the place itself, if the place records one.
+    async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        Ok(None)
+    }
+
+    /// Gives a new directory its mode. Where a place records none, only the manifest has it.
+    async fn set_directory_mode(&self, _path: &RelativePath, _mode: u32) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    /// This place, if it is a directory of this machine.
+    fn as_local(&self) -> Option<&local::LocalPlace> {
+        None
+    }
 
     /// One entry, in full. What is not there is [`TransferError::NotFound`]; a directory that no entry of its own stands
     /// for may be said not to be there.
@@ -229,6 +250,14 @@ pub enum TargetState {
     Partial,
     /// A committed tree.
     Visible,
+}
+
+/// Turns "not found" into `None`.
+fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+    match result {
+        Err(TransferError::NotFound { .. }) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Whether a link stays inside the tree, by its text alone, wherever the tree is.

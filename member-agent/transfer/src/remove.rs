@@ -23,7 +23,7 @@ pub async fn read_range(
     let Some((mount, below)) = mount.filter(|(_, below)| !below.is_root()) else {
         return Err(TransferError::NotFound { op: "read", place: "the dataset".to_owned(), path: path.to_string() });
     };
-    mount.location.open()?.read(&below, None, offset, length).await
+    mount.open()?.place.read(&below, None, offset, length).await
 }
 
 /// Removes the tree at a location, and nothing else. It is no error when there is none.

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::listing::{Listing, OpenMount};
 use crate::place::Detail;
 use crate::place::local::blocking;
+use crate::place::skipped::Skipped;
 use crate::{BlockStore, TransferError};
 
 /// What a scan found.
@@ -23,6 +24,8 @@ pub struct Scan {
     pub digested: bool,
     /// The tags of the files, a [`Listing`], kept in the block store's directory.
     pub tags: PathBuf,
+    /// What the sources have and the manifest does not.
+    pub skipped: Skipped,
 }
 
 /// Lists the mounts and stores their manifest, without digests.
@@ -54,7 +57,13 @@ pub fn scan<'a>(
                     file: tags.display().to_string(),
                     source,
                 })?;
-                Ok(Scan { root: built.root, totals: built.totals, digested: false, tags })
+                Ok(Scan {
+                    root: built.root,
+                    totals: built.totals,
+                    digested: false,
+                    tags,
+                    skipped: listing.skipped.take(),
+                })
             })
             .await
         };

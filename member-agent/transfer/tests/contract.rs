@@ -93,7 +93,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
         expected("zero", 0),
         expected("large", data.len() as u64),
         (path("d/link"), Entry::Symlink { target: "../a".to_owned() }),
-        (path("empty"), Entry::Directory),
+        (path("empty"), Entry::DIRECTORY),
     ]
     .into();
     // Directories that hold something may be listed or not.
@@ -110,7 +110,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
     assert!(all.iter().all(|(path, found)| only_tags[path].tag == found.tag));
 
     // One at a time, every entry is what the listing says.
-    for found in all.values().filter(|found| found.entry != Entry::Directory) {
+    for found in all.values().filter(|found| !found.entry.is_directory()) {
         assert_eq!(&place.stat(&found.path).await.unwrap(), found);
         if let Entry::File(file) = &found.entry {
             let (fetched, data) = place.fetch(&found.path, file.size).await.unwrap();

@@ -3,10 +3,10 @@
 mod support;
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use fluvial_model::manifest::RelativePath;
-use fluvial_transfer::{TransferError, copy, discard, read_range};
+use fluvial_transfer::{CopyJob, TransferError, copy, discard, read_range, remove_tree};
 use support::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,4 +110,77 @@ async fn a_home_that_is_not_what_its_manifest_says_is_refused() {
     let Err(TransferError::SourceDiffers { paths }) = refused else { panic!("{refused:?}") };
     assert_eq!(paths, [RelativePath::parse("plain.txt").unwrap()]);
     assert!(!bench.path("target").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directory_modes_survive_a_bucket_and_the_manifest_decides_for_a_home() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    let modes = [("", 0o750), ("private", 0o700), ("private/frozen", 0o555), ("plain", 0o755), ("empty", 0o1777)];
+    let chmod = |path: &str, mode| fs::set_permissions(bench.path(path), fs::Permissions::from_mode(mode)).unwrap();
+    let modes_of =
+        |tree: &str| modes.map(|(path, _)| (path, bench.path(tree).join(path).metadata().unwrap().mode() & 0o7777));
+    write(&bench.path("source"), "private/frozen/file", b"1", 0o644, 1);
+    for (path, mode) in modes {
+        fs::create_dir_all(bench.path("source").join(path)).unwrap();
+        chmod(&format!("source/{path}"), mode);
+    }
+    let there = copy(job("1", local(&bench.path("source")), minio.location("x")), bench.context()).await.unwrap();
+    let back = copy(job("2", minio.location("x"), local(&bench.path("back"))), bench.context()).await.unwrap();
+    assert_eq!((back.root, modes_of("back")), (there.root, modes));
+
+    // As earlier releases left them, by the umask.
+    chmod("back/plain", 0o775);
+    chmod("back/private", 0o775);
+    let from_home = job("3", local(&bench.path("back")), local(&bench.path("next")));
+    let next = copy(CopyJob { source_root: Some(there.root), ..from_home }, bench.context()).await.unwrap();
+    assert_eq!((next.root, modes_of("next")), (there.root, modes));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_copy_of_a_series_reads_only_what_changed() {
+    const LARGE: u64 = 9 << 20;
+    let minio = Minio::start();
+    for to_s3 in [false, true] {
+        let bench = Bench::new();
+        let source = bench.path("source");
+        let target = |id: &str| if to_s3 { minio.location(id) } else { local(&bench.path(id)) };
+        let run = async |id: &str| {
+            let next = CopyJob { series: Some("set".into()), ..job(id, local(&source), target(id)) };
+            let report = copy(next, bench.context()).await.unwrap();
+            let back = format!("back-{id}");
+            let read = copy(job(&back, target(id), local(&bench.path(&back))), bench.context()).await.unwrap();
+            assert_same(&source, &bench.path(&back));
+            assert_eq!(read.root, report.root);
+            (report.bytes_copied, report.bytes_unchanged)
+        };
+        write(&source, "large", &bytes(1, LARGE as usize), 0o644, 1);
+        write(&source, "removed", b"1", 0o644, 1);
+        write(&source, "edited", b"22", 0o644, 1);
+        assert_eq!(run("1").await, (LARGE + 3, 0));
+
+        fs::remove_file(source.join("removed")).unwrap();
+        // The same size and time, and other bytes.
+        write(&source, "new", b"33", 0o644, 1);
+        fs::rename(source.join("new"), source.join("edited")).unwrap();
+        write(&source, "added", b"4444", 0o644, 1);
+        assert_eq!(run("2").await, (6, LARGE));
+
+        // What was damaged in the previous copy, or is gone, comes from the source.
+        let file = fluvial_model::manifest::File { size: 4, mtime_ns: 1, mode: 0o644, digest: None };
+        target("2").open().unwrap().put(&RelativePath::parse("added").unwrap(), &file, "oops".into()).await.unwrap();
+        assert_eq!(run("3").await, (4, LARGE + 2));
+        remove_tree(&target("3")).await.unwrap();
+        assert_eq!(run("4").await, (LARGE + 6, 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_file_or_one_object_is_a_tree_of_one_file() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    write(&bench.path("source"), "model", b"weights", 0o640, 1);
+    copy(job("1", local(&bench.path("source/model")), minio.location("model")), bench.context()).await.unwrap();
+    for (id, key) in [("object", "model/model"), ("prefix", "model")] {
+        copy(job(id, minio.location(key), local(&bench.path(id))), bench.context()).await.unwrap();
+        assert_same(&bench.path("source"), &bench.path(id));
+    }
 }

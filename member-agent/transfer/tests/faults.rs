@@ -296,7 +296,15 @@ async fn what_a_dataset_cannot_hold_is_refused_by_its_escaped_name() {
         make(&bench.path(name));
         let refused = scan(&at_root(local(&bench.path(name))), &bench.blocks(), CancellationToken::new()).await;
         let shown = refused.unwrap_err().to_string();
-        assert_eq!(shown, format!("list {}: {message}", bench.path(name).display()));
+        let hint = "the option skip_unsupported=true leaves such entries out";
+        assert_eq!(shown, format!("list {}: {message}; {hint}", bench.path(name).display()));
+
+        write(&bench.path(name), "file", b"1", 0o644, 1);
+        let mut source = local(&bench.path(name));
+        source.options.insert("skip_unsupported".into(), "true".into());
+        let found = scan(&at_root(source.clone()), &bench.blocks(), CancellationToken::new()).await.unwrap();
+        assert_eq!((found.totals.files, found.skipped.count), (1, 1));
+        copy(job("1", source, local(&bench.path("target"))), bench.context()).await.unwrap();
     }
 }
 

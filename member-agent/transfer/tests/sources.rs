@@ -129,6 +129,13 @@ async fn a_directory_of_hdfs_is_read_and_copied() {
     let file = hdfs.location("data/set/plain.txt").open().unwrap().probe(Access::Read).await;
     assert!(matches!(file, Err(TransferError::NotFound { .. })), "a file is no directory: {file:?}");
 
+    // The first name node is on standby.
+    let refusal = r#"{"RemoteException":{"exception":"StandbyException","javaClassName":"","message":""}}"#;
+    let standby = proxy::Proxy::start(hdfs.port, move |_| proxy::Act::Reply(403, refusal.to_owned()));
+    let mut pair = location.clone();
+    pair.options.insert("endpoint".into(), format!("http://127.0.0.1:{},http://127.0.0.1:{}", standby.port, hdfs.port));
+    arrives(pair, &files).await;
+
     // Written again, it is another version, for a reader in its middle too.
     let place = location.open().unwrap();
     let old = place.stat(&path("large")).await.unwrap();

@@ -218,6 +218,7 @@ fn restored(catalog: Option<String>) -> RestoreReport {
         progress: Progress::default(),
         version: Some(version),
         problem: None,
+        unchanged_bytes: 0,
     };
     RestoreReport { copy, snapshot: Some(SnapshotInfo { id: "f".repeat(64), ..SnapshotInfo::default() }), catalog }
 }

@@ -13,6 +13,7 @@ use super::source::{EncryptOption, validate_options, validate_uri};
 use super::trigger::{self, Trigger};
 use super::{DATA_GROUP, VERSION, operation};
 use crate::catalog::Row;
+use crate::dialect;
 use crate::field::{FieldErrors, Path};
 use crate::manifest::RelativePath;
 use crate::names::NameRule;
@@ -289,8 +290,28 @@ impl DataMigrate {
 }
 
 impl ExternalStorage {
+    /// With the host of `minio://HOST[:PORT]/BUCKET/PREFIX`, as JuiceFS writes it, moved into the options. Where the
+    /// options name an endpoint and the URI has no port, it is `minio://BUCKET/PREFIX` as in a Dataset.
+    #[must_use]
+    pub fn normalized(&self) -> Self {
+        let mut normal = self.clone();
+        let names = self.options.keys().chain(self.encrypt_options.iter().map(|option| &option.name));
+        let has_endpoint = dialect::translate("s3", names.map(|name| (name.clone(), ()))).contains_key("endpoint");
+        if let Some((host, rest)) = self.uri.strip_prefix("minio://").and_then(|rest| rest.split_once('/'))
+            && !host.is_empty()
+            && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-:[]".contains(c))
+            && (host.contains(':') || !has_endpoint)
+        {
+            normal.uri = format!("s3://{rest}");
+            if !has_endpoint {
+                normal.options.insert("minio-url".to_owned(), host.to_owned());
+            }
+        }
+        normal
+    }
+
     fn check(&self, at: &Path, errors: &mut FieldErrors) {
-        validate_uri(&self.uri, &at.key("uri"), errors);
+        validate_uri(&self.normalized().uri, &at.key("uri"), errors);
         validate_options(&self.options, &self.encrypt_options, at, errors);
         if Uri::parse(&self.uri).is_ok_and(|uri| uri.is_folder()) {
             errors.invalid(&at.key("uri"), &self.uri, "is a folder of a machine: make a Storage of it");

@@ -5,8 +5,9 @@
 //! page    = kind 0, count, count × entry                     entries sorted by name, names unique
 //! index   = kind 1, level(1 byte, ≥ 1), count, count × child  children sorted by first name; level 1 is above pages
 //! entry   = name, 0, size, zigzag(mtime_ns), mode, has_digest(0|1), [digest 32]
-//!         | name, 1, ref                                      a directory
+//!         | name, 1, ref                                      a directory of mode 755
 //!         | name, 2, target                                   a symbolic link
+//!         | name, 3, mode, ref                                a directory of any other mode
 //! child   = first name below it, ref
 //! ref     = hash 32, files, dirs, bytes                       sums over what is below
 //! name, target = length, UTF-8 bytes
@@ -15,7 +16,7 @@
 
 use super::hash::{BlockHash, Digest};
 use super::path::{PathError, check_name};
-use super::{Entry, File, Totals};
+use super::{DIRECTORY_MODE, Entry, File, Totals};
 
 /// The version that is written.
 pub const VERSION: u8 = 1;
@@ -37,6 +38,7 @@ const INDEX: u8 = 1;
 const FILE: u8 = 0;
 const DIRECTORY: u8 = 1;
 const SYMLINK: u8 = 2;
+const DIRECTORY_WITH_MODE: u8 = 3;
 
 /// A decoded block.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,8 +68,13 @@ pub struct PageEntry {
 pub enum Item {
     /// A regular file.
     File(File),
-    /// A directory, by its topmost block.
-    Directory(BlockRef),
+    /// A directory.
+    Directory {
+        /// Its topmost block.
+        block: BlockRef,
+        /// Permission bits.
+        mode: u32,
+    },
     /// A symbolic link.
     Symlink {
         /// The target as written.
@@ -168,7 +175,7 @@ impl Item {
     pub fn entry(&self) -> Entry {
         match self {
             Item::File(file) => Entry::File(*file),
-            Item::Directory(_) => Entry::Directory,
+            Item::Directory { mode, .. } => Entry::Directory { mode: *mode },
             Item::Symlink { target } => Entry::Symlink { target: target.clone() },
         }
     }
@@ -177,7 +184,7 @@ impl Item {
     #[must_use]
     pub fn totals(&self) -> Totals {
         match self {
-            Item::Directory(block) => self.entry().totals().plus(block.totals),
+            Item::Directory { block, .. } => self.entry().totals().plus(block.totals),
             _ => self.entry().totals(),
         }
     }
@@ -203,7 +210,7 @@ impl Node {
             Node::Page(entries) => entries
                 .iter()
                 .filter_map(|entry| match &entry.item {
-                    Item::Directory(block) => Some(block.hash),
+                    Item::Directory { block, .. } => Some(block.hash),
                     Item::File(_) | Item::Symlink { .. } => None,
                 })
                 .collect(),
@@ -255,8 +262,13 @@ pub(super) fn put_entry(out: &mut Vec<u8>, name: &str, item: &Item) {
                 out.extend_from_slice(digest.as_bytes());
             }
         }
-        Item::Directory(block) => {
-            out.push(DIRECTORY);
+        Item::Directory { block, mode } => {
+            if *mode == DIRECTORY_MODE {
+                out.push(DIRECTORY);
+            } else {
+                out.push(DIRECTORY_WITH_MODE);
+                put_number(out, u64::from(*mode));
+            }
             put_ref(out, block);
         }
         Item::Symlink { target } => {
@@ -404,17 +416,18 @@ impl<'a> Reader<'a> {
         Ok(entries)
     }
 
+    fn mode(&mut self) -> Result<u32, DecodeError> {
+        let mode = self.number("mode")?;
+        u32::try_from(mode).ok().filter(|mode| *mode <= MAX_MODE).ok_or_else(|| self.unknown("mode", mode))
+    }
+
     fn item(&mut self) -> Result<Item, DecodeError> {
         match self.byte("entry kind")? {
             FILE => {
                 let size = self.number("size")?;
                 let zigzag = self.number("mtime")?;
                 let mtime_ns = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
-                let mode = self.number("mode")?;
-                let mode = u32::try_from(mode)
-                    .ok()
-                    .filter(|mode| *mode <= MAX_MODE)
-                    .ok_or_else(|| self.unknown("mode", mode))?;
+                let mode = self.mode()?;
                 let digest = match self.byte("digest flag")? {
                     0 => None,
                     1 => Some(Digest::from_bytes(self.hash("digest")?)),
@@ -422,7 +435,12 @@ impl<'a> Reader<'a> {
                 };
                 Ok(Item::File(File { size, mtime_ns, mode, digest }))
             }
-            DIRECTORY => Ok(Item::Directory(self.block_ref()?)),
+            DIRECTORY => Ok(Item::Directory { block: self.block_ref()?, mode: DIRECTORY_MODE }),
+            DIRECTORY_WITH_MODE => match self.mode()? {
+                // The default has the short form only: one value, one encoding.
+                DIRECTORY_MODE => Err(self.unknown("explicit directory mode", DIRECTORY_MODE.into())),
+                mode => Ok(Item::Directory { block: self.block_ref()?, mode }),
+            },
             SYMLINK => {
                 let at = self.at;
                 let target = self.text("link target", MAX_TARGET_BYTES)?;

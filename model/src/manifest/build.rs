@@ -9,7 +9,7 @@ use super::block::{
 };
 use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
-use super::{Entry, Totals};
+use super::{DIRECTORY_MODE, Entry, File, Totals};
 
 /// A block ends after one name in 2^9 on average: pages of about 40 KiB.
 const BOUNDARY_BITS: u32 = 9;
@@ -69,6 +69,7 @@ pub struct TreeBuilder<S> {
 
 struct Open {
     name: String,
+    mode: u32,
     last: Option<Last>,
     page: Level,
     /// Index levels, lowest first.
@@ -93,7 +94,7 @@ struct Level {
 
 impl Open {
     fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), last: None, page: Level::default(), indexes: Vec::new() }
+        Self { name: name.to_owned(), mode: DIRECTORY_MODE, last: None, page: Level::default(), indexes: Vec::new() }
     }
 }
 
@@ -127,8 +128,8 @@ where
     /// When it is out of order, below a file, or not encodable; or when the sink fails.
     pub fn push(&mut self, path: &RelativePath, entry: Entry) -> Result<(), BuildError<E>> {
         match &entry {
-            Entry::File(file) if file.mode > MAX_MODE => {
-                return Err(BuildError::Mode { path: path.clone(), mode: file.mode });
+            Entry::File(File { mode, .. }) | Entry::Directory { mode } if *mode > MAX_MODE => {
+                return Err(BuildError::Mode { path: path.clone(), mode: *mode });
             }
             Entry::Symlink { target }
                 if target.is_empty() || target.len() > MAX_TARGET_BYTES || target.contains('\0') =>
@@ -145,7 +146,11 @@ where
             .take_while(|(open, component)| open.name == *component)
             .count();
         // A directory that is open already, because something in it came first or because it was given before.
-        if entry == Entry::Directory && shared == parents && self.open.get(shared + 1).is_some_and(|o| o.name == name) {
+        if let Entry::Directory { mode } = entry
+            && shared == parents
+            && self.open.get(shared + 1).is_some_and(|o| o.name == name)
+        {
+            self.open[shared + 1].mode = mode;
             return if self.open.len() == shared + 2 { Ok(()) } else { Err(BuildError::Order { path: path.clone() }) };
         }
         self.close_to(shared + 1)?;
@@ -154,9 +159,9 @@ where
             self.open.push(Open::new(component));
         }
         let item = match entry {
-            Entry::Directory => {
+            Entry::Directory { mode } => {
                 self.enter(path, name, true)?;
-                self.open.push(Open::new(name));
+                self.open.push(Open { mode, ..Open::new(name) });
                 return Ok(());
             }
             Entry::File(file) => Item::File(file),
@@ -200,8 +205,9 @@ where
             let depth = self.open.len() - 1;
             let block = self.seal(depth)?;
             let name = std::mem::take(&mut self.open[depth].name);
+            let mode = self.open[depth].mode;
             self.open.truncate(depth);
-            self.add(depth - 1, &name, &Item::Directory(block))?;
+            self.add(depth - 1, &name, &Item::Directory { block, mode })?;
         }
         Ok(())
     }

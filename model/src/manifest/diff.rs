@@ -20,6 +20,22 @@ pub struct Difference {
     pub change: Change,
 }
 
+impl Difference {
+    /// The difference as a user means it: a digest that only one side knows is no change. `None` if nothing else differs.
+    #[must_use]
+    pub fn ignoring_unknown_digests(mut self) -> Option<Self> {
+        if let Change::Changed { before: Entry::File(before), after: Entry::File(after), what } = &mut self.change
+            && (before.digest.is_none() || after.digest.is_none())
+        {
+            what.retain(|aspect| *aspect != Aspect::Digest);
+            if what.is_empty() {
+                return None;
+            }
+        }
+        Some(self)
+    }
+}
+
 /// How a path differs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
@@ -68,7 +84,9 @@ pub fn aspects(before: &Entry, after: &Entry) -> Vec<Aspect> {
         .into_iter()
         .filter_map(|(differs, aspect)| differs.then_some(aspect))
         .collect(),
-        (Entry::Directory, Entry::Directory) => Vec::new(),
+        (Entry::Directory { mode: before }, Entry::Directory { mode: after }) => {
+            (before != after).then_some(Aspect::Mode).into_iter().collect()
+        }
         (Entry::Symlink { target: before }, Entry::Symlink { target: after }) => {
             if before == after {
                 Vec::new()
@@ -219,7 +237,7 @@ where
             return Ok(ControlFlow::Break(()));
         }
         let below = |side: &Option<PageEntry>| match side {
-            Some(PageEntry { item: Item::Directory(block), .. }) => Some(*block),
+            Some(PageEntry { item: Item::Directory { block, .. }, .. }) => Some(*block),
             _ => None,
         };
         let (left, right) = (below(&before), below(&after));

@@ -56,7 +56,10 @@ pub fn root_item<N>(root: Root, nodes: &N) -> Result<Item, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
 {
-    Ok(Item::Directory(BlockRef { hash: root.block(), totals: nodes(&root.block())?.totals() }))
+    Ok(Item::Directory {
+        block: BlockRef { hash: root.block(), totals: nodes(&root.block())?.totals() },
+        mode: super::DIRECTORY_MODE,
+    })
 }
 
 /// The entry with this rank; `None` if the tree has fewer.
@@ -89,7 +92,9 @@ where
             (Some(error), _) => return Err(error),
             (None, None) => return Ok(None),
             (None, Some((at, path, item))) if at == rank => return Ok(Some(Ranked { path, parent: directory, item })),
-            (None, Some((at, below, Item::Directory(block)))) => (path, directory, hash) = (below, at, block.hash),
+            (None, Some((at, below, Item::Directory { block, .. }))) => {
+                (path, directory, hash) = (below, at, block.hash)
+            }
             // Only a directory takes more than one rank.
             (None, Some(_)) => return Ok(None),
         }
@@ -222,14 +227,14 @@ mod tests {
             let parent = path.parent().unwrap();
             assert_eq!(found.parent, ranks[&parent]);
             let above = by_rank(root, found.parent, &nodes).unwrap().unwrap();
-            let Item::Directory(block) = above.item else { panic!("{parent:?} is a directory") };
+            let Item::Directory { block, .. } = above.item else { panic!("{parent:?} is a directory") };
             let (again, item) = child(&block, found.parent, path.name().unwrap(), &nodes).unwrap().unwrap();
             assert_eq!((again, &item), (rank, &found.item));
             assert_eq!(child(&block, found.parent, "\u{10ffff}", &nodes).unwrap(), None);
         }
         assert_eq!(by_rank(root, walked.len() as u64 + 1, &nodes).unwrap(), None);
         for (directory, rank) in &ranks {
-            let Item::Directory(block) = by_rank(root, *rank, &nodes).unwrap().unwrap().item else { continue };
+            let Item::Directory { block, .. } = by_rank(root, *rank, &nodes).unwrap().unwrap().item else { continue };
             let expected: Vec<u64> = walked
                 .iter()
                 .filter(|(path, _)| path.parent().as_ref() == Some(directory))
@@ -294,7 +299,7 @@ mod tests {
         let last = by_rank(root, 6003, &nodes).unwrap().unwrap();
         assert_eq!((last.path.as_str(), last.parent), ("z/last", 6002));
         let many = by_rank(root, 1, &nodes).unwrap().unwrap();
-        let Item::Directory(block) = many.item else { panic!("it is a directory") };
+        let Item::Directory { block, .. } = many.item else { panic!("it is a directory") };
         let mut count = 0;
         entries(&block, 1, 2, &nodes, &mut |at, entry| {
             assert_eq!(child(&block, 1, &entry.name, &nodes).unwrap().unwrap().0, at);

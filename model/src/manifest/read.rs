@@ -203,9 +203,12 @@ pub fn lookup<G: Fn(&BlockHash) -> Option<Bytes>>(
     path: &RelativePath,
     get: &G,
 ) -> Result<Option<Item>, ReadError> {
-    let mut item = Item::Directory(BlockRef { hash: root.block(), totals: totals(root, get)? });
+    let mut item = Item::Directory {
+        block: BlockRef { hash: root.block(), totals: totals(root, get)? },
+        mode: super::DIRECTORY_MODE,
+    };
     for name in path.components() {
-        let Item::Directory(block) = item else { return Ok(None) };
+        let Item::Directory { block, .. } = item else { return Ok(None) };
         let mut cursor = Cursor::new(block.hash, block.totals);
         cursor.seek(name, get)?;
         match cursor.next(get)? {
@@ -227,7 +230,7 @@ pub fn list<G: Fn(&BlockHash) -> Option<Bytes>>(
     limit: usize,
     get: &G,
 ) -> Result<Vec<Listed>, ReadError> {
-    let Some(Item::Directory(block)) = lookup(root, dir, get)? else {
+    let Some(Item::Directory { block, .. }) = lookup(root, dir, get)? else {
         return Err(ReadError::NotADirectory { path: dir.clone() });
     };
     let mut cursor = Cursor::new(block.hash, block.totals);
@@ -265,7 +268,7 @@ impl<G: Fn(&BlockHash) -> Option<Bytes>> Walk<G> {
                 continue;
             };
             let path = directory.join(&name).map_err(ReadError::Path)?;
-            if let Item::Directory(block) = &item {
+            if let Item::Directory { block, .. } = &item {
                 // `join` bounds the depth of paths, and with it this stack, even when blocks form a cycle.
                 debug_assert!(self.open.len() <= MAX_DEPTH);
                 self.open.push((path.clone(), Cursor::new(block.hash, block.totals)));

@@ -43,7 +43,7 @@ fn spelled_out(tree: &Tree) -> Tree {
     for path in tree.keys() {
         let mut parent = path.parent();
         while let Some(directory) = parent.filter(|parent| !parent.is_root()) {
-            full.insert(directory.clone(), Entry::Directory);
+            full.entry(directory.clone()).or_insert(Entry::DIRECTORY);
             parent = directory.parent();
         }
     }
@@ -89,7 +89,7 @@ fn any_entry() -> impl Strategy<Value = Entry> {
                 digest: digest.map(Digest::from_bytes)
             })
         ),
-        1 => Just(Entry::Directory),
+        1 => prop_oneof![Just(0o755), 0..=0o7777_u32].prop_map(|mode| Entry::Directory { mode }),
         1 => "[a-z./]{1,20}".prop_map(|target| Entry::Symlink { target }),
     ]
 }
@@ -103,11 +103,11 @@ fn any_tree() -> impl Strategy<Value = Tree> {
             let mut parent = path.parent();
             let mut below_a_file = false;
             while let Some(directory) = parent {
-                below_a_file |= tree.get(&directory).is_some_and(|entry: &Entry| *entry != Entry::Directory);
+                below_a_file |= tree.get(&directory).is_some_and(|entry: &Entry| !entry.is_directory());
                 parent = directory.parent();
             }
             let holds_something = tree.keys().any(|other| other != &path && other.strip_prefix(&path).is_some());
-            if !below_a_file && (!holds_something || entry == Entry::Directory) {
+            if !below_a_file && (!holds_something || entry.is_directory()) {
                 tree.insert(path, entry);
             }
         }
@@ -240,7 +240,7 @@ fn entries_out_of_order_or_below_a_file_are_refused() {
     assert_eq!(builder.push(&path("b/b"), file(1)), Err(BuildError::NotADirectory { path: path("b/b") }));
     builder.push(&path("c/x"), file(1)).unwrap();
     // A directory that is still open may be named late.
-    builder.push(&path("c"), Entry::Directory).unwrap();
+    builder.push(&path("c"), Entry::DIRECTORY).unwrap();
 }
 
 #[test]
@@ -293,4 +293,15 @@ fn a_missing_block_and_a_cycle_are_errors() {
     let last = walk(root, |_: &BlockHash| Some(page.clone())).last();
     assert!(matches!(last, Some(Err(ReadError::Path(PathError::TooDeep { .. })))), "{last:?}");
     assert!(matches!(decode(&page).unwrap(), Node::Page(_)));
+}
+
+#[test]
+fn a_directory_without_a_recorded_mode_keeps_its_encoding() {
+    let page = |kind: &[u8]| [&[1, 0, 1, 1, b'd'][..], kind, &[7; 32], &[0, 0, 0]].concat();
+    for (kind, mode) in [(&[1][..], 0o755), (&[3, 0xc0, 3], 0o700)] {
+        let node = decode(&page(kind)).unwrap();
+        assert!(matches!(&node, Node::Page(entries) if entries[0].item.entry() == Entry::Directory { mode }));
+        assert_eq!(node.encode(), page(kind));
+    }
+    assert!(decode(&page(&[3, 0xed, 3])).is_err(), "755 has one encoding");
 }

@@ -20,12 +20,13 @@ pub fn ends(operation: &DataMigrate) -> impl Iterator<Item = Endpoint> {
 }
 
 fn endpoint(operation: &DataMigrate, outside: &ExternalStorage) -> Option<Endpoint> {
-    Some(route::storage_endpoint(&storage(operation, outside), Uri::parse(&outside.uri).ok()?))
+    let storage = storage(operation, outside);
+    Some(route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).ok()?))
 }
 
 /// The location as a Storage that is in no catalog, of no cluster.
 fn storage(operation: &DataMigrate, outside: &ExternalStorage) -> Storage {
-    let (uri, options) = (outside.uri.clone(), outside.options.clone());
+    let ExternalStorage { uri, options, .. } = outside.normalized();
     let encrypt_options = with_secrets_of(&operation.metadata.namespace, &outside.encrypt_options);
     Storage::new("", "", StorageSpec { uri, options, encrypt_options, ..StorageSpec::default() })
 }
@@ -123,4 +124,24 @@ fn by_keeper(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, C
         let why = format!("only cluster {keeper} has the keys, and its agent does not reach the dataset");
         NoRoute { reasons: vec![why], ..none }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minio_uri_may_name_its_host() {
+        let operation = DataMigrate::new("default", "m", Default::default());
+        for (uri, option, expected, url) in [
+            ("minio://store:9000/test/", None, "s3://test", "http://store:9000"),
+            ("minio://store.example/test/a", None, "s3://test/a", "store.example"),
+            ("minio://test/a", Some("http://store"), "s3://test/a", "http://store"),
+        ] {
+            let options = option.map(|url| ("endpoint".to_owned(), url.to_owned())).into_iter().collect();
+            let end =
+                endpoint(&operation, &ExternalStorage { uri: uri.into(), options, ..Default::default() }).unwrap();
+            assert_eq!((end.uri.to_string().as_str(), end.options["endpoint"].as_str()), (expected, url));
+        }
+    }
 }

@@ -100,7 +100,7 @@ impl World {
 }
 
 fn report(phase: MigratePhase) -> MigrateReport {
-    MigrateReport { phase, progress: Progress::default(), version: None, problem: None }
+    MigrateReport { phase, progress: Progress::default(), version: None, problem: None, unchanged_bytes: 0 }
 }
 
 fn done(root: &str) -> MigrateReport {

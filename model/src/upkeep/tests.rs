@@ -96,7 +96,13 @@ impl World {
         self.say(
             cluster,
             "scan",
-            Report::Scan(ScanReport { generation: 1, request: "/".into(), found: Some(version), problem: None }),
+            Report::Scan(ScanReport {
+                generation: 1,
+                request: "/".into(),
+                found: Some(version),
+                problem: None,
+                skipped: String::new(),
+            }),
         );
         self.dataset.status = Some(self.plan().status);
     }
@@ -156,7 +162,13 @@ fn a_new_dataset_is_listed_by_one_cluster_after_the_other() {
     world.say(
         "a",
         "scan",
-        Report::Scan(ScanReport { generation: 1, request: "/".into(), found: None, problem: Some(problem) }),
+        Report::Scan(ScanReport {
+            generation: 1,
+            request: "/".into(),
+            found: None,
+            problem: Some(problem),
+            skipped: String::new(),
+        }),
     );
     assert_eq!(work_by_cluster(&world.plan()).len(), 2);
     let version =
@@ -164,7 +176,13 @@ fn a_new_dataset_is_listed_by_one_cluster_after_the_other() {
     world.say(
         "b",
         "scan",
-        Report::Scan(ScanReport { generation: 1, request: "/".into(), found: Some(version), problem: None }),
+        Report::Scan(ScanReport {
+            generation: 1,
+            request: "/".into(),
+            found: Some(version),
+            problem: None,
+            skipped: String::new(),
+        }),
     );
     let next = world.plan();
     assert!(next.assignments.is_empty());
@@ -181,7 +199,13 @@ fn a_source_that_nobody_can_read_fails_with_what_each_agent_said() {
     world.say(
         "a",
         "scan",
-        Report::Scan(ScanReport { generation: 1, request: "/".into(), found: None, problem: Some(problem) }),
+        Report::Scan(ScanReport {
+            generation: 1,
+            request: "/".into(),
+            found: None,
+            problem: Some(problem),
+            skipped: String::new(),
+        }),
     );
     let status = world.plan().status;
     assert_eq!(status.phase, DatasetPhase::Failed);
@@ -199,7 +223,13 @@ fn files_in_a_storage_are_listed_by_its_cluster_alone() {
     world.say(
         "b",
         "scan",
-        Report::Scan(ScanReport { generation: 1, request: "/".into(), found: None, problem: Some(problem) }),
+        Report::Scan(ScanReport {
+            generation: 1,
+            request: "/".into(),
+            found: None,
+            problem: Some(problem),
+            skipped: String::new(),
+        }),
     );
     assert_eq!(work_by_cluster(&world.plan()), [scan], "nobody else is asked");
 }
@@ -243,7 +273,17 @@ fn scan_finds(world: &mut World, root: &str, files: u64) -> Next {
     });
     let version = Version { root: root.into(), totals: Totals { files, directories: 1, bytes: 1 }, digested: false };
     let request = asked.expect("a scan is asked for");
-    world.say("a", "scan", Report::Scan(ScanReport { generation: 1, request, found: Some(version), problem: None }));
+    world.say(
+        "a",
+        "scan",
+        Report::Scan(ScanReport {
+            generation: 1,
+            request,
+            found: Some(version),
+            problem: None,
+            skipped: String::new(),
+        }),
+    );
     let next = world.plan();
     world.dataset.status = Some(next.status.clone());
     next
@@ -333,7 +373,11 @@ fn sources_that_cannot_be_listed_again_leave_the_version() {
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "1".into());
     let request = "1970-01-01T00:00:00Z/1".to_owned();
     let problem = Some(Problem { reason: "Denied".into(), message: "no".into(), retrying: true });
-    world.say("a", "scan", Report::Scan(ScanReport { generation: 1, request, found: None, problem }));
+    world.say(
+        "a",
+        "scan",
+        Report::Scan(ScanReport { generation: 1, request, found: None, problem, skipped: String::new() }),
+    );
     let status = world.plan().status;
     assert_eq!((status.phase, status.root.as_deref()), (DatasetPhase::Bound, Some("r")));
     let told = status.conditions.iter().find(|condition| condition.kind == "Scanned").unwrap();

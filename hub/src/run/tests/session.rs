@@ -373,7 +373,10 @@ async fn a_dataset_is_listed_and_its_file_is_read_through_its_agent() {
     let (status, bytes) = get("tree?path=/".into()).await;
     let listing: Value = serde_json::from_slice(&bytes).unwrap();
     assert_eq!(status, StatusCode::OK, "{listing}");
-    assert_eq!(listing["items"], json!([{ "name": "dir", "type": "directory", "bytes": content.len(), "files": 1 }]));
+    assert_eq!(
+        listing["items"],
+        json!([{ "name": "dir", "type": "directory", "mode": "0755", "bytes": content.len(), "files": 1 }])
+    );
     let (_, bytes) = get("tree?path=dir&limit=1".into()).await;
     let listing: Value = serde_json::from_slice(&bytes).unwrap();
     assert_eq!((&listing["items"][0]["name"], &listing["items"][0]["size"]), (&json!("file"), &json!(content.len())));

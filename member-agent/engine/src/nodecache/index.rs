@@ -346,7 +346,7 @@ impl Index {
                     add_use(&transaction, uid, &root, &path, &file, wanted).map_err(failed(OP))?;
                 }
                 Entry::Symlink { .. } if chosen => links += 1,
-                Entry::Symlink { .. } | Entry::Directory => {}
+                Entry::Symlink { .. } | Entry::Directory { .. } => {}
             }
         }
         transaction

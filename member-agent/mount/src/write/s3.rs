@@ -21,7 +21,7 @@ use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
 use crate::write::home::{Attr, Changes, Home, How, Kind, Listed, Maker, OpenFile, Space, Time, errno, split};
-use crate::write::staged::{Context, Staged, check_owner, everyone, nanoseconds, system_time};
+use crate::write::staged::{Context, Staged, everyone, nanoseconds, system_time};
 use crate::write::staging::{Staging, Unfinished};
 
 /// How old attributes may be that are only looked at.
@@ -30,8 +30,7 @@ const SEEN_FOR: Duration = Duration::from_secs(1);
 const SEEN: usize = 20_000;
 /// Locks that paths share: who works with one path waits for who works with the same.
 const TURNS: usize = 64;
-/// What directories and links look like: a prefix keeps no modes of theirs.
-const DIRECTORY_MODE: u32 = 0o755;
+/// Links have no mode of their own.
 const LINK_MODE: u32 = 0o777;
 /// What a bucket is said to hold: nobody can ask it.
 const BUCKET_BYTES: u64 = 1 << 50;
@@ -111,7 +110,12 @@ impl S3Home {
             }
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
                 let level = self.context.wait(self.place().directory(path))?;
-                level.map(|_| directory_at(path)).ok_or(error)
+                let marked = level.ok_or(error)?.marked;
+                let mode = if marked { self.context.wait(self.place().directory_mode(path))? } else { None };
+                Ok(Found {
+                    entry: mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode }),
+                    ..directory_at(path)
+                })
             }
             Err(error) => Err(error),
         }
@@ -137,7 +141,7 @@ impl S3Home {
     fn attr(&self, found: &Found) -> Attr {
         let (kind, size, mode, modified) = match &found.entry {
             Entry::File(file) => (Kind::File, file.size, file.mode, system_time(file.mtime_ns)),
-            Entry::Directory => (Kind::Directory, 0, DIRECTORY_MODE, self.since),
+            Entry::Directory { mode } => (Kind::Directory, 0, *mode, self.since),
             Entry::Symlink { target } => (Kind::Link, target.len() as u64, LINK_MODE, self.since),
         };
         Attr {
@@ -160,7 +164,7 @@ impl S3Home {
     fn open_file(&self, path: &RelativePath, found: &Found) -> io::Result<Arc<Staged>> {
         let entry = match &found.entry {
             Entry::File(entry) => entry,
-            Entry::Directory => return Err(errno(libc::EISDIR)),
+            Entry::Directory { .. } => return Err(errno(libc::EISDIR)),
             Entry::Symlink { .. } => return Err(errno(libc::ELOOP)),
         };
         if let Some(staged) = self.staged(path).filter(|staged| staged.is_of(&found.tag)) {
@@ -219,13 +223,14 @@ impl S3Home {
             return Err(errno(libc::EXDEV));
         }
         match self.find(to)? {
-            Some(Found { entry: Entry::Directory, .. }) if !self.list(to)?.is_empty() => {
+            Some(Found { entry: Entry::Directory { .. }, .. }) if !self.list(to)?.is_empty() => {
                 return Err(errno(libc::ENOTEMPTY));
             }
-            Some(Found { entry: Entry::Directory, .. }) | None => {}
+            Some(Found { entry: Entry::Directory { .. }, .. }) | None => {}
             Some(_) => return Err(errno(libc::ENOTDIR)),
         }
-        self.context.wait(self.place().make_directory(to, true))?;
+        let mode = self.attr(&self.look(from)?).mode;
+        self.context.wait(self.place().put_directory(to, mode))?;
         self.remove(from)
     }
 }
@@ -238,7 +243,7 @@ fn hash(of: &(impl Hash + ?Sized)) -> u64 {
 }
 
 fn directory_at(path: &RelativePath) -> Found {
-    Found { path: path.clone(), entry: Entry::Directory, tag: Tag(String::new()) }
+    Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) }
 }
 
 impl Home for S3Home {
@@ -310,12 +315,12 @@ impl Home for S3Home {
         Ok(staged)
     }
 
-    fn make_directory(&self, path: &RelativePath, _maker: Maker) -> io::Result<()> {
+    fn make_directory(&self, path: &RelativePath, maker: Maker) -> io::Result<()> {
         let _turn = self.turn(&[path]);
         if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
         }
-        self.context.wait(self.place().make_directory(path, true))
+        self.context.wait(self.place().put_directory(path, maker.mode & 0o7777))
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, _maker: Maker) -> io::Result<()> {
@@ -336,7 +341,7 @@ impl Home for S3Home {
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
         let _turn = self.turn(&[path]);
         let new = self.staged(path).is_some_and(|staged| !staged.is_at_home());
-        if !new && self.look(path)?.entry == Entry::Directory {
+        if !new && self.look(path)?.entry.is_directory() {
             return Err(errno(libc::EISDIR));
         }
         let staged = self.detach(path)?;
@@ -347,7 +352,7 @@ impl Home for S3Home {
 
     fn remove_directory(&self, path: &RelativePath) -> io::Result<()> {
         let _turn = self.turn(&[path]);
-        if self.look(path)?.entry != Entry::Directory {
+        if !self.look(path)?.entry.is_directory() {
             return Err(errno(libc::ENOTDIR));
         }
         if !self.list(path)?.is_empty() {
@@ -367,10 +372,10 @@ impl Home for S3Home {
         if there && !replace {
             return Err(errno(libc::EEXIST));
         }
-        if staged.is_none() && found.as_ref().is_some_and(|found| found.entry == Entry::Directory) {
+        if staged.is_none() && found.as_ref().is_some_and(|found| found.entry.is_directory()) {
             return self.rename_directory(from, to);
         }
-        if there && self.find(to)?.is_some_and(|found| found.entry == Entry::Directory) {
+        if there && self.find(to)?.is_some_and(|found| found.entry.is_directory()) {
             return Err(errno(libc::EISDIR));
         }
         let size = |found: &Found| if let Entry::File(file) = &found.entry { file.size } else { 0 };
@@ -398,7 +403,6 @@ impl Home for S3Home {
     }
 
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()> {
-        check_owner(changes)?;
         let _turn = self.turn(&[path]);
         if let Some(staged) = self.staged(path).filter(|staged| staged.is_newer()) {
             return staged.change(changes);
@@ -406,11 +410,12 @@ impl Home for S3Home {
         let found = self.look(path)?;
         let entry = match &found.entry {
             Entry::File(entry) => entry,
-            other => {
-                let mode = if *other == Entry::Directory { DIRECTORY_MODE } else { LINK_MODE };
-                let kept = changes.modified.is_none() && changes.mode.is_none_or(|changed| changed == mode);
-                return if kept { Ok(()) } else { Err(errno(libc::EPERM)) };
+            // Owners, and times of directories and links, are dropped without an error: `tar` and `cp -a` set them.
+            Entry::Directory { mode } if !path.is_root() => {
+                let changed = changes.mode.map(|changed| changed & 0o7777).filter(|changed| changed != mode);
+                return changed.map_or(Ok(()), |mode| self.context.wait(self.place().put_directory(path, mode)));
             }
+            Entry::Directory { .. } | Entry::Symlink { .. } => return Ok(()),
         };
         if let Some(staged) = self.staged(path).filter(|staged| staged.is_of(&found.tag)) {
             staged.change(changes)?;

@@ -54,7 +54,9 @@ impl Context {
 pub(super) fn shown(error: &TransferError) -> io::Error {
     let number = match error {
         TransferError::NotFound { .. } => return errno(libc::ENOENT),
-        TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } => libc::EACCES,
+        TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } | TransferError::Refused { .. } => {
+            libc::EACCES
+        }
         TransferError::ReadOnly { .. } => libc::EROFS,
         TransferError::NoSpace { .. } => libc::ENOSPC,
         TransferError::Changed { .. } => libc::ESTALE,
@@ -415,16 +417,6 @@ pub(super) fn everyone() -> (u32, u32) {
     (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw())
 }
 
-/// Whether a change is one that a prefix can keep.
-///
-/// # Errors
-/// `EPERM` for another owner.
-pub(super) fn check_owner(changes: &Changes) -> io::Result<()> {
-    let (user, group) = everyone();
-    let other = changes.user.is_some_and(|id| id != user) || changes.group.is_some_and(|id| id != group);
-    if other { Err(errno(libc::EPERM)) } else { Ok(()) }
-}
-
 impl OpenFile for Staged {
     fn attr(&self) -> io::Result<Attr> {
         let content = self.content();
@@ -470,7 +462,6 @@ impl OpenFile for Staged {
     }
 
     fn change(&self, changes: &Changes) -> io::Result<()> {
-        check_owner(changes)?;
         let mut content = self.content();
         if let Some(size) = changes.size {
             self.resize(&mut content, size)?;

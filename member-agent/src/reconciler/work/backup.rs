@@ -136,7 +136,10 @@ impl Works {
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
             let _turn = self.copies.acquire().await.map_err(|_| Trouble::Cancelled)?;
-            Box::pin(restore(job, context)).await.map_err(Trouble::from)
+            Box::pin(restore(job, context)).await.map_err(|error| match error {
+                BackupError::Transfer(error) => self.copy_trouble(&work.copy, error),
+                error => error.into(),
+            })
         };
         let restored = self.follow_copy((id, generation), news, copy, unfinished).await?;
         blocks::push(&self.link, &self.blocks, restored.copy.root).await?;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use fluvial_model::desired::{MigrateWork, RemoveWork};
 use fluvial_model::kinds::{self, MigrateVerify};
-use fluvial_model::report::{MigratePhase, MigrateReport, RemoveReport, Report};
+use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::place::limited::{Limit, Limited};
-use fluvial_transfer::{CopyContext, CopyJob, Progress, Verify};
+use fluvial_transfer::{CopyContext, CopyJob, Progress, TransferError, Verify};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -40,6 +40,8 @@ impl Works {
         let (mounts, sources) = self.sources(work, secrets)?;
         let to = target.open_target()?;
         let mut job = CopyJob::new(work.operation.clone(), mounts, target);
+        let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
+        job.series = Some(format!("{} {parent}", work.dataset.uid));
         job.source_root = source_root;
         job.verify = match work.verify {
             MigrateVerify::Checksum => Verify::Checksum,
@@ -58,11 +60,35 @@ impl Works {
         let copy = async {
             let _turn = self.copies.acquire().await.map_err(|_| Trouble::Cancelled)?;
             let sources = self.limited(&work.operation, sources).await;
-            fluvial_transfer::copy::copy_between(job, context, sources, to).await.map_err(Trouble::from)
+            fluvial_transfer::copy::copy_between(job, context, sources, to)
+                .await
+                .map_err(|error| self.copy_trouble(work, error))
         };
         let copied = self.follow_copy((id, generation), news, copy, Report::Migrate).await?;
         blocks::push(&self.link, &self.blocks, copied.root).await?;
         Ok(Report::Migrate(report::copied(&copied)))
+    }
+
+    /// Losing access in mid-copy is retried: failing would throw away what was copied, and could not even remove it.
+    /// Credentials that never worked, and single files of the source that cannot be read, still fail at once.
+    pub(super) fn copy_trouble(&self, work: &MigrateWork, error: TransferError) -> Trouble {
+        let lost_access = match &error {
+            TransferError::CredentialsRefused { .. } => true,
+            TransferError::Denied { place, .. } | TransferError::Refused { place, .. } => {
+                *place == work.target.uri.to_string()
+            }
+            _ => false,
+        };
+        match Trouble::from(error) {
+            Trouble::Problem(mut problem)
+                if lost_access && self.journal.has_progress(&work.operation).unwrap_or(true) =>
+            {
+                problem.retrying = true;
+                problem.message.push_str("; it continues when access is restored or the Secret has new credentials");
+                Trouble::Problem(problem)
+            }
+            trouble => trouble,
+        }
     }
 
     /// Waits for a copy, and tells how far it is.
@@ -82,7 +108,7 @@ impl Works {
                     let report = {
                         let now = news.borrow_and_update();
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
-                        MigrateReport { phase, progress, version: None, problem: None }
+                        MigrateReport { phase, progress, version: None, problem: None, unchanged_bytes: 0 }
                     };
                     self.tell(id, generation, told(report)).await?;
                 }
@@ -92,14 +118,20 @@ impl Works {
 
     pub(super) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, Trouble> {
         let target = locate::location(&work.target, secrets)?;
-        fluvial_transfer::discard(&work.operation, &target, &self.journal).await?;
+        fluvial_transfer::discard(&work.operation, &target, &self.journal)
+            .await
+            .map_err(|error| self.copy_trouble(work, error))?;
         let progress = kinds::Progress::default();
-        Ok(MigrateReport { phase: MigratePhase::Discarded, progress, version: None, problem: None })
+        Ok(MigrateReport { phase: MigratePhase::Discarded, progress, version: None, problem: None, unchanged_bytes: 0 })
     }
 
     pub(super) async fn remove(&self, work: &RemoveWork, secrets: &Secrets) -> Result<Report, Trouble> {
         let target = locate::location(&work.target, secrets)?;
-        fluvial_transfer::remove_tree(&target).await?;
+        // Whatever is in the way, the copy must not stay for good; the dataset shows the problem meanwhile.
+        fluvial_transfer::remove_tree(&target).await.map_err(|error| match Trouble::from(error) {
+            Trouble::Problem(problem) => Trouble::Problem(Problem { retrying: true, ..problem }),
+            cancelled => cancelled,
+        })?;
         Ok(Report::Remove(RemoveReport { removed: true, problem: None }))
     }
 }

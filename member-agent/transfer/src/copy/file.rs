@@ -27,6 +27,12 @@ pub(super) const MEMORY_UNIT: u64 = 64 << 10;
 /// Data shorter than this are hashed where they are: handing them over would take longer.
 const HASH_INLINE: usize = 128 << 10;
 
+/// The last complete copy of a series: its job in the journal, and where it is.
+pub(super) struct Previous {
+    pub(super) job: String,
+    pub(super) place: Arc<dyn Place>,
+}
+
 /// What all streams of a round share.
 pub(super) struct Shared {
     pub(super) job: String,
@@ -42,6 +48,7 @@ pub(super) struct Shared {
     pub(super) streams: Arc<Semaphore>,
     pub(super) memory: Arc<Semaphore>,
     pub(super) memory_units: u32,
+    pub(super) previous: Option<Previous>,
     /// What the target had when the round began.
     pub(super) at_target: Option<Listing>,
     /// Files that were not the listed version any more when they were read.
@@ -73,7 +80,7 @@ pub(super) async fn copy_entry(
     let place = shared.sources[row.mount].place.clone();
     let part_size_of = |size| part_size(shared.part_size, shared.target.part_limits(), size);
     if let (Entry::File(_), None) = (&row.entry, &earlier)
-        && shared.inside(&row, &*place).await?
+        && (shared.reuse_unchanged(&row, &*place).await? || shared.inside(&row, &*place).await?)
     {
         return Ok(());
     }
@@ -98,7 +105,7 @@ pub(super) async fn copy_entry(
         }
     }
     match &row.entry {
-        Entry::Directory => Ok(()),
+        Entry::Directory { .. } => Ok(()),
         Entry::Symlink { target } => shared.link(&row, target).await,
         Entry::File(file) => {
             let part_size = part_size_of(file.size);
@@ -175,20 +182,64 @@ impl Shared {
         self.done(row, row.entry.clone(), tag).await
     }
 
-    /// Has the store copy a file by itself, if it can and the manifest has the file's digest.
-    async fn inside(self: &Arc<Self>, row: &Listed, place: &dyn Place) -> Result<bool, TransferError> {
-        let (Some((root, blocks)), true) =
-            (self.known.clone(), place.as_s3().is_some() && self.target.as_s3().is_some())
-        else {
-            return Ok(false);
-        };
-        let path = row.path.clone();
+    /// The file as the manifest of the sources has it, if there is one.
+    async fn in_manifest(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
+        let Some((root, blocks)) = self.known.clone() else { return Ok(None) };
+        let path = path.clone();
         let found = blocking(move || {
             lookup(root, &path, &blocks.getter())
                 .map_err(|source| TransferError::Manifest { op: "look for a digest", source })
         })
         .await?;
-        let Some(Item::File(file)) = found else { return Ok(false) };
+        Ok(if let Some(Item::File(file)) = found { Some(file) } else { None })
+    }
+
+    /// Whether the source still has what an earlier job copied, by digest or by version tag; size and time alone prove nothing.
+    async fn is_unchanged(&self, row: &Listed, place: &dyn Place, copied: &DoneFile) -> Result<bool, TransferError> {
+        if let Some(file) = self.in_manifest(&row.path).await?.filter(|file| file.digest.is_some()) {
+            return Ok(Entry::File(file) == copied.entry);
+        }
+        if row.tag != copied.source_tag {
+            return Ok(false);
+        }
+        // An ETag does not cover mode and time.
+        let now = match place.source_detail() {
+            Detail::Full => Some(row.entry.clone()),
+            Detail::Tags => self.settled(row, place.stat(&self.below(row)).await)?.map(|found| found.entry),
+        };
+        Ok(now == Some(without_digest(&copied.entry)))
+    }
+
+    /// Takes an unchanged file from the previous copy. If that one is gone or damaged, the file is copied as any other.
+    async fn reuse_unchanged(self: &Arc<Self>, row: &Listed, place: &dyn Place) -> Result<bool, TransferError> {
+        let Some(previous) = &self.previous else { return Ok(false) };
+        let Some(old) = self.journal.done_file(&previous.job, &row.path)? else { return Ok(false) };
+        let Entry::File(file) = old.entry else { return Ok(false) };
+        if self.journal.upload(&self.job, &row.path)?.is_some() || !self.is_unchanged(row, place, &old).await? {
+            return Ok(false);
+        }
+        let copied = self.target.copy_inside(&row.path, &file, &*previous.place, &row.path, &old.target_tag).await;
+        let Written { tag, checked } = match copied {
+            Ok(Some(written)) => written,
+            Err(error) if error.is_throttled() || matches!(error, TransferError::Unreachable { .. }) => {
+                return Err(error);
+            }
+            Ok(None) | Err(_) => return Ok(false),
+        };
+        if !self.trusts(checked) && self.digest_at_target(&row.path, &tag, file.size).await? != file.digest {
+            return Ok(false);
+        }
+        self.meter.unchanged(file.size);
+        self.done(row, old.entry, tag).await?;
+        Ok(true)
+    }
+
+    /// Has the store copy a file by itself, if it can and the manifest has the file's digest.
+    async fn inside(self: &Arc<Self>, row: &Listed, place: &dyn Place) -> Result<bool, TransferError> {
+        if place.as_s3().is_none() || self.target.as_s3().is_none() {
+            return Ok(false);
+        }
+        let Some(file) = self.in_manifest(&row.path).await? else { return Ok(false) };
         let Some(digest) = file.digest.filter(|_| file.size == row_size(row)) else { return Ok(false) };
         let copied = self.target.copy_inside(&row.path, &file, place, &self.below(row), &row.tag).await;
         let Some(written) = self.settled(row, copied)? else { return Ok(true) };
@@ -256,7 +307,7 @@ impl Shared {
                 self.meter.less(size);
                 self.link(&row, target).await
             }
-            Entry::Directory => Ok(()),
+            Entry::Directory { .. } => Ok(()),
         }
     }
 

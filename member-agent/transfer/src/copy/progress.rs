@@ -58,6 +58,8 @@ pub(super) struct Meter {
     pub(super) parts_reused: AtomicU64,
     /// Bytes that a store copied by itself, by this run.
     pub(super) server_side: AtomicU64,
+    /// Bytes taken from the previous copy by this run.
+    pub(super) unchanged: AtomicU64,
     sample: Mutex<Option<(jiff::Timestamp, u64)>>,
 }
 
@@ -71,6 +73,7 @@ impl Meter {
             reused: AtomicU64::new(0),
             parts_reused: AtomicU64::new(0),
             server_side: AtomicU64::new(0),
+            unchanged: AtomicU64::new(0),
             sample: Mutex::new(None),
         }
     }
@@ -95,6 +98,11 @@ impl Meter {
 
     pub(super) fn copied(&self, bytes: u64) {
         self.copied.fetch_add(bytes, Ordering::Relaxed);
+        self.add(0, bytes);
+    }
+
+    pub(super) fn unchanged(&self, bytes: u64) {
+        self.unchanged.fetch_add(bytes, Ordering::Relaxed);
         self.add(0, bytes);
     }
 

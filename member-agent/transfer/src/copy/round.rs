@@ -8,15 +8,15 @@ use fluvial_model::manifest::{Entry, RelativePath, Root};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::file::{MEMORY_UNIT, Shared, copy_entry, settle};
+use super::file::{MEMORY_UNIT, Previous, Shared, copy_entry, settle};
 use super::progress::{Meter, Phase};
 use super::record::{Recorder, recorder};
-use super::{CopyContext, CopyJob, CopyReport, verify};
-use crate::TransferError;
+use super::{CopyContext, CopyJob, CopyReport, directories, verify};
 use crate::journal::{DoneFile, Journal, Stage};
 use crate::listing::{Listed, Listing, OpenMount, Rows};
 use crate::place::local::blocking;
 use crate::place::{Detail, Place};
+use crate::{Location, TransferError};
 
 /// How often a source may change during the copy before it is given up.
 const ROUNDS: usize = 3;
@@ -89,7 +89,13 @@ impl Round {
         let listing = Listing::of(&self.file("source"), &self.sources, detail).await?;
         if let Some(root) = self.job.source_root {
             let (listing, blocks) = (listing.clone(), self.ctx.blocks.clone());
-            blocking(move || verify::source_has_manifest(&listing, detail, root, &blocks)).await?;
+            blocking(move || {
+                listing.apply_directory_modes(root, &blocks)?;
+                verify::source_has_manifest(&listing, detail, root, &blocks)
+            })
+            .await?;
+        } else if !full {
+            directories::read_modes(&listing, &self.sources).await?;
         }
         Ok(listing)
     }
@@ -120,6 +126,7 @@ impl Round {
             self.list_target(Detail::Tags).await?
         };
         self.clean(listing, &at_target).await?;
+        directories::create_top(&self.sources, &self.target).await?;
         let (recorder, record) = recorder(self.job.id.clone(), self.ctx.journal.clone(), self.target.clone());
         let copy = self.copy_all(listing, at_target, recorder);
         let mut record = std::pin::pin!(record);
@@ -151,9 +158,9 @@ impl Round {
             let mut rows = Rows::of(&at_target);
             let mut extra = Vec::new();
             while let Some(row) = rows.next()? {
-                let is_directory = row.entry == Entry::Directory;
+                let is_directory = row.entry.is_directory();
                 let stays = match listing.get(&row.path)? {
-                    Some(wanted) => (wanted.entry == Entry::Directory) == is_directory,
+                    Some(wanted) => wanted.entry.is_directory() == is_directory,
                     None => is_directory && listing.holds_something(&row.path)?,
                 };
                 if !stays {
@@ -169,6 +176,14 @@ impl Round {
             self.ctx.journal.forget_file(&self.job.id, &path)?;
         }
         Ok(())
+    }
+
+    /// The last complete copy of the job's series, where the target can copy from it.
+    fn previous(&self) -> Result<Option<Previous>, TransferError> {
+        let copies_inside = self.target.as_s3().is_some() || self.target.as_local().is_some();
+        let Some(series) = self.job.series.as_ref().filter(|_| copies_inside) else { return Ok(None) };
+        let Some((job, uri)) = self.ctx.journal.last_of(series)? else { return Ok(None) };
+        Ok(Some(Previous { job, place: Location { uri, ..self.job.target.clone() }.open()? }))
     }
 
     async fn copy_all(
@@ -194,6 +209,7 @@ impl Round {
             streams: Arc::new(Semaphore::new(self.job.streams)),
             memory: Arc::new(Semaphore::new(units as usize)),
             memory_units: units,
+            previous: self.previous()?,
             at_target: Some(at_target),
             changed: Mutex::default(),
         });
@@ -204,15 +220,23 @@ impl Round {
             let (page, next) = self.plan(listing, &shared, after).await?;
             empty &= page.is_empty() && next.is_none();
             for work in page {
+                while set.len() >= self.job.streams * FILES_PER_STREAM {
+                    if let Some(joined) = set.join_next().await {
+                        settle(joined)?;
+                    }
+                }
                 match work {
-                    Work::Directory { path, empty } => self.target.make_directory(&path, empty).await?,
+                    Work::Directory { path, mode, empty } => {
+                        let create = directories::create(self.target.clone(), path, mode, empty);
+                        // A marker object protects nothing, so files need not wait for it.
+                        if self.target.as_s3().is_some() {
+                            set.spawn(create);
+                        } else {
+                            create.await?;
+                        }
+                    }
                     Work::Reuse { files, bytes } => self.meter.reused(files, bytes),
                     Work::Copy(row, earlier) => {
-                        while set.len() >= self.job.streams * FILES_PER_STREAM {
-                            if let Some(joined) = set.join_next().await {
-                                settle(joined)?;
-                            }
-                        }
                         set.spawn(copy_entry(shared.clone(), *row, earlier));
                     }
                 }
@@ -248,9 +272,9 @@ impl Round {
             let next = page.last().map(|row| row.path.clone());
             let mut work = Vec::with_capacity(page.len());
             for row in page {
-                if row.entry == Entry::Directory {
+                if let Entry::Directory { mode } = row.entry {
                     let empty = !listing.holds_something(&row.path)?;
-                    work.push(Work::Directory { path: row.path, empty });
+                    work.push(Work::Directory { path: row.path, mode, empty });
                 } else {
                     let earlier = shared.earlier(&row)?;
                     let full = shared.sources[row.mount].place.source_detail() == Detail::Full;
@@ -273,11 +297,13 @@ impl Round {
         self.meter.phase(Phase::Verifying);
         let (root, totals) = self.verify(listing, at_target).await?;
         self.meter.phase(Phase::Finishing);
+        directories::restrict(listing, &*self.target).await?;
         let report = CopyReport {
             root,
             totals,
             bytes_copied: self.meter.copied.load(Ordering::Relaxed),
             bytes_server_side: self.meter.server_side.load(Ordering::Relaxed),
+            bytes_unchanged: self.meter.unchanged.load(Ordering::Relaxed),
             bytes_reused: self.meter.reused.load(Ordering::Relaxed),
             parts_reused: self.meter.parts_reused.load(Ordering::Relaxed),
         };
@@ -285,10 +311,10 @@ impl Round {
         self.ctx.journal.set_stage(&self.job.id, &Stage::Committing(json.clone()))?;
         self.target.commit().await?;
         self.ctx.journal.set_stage(&self.job.id, &Stage::Done(json))?;
-        let (journal, job) = (self.ctx.journal.clone(), self.job.id.clone());
+        let (journal, job, series) = (self.ctx.journal.clone(), self.job.id.clone(), self.job.series.clone());
         blocking(move || {
             remove_listings(&journal, &job);
-            journal.forget(&job, true)
+            journal.finish(&job, series.as_deref())
         })
         .await?;
         Ok(report)
@@ -314,6 +340,7 @@ impl Round {
 enum Work {
     Directory {
         path: RelativePath,
+        mode: u32,
         empty: bool,
     },
     Reuse {

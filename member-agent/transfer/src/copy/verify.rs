@@ -23,7 +23,7 @@ fn as_listed(entry: &Entry, detail: Detail) -> Entry {
     let size = match entry {
         Entry::File(file) => file.size,
         Entry::Symlink { target } => target.len() as u64,
-        Entry::Directory => return Entry::Directory,
+        Entry::Directory { .. } => return Entry::DIRECTORY,
     };
     match detail {
         Detail::Full => without_digest(entry),
@@ -100,7 +100,7 @@ impl Check {
         source_root: Option<Root>,
     ) -> Result<(Root, Totals), TransferError> {
         let expected = source.build(&self.blocks, |row| {
-            if row.entry == Entry::Directory {
+            if row.entry.is_directory() {
                 return Ok(row.entry);
             }
             let done = self.journal.done_file(&self.job, &row.path)?;
@@ -108,6 +108,7 @@ impl Check {
                 why: format!("{:?} was not recorded as copied", row.path.as_str()),
             })
         })?;
+        target.apply_directory_modes(expected.root, &self.blocks)?;
         let found = target.build(&self.blocks, |row| self.at_target(row))?;
         if expected.root != found.root {
             let Differences { missing, extra, different } =

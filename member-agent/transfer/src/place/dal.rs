@@ -122,6 +122,10 @@ impl Dal {
         why.truncate(why.floor_char_boundary(LONGEST_WORD));
         match error.kind() {
             ErrorKind::NotFound => TransferError::NotFound { op, place, path },
+            // A name node of HDFS that is not the active one, or not yet.
+            _ if ["StandbyException", "RetriableException"].iter().any(|name| error.message().contains(name)) => {
+                TransferError::Unreachable { op, place, why }
+            }
             ErrorKind::PermissionDenied => TransferError::Denied { op, place, path },
             ErrorKind::ConditionNotMatch => TransferError::Changed { place, path },
             ErrorKind::RateLimited => TransferError::Server { op, place, path, status: 429, code: why },

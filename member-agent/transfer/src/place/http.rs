@@ -1,20 +1,26 @@
 //! What all stores behind HTTP share: the client, deadlines, and trying again what may pass.
 
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use reqwest::Method;
 use reqwest::redirect::Policy;
+use tokio::sync::Notify;
 
 use crate::TransferError;
 
-/// Tries of one request. With the pauses below that is about 20 s of trouble that a copy does not notice.
+/// Tries of one request. With the pauses below that is about 6 s of trouble that a copy does not notice.
 pub(super) const TRIES: u32 = 6;
+/// Tries while the store throttles: about a minute, in which it can scale up.
+const THROTTLED_TRIES: u32 = 12;
 /// The pause after the first failure; doubled after each, up to [`LONGEST_PAUSE`], halved to doubled at random.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long one request may take: the base, and what its body needs at 1 MiB/s.
+/// How long a request may go without progress.
 pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long completing an object may take: servers join parts for minutes.
@@ -38,9 +44,47 @@ pub(super) fn client(redirect: Policy) -> Result<reqwest::Client, String> {
         .map_err(|error| format!("the HTTP client cannot be built: {error}"))
 }
 
-/// The time for a request with a body of so many bytes, either way.
+/// The time for a body whose progress cannot be observed, at 16 KiB/s: one of 16 streams on a link of 2 Mbit/s.
 pub(super) fn body_limit(bytes: u64) -> Duration {
-    REQUEST_LIMIT + Duration::from_secs(bytes >> 20)
+    REQUEST_LIMIT + Duration::from_secs(bytes >> 14)
+}
+
+/// A deadline on progress: a request may take any time as long as its bytes move.
+#[derive(Clone, Default)]
+pub(super) struct Watchdog(Arc<Notify>);
+
+impl Watchdog {
+    /// Bytes of a request body that are handed to the connection at a time.
+    const CHUNK: usize = 256 << 10;
+
+    /// Restarts the deadline.
+    pub(super) fn progress(&self) {
+        self.0.notify_one();
+    }
+
+    /// A request body that reports progress as the connection takes it.
+    pub(super) fn body(&self, data: Bytes) -> reqwest::Body {
+        if data.len() <= Self::CHUNK {
+            return data.into();
+        }
+        let watchdog = self.clone();
+        let chunks = (0..data.len()).step_by(Self::CHUNK).map(move |at| {
+            watchdog.progress();
+            Ok::<_, Infallible>(data.slice(at..data.len().min(at + Self::CHUNK)))
+        });
+        reqwest::Body::wrap_stream(futures::stream::iter(chunks))
+    }
+
+    /// Returns once there has been no progress for `limit`.
+    pub(super) async fn stalled(&self, limit: Duration) {
+        while tokio::time::timeout(limit, self.0.notified()).await.is_ok() {}
+    }
+}
+
+/// The error of a request that made no progress for `limit`.
+pub(super) fn timed_out(op: &'static str, place: &str, limit: Duration) -> TransferError {
+    let why = format!("timed out after {} s without progress", limit.as_secs());
+    TransferError::Unreachable { op, place: place.to_owned(), why }
 }
 
 /// Whether a request changes what is seen of a store: none that reads does, nor a part of a file, however it is sent.
@@ -64,7 +108,8 @@ where
             Ok(done) => return Ok(done),
             Err(error) => error,
         };
-        if !error.is_transient() || matches!(error, TransferError::Changed { .. }) || tried == TRIES {
+        let tries = if error.is_throttled() { THROTTLED_TRIES } else { TRIES };
+        if !error.is_transient() || matches!(error, TransferError::Changed { .. }) || tried >= tries {
             return Err(error);
         }
         tracing::debug!(error = &error as &dyn std::error::Error, tried, "request failed, trying again");
@@ -81,4 +126,35 @@ pub(super) fn innermost(error: &dyn std::error::Error) -> String {
         at = source;
     }
     at.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_upload_times_out_only_after_it_stops_moving() {
+        let (watchdog, start) = (Watchdog::default(), Instant::now());
+        let body = watchdog.body(vec![0; 32 * Watchdog::CHUNK].into());
+        let mut connection = reqwest::Response::from(http::Response::new(body));
+        let send = async {
+            while connection.chunk().await.unwrap().is_some() {
+                sleep(Duration::from_secs(20)).await;
+            }
+        };
+        tokio::join!(send, watchdog.stalled(REQUEST_LIMIT));
+        assert_eq!(start.elapsed().as_secs(), 31 * 20 + 30);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn throttling_is_retried_for_longer_than_other_failures() {
+        for (code, seconds) in [("SlowDown", 30..100), ("InternalError", 3..10)] {
+            let (start, none) = (Instant::now(), String::new);
+            let busy = || TransferError::Server { op: "", place: none(), path: none(), status: 503, code: code.into() };
+            retried(|| async { Err::<(), _>(busy()) }).await.unwrap_err();
+            assert!(seconds.contains(&start.elapsed().as_secs()), "{code}: {:?}", start.elapsed());
+        }
+    }
 }

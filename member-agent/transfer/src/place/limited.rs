@@ -14,6 +14,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
 use super::s3::S3Place;
+use super::skipped::Skipped;
 use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
@@ -105,6 +106,18 @@ impl Place for Limited {
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         self.place.list(detail, found).await
+    }
+
+    fn take_skipped(&self) -> Skipped {
+        self.place.take_skipped()
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        self.place.directory_mode(path).await
+    }
+
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        self.place.set_directory_mode(path, mode).await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {

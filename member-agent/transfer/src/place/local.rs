@@ -19,7 +19,8 @@ use nix::unistd::{Whence, lseek64};
 use tokio::sync::mpsc;
 
 use super::calls::{Calls, joined};
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState};
+use super::skipped::{SkipLog, Skipped};
+use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
 
@@ -37,13 +38,29 @@ struct Inner {
     visible: Option<PathBuf>,
     /// Blocking calls, which a dropped future cannot stop.
     calls: Calls,
+    /// Present if entries that a dataset cannot hold are left out instead of refused.
+    skipped: Option<SkipLog>,
 }
 
 impl LocalPlace {
     /// A directory that is read, removed, or written in place.
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
-        Self { inner: Inner { name: root.display().to_string(), root, visible: None, calls: Calls::default() } }
+        Self {
+            inner: Inner {
+                name: root.display().to_string(),
+                root,
+                visible: None,
+                calls: Calls::default(),
+                skipped: None,
+            },
+        }
+    }
+
+    /// Whether listings leave out what a dataset cannot hold instead of failing.
+    pub(crate) fn skipping(mut self, skip: bool) -> Self {
+        self.inner.skipped = skip.then(SkipLog::default);
+        self
     }
 
     /// A directory that is made by a copy.
@@ -60,7 +77,7 @@ impl LocalPlace {
         partial.push(".partial");
         let root = visible.with_file_name(partial);
         let calls = Calls::of(&name);
-        Ok(Self { inner: Inner { name, root, visible: Some(visible), calls } })
+        Ok(Self { inner: Inner { name, root, visible: Some(visible), calls, skipped: None } })
     }
 
     /// Runs a blocking call.
@@ -90,7 +107,18 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 impl Inner {
     fn full(&self, path: &RelativePath) -> PathBuf {
-        if path.is_root() { self.root.clone() } else { self.root.join(path.as_str()) }
+        let is_own_name = self.root.file_name().is_some_and(|name| name == path.as_str());
+        if path.is_root() || (is_own_name && self.single_file().is_some()) {
+            self.root.clone()
+        } else {
+            self.root.join(path.as_str())
+        }
+    }
+
+    /// The name of the only entry, if the place is a file and not a directory.
+    fn single_file(&self) -> Option<RelativePath> {
+        let name = RelativePath::parse(self.root.file_name()?.to_str()?).ok()?;
+        (self.visible.is_none() && std::fs::symlink_metadata(&self.root).ok()?.is_file()).then_some(name)
     }
 
     fn failed(&self, op: &'static str, path: &str, error: io::Error) -> TransferError {
@@ -145,7 +173,8 @@ impl Place for LocalPlace {
     }
 
     async fn probe(&self, access: Access) -> Result<(), TransferError> {
-        self.run("probe", &RelativePath::root(), move |_, root| match access {
+        self.run("probe", &RelativePath::root(), move |inner, root| match access {
+            Access::Read if inner.single_file().is_some() => FsFile::open(root).map(drop),
             Access::Read => std::fs::read_dir(root).map(drop),
             Access::Write => write::probe(root),
         })
@@ -154,7 +183,49 @@ impl Place for LocalPlace {
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         let inner = self.inner.clone();
-        blocking(move || walk::walk(&inner.root, &inner.name, &found)).await
+        blocking(move || walk::walk(&inner, &found)).await
+    }
+
+    fn take_skipped(&self) -> Skipped {
+        self.inner.skipped.as_ref().map(SkipLog::take).unwrap_or_default()
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        self.run("look at", path, |_, full| {
+            Ok(std::fs::metadata(full).ok().filter(Metadata::is_dir).map(|found| found.mode() & 0o7777))
+        })
+        .await
+    }
+
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        self.run("set mode", path, move |inner, full| write::set_directory_mode(&inner.root, full, mode)).await
+    }
+
+    fn as_local(&self) -> Option<&LocalPlace> {
+        Some(self)
+    }
+
+    async fn copy_inside(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        from: &dyn Place,
+        below: &RelativePath,
+        tag: &Tag,
+    ) -> Result<Option<Written>, TransferError> {
+        let Some(from) = from.as_local() else { return Ok(None) };
+        let (from, below, file, tag) = (from.inner.clone(), below.clone(), *file, tag.clone());
+        self.run("copy", path, move |inner, full| {
+            let source = write::open_inside(&from.root, &from.full(&below))?;
+            if tag_of(&source.metadata()?) != tag {
+                return Ok(None);
+            }
+            // No hard link: removing the old copy would change the ctime, and so the tag, under readers of the new one.
+            let out = write::create(&inner.root, full, file.size)?;
+            write::copy_contents(&source, &out)?;
+            Ok(Some(Written { tag: write::finish(&out, &file)?, checked: false }))
+        })
+        .await
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
@@ -179,10 +250,10 @@ impl Place for LocalPlace {
         let read = self
             .run("read", path, move |inner, full| {
                 let file = write::open_inside(&inner.root, full)?;
-                let data = read_range(&file, offset, length)?;
+                let data = read_range(&file, offset, length);
                 // Looked at after reading: what was read is the version of the tag only when it is still there.
                 let still = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
-                Ok(still.then(|| Bytes::from(data)))
+                still.then(|| data.map(Bytes::from)).transpose()
             })
             .await?;
         read.ok_or_else(|| TransferError::Changed { place: self.inner.name.clone(), path: path.to_string() })
@@ -290,6 +361,10 @@ impl Place for LocalPlace {
     async fn remove_all(&self) -> Result<(), TransferError> {
         self.run("remove", &RelativePath::root(), |_, root| match std::fs::remove_dir_all(root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                write::make_removable(root)?;
+                std::fs::remove_dir_all(root)
+            }
             result => result,
         })
         .await

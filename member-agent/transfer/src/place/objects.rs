@@ -29,7 +29,8 @@ use self::manner::{Manner, Version};
 use super::dal::{Dal, mtime_of};
 use super::http::{FIRST_PAUSE, LONGEST_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
 use super::s3::{parse_seconds, show_seconds};
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState, check_link};
+use super::skipped::{SkipLog, Skipped};
+use super::{Detail, Found, PartLimits, Place, Tag, TargetState, check_link, if_present};
 use crate::TransferError;
 use crate::location::Access;
 
@@ -58,6 +59,7 @@ pub(crate) struct Objects {
     prefix: String,
     /// Files in parts that are under way, by the names that they were given.
     uploads: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Upload>>>>,
+    skipped: SkipLog,
 }
 
 /// A file in parts.
@@ -78,7 +80,7 @@ impl Objects {
             .with_max_delay(LONGEST_PAUSE)
             .with_max_times(TRIES as usize - 1);
         let again = dal.operator.clone().layer(again);
-        Self { dal, manner, again, in_parts, prefix, uploads: Mutex::default() }
+        Self { dal, manner, again, in_parts, prefix, uploads: Mutex::default(), skipped: SkipLog::default() }
     }
 
     fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
@@ -124,7 +126,7 @@ impl Objects {
         Ok(self.page(&mut self.lister().await?, 1).await?.is_empty())
     }
 
-    /// What a listed blob is; `None` for the place itself.
+    /// What a listed blob is; `None` for the place itself, and for a blob that is skipped or has vanished.
     async fn found(&self, detail: Detail, entry: &opendal::Entry) -> Result<Option<Found>, TransferError> {
         let key = entry.path();
         let below = key.strip_prefix(&self.prefix).unwrap_or(key);
@@ -132,17 +134,22 @@ impl Objects {
         if name.is_empty() {
             return Ok(None);
         }
-        let path = self.dal.path(key, name)?;
+        let path = match self.dal.path(key, name) {
+            Err(TransferError::BadEntry { name, why, .. }) => {
+                self.skipped.record(name, why);
+                return Ok(None);
+            }
+            path => path?,
+        };
         if key.ends_with('/') {
-            return Ok(Some(Found { path, entry: Entry::Directory, tag: Tag(String::new()) }));
+            return Ok(Some(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) }));
         }
         let (tag, size) = (self.tag_of(entry.metadata()), entry.metadata().content_length());
         if detail == Detail::Tags {
             let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };
             return Ok(Some(Found { path, entry: Entry::File(file), tag }));
         }
-        let found = self.stat(&path).await?;
-        if found.tag == tag { Ok(Some(found)) } else { Err(self.dal.changed(&path)) }
+        if_present(self.stat(&path).await)
     }
 
     /// The tag of what was written; `said` is what the store answered.
@@ -285,6 +292,10 @@ impl Place for Objects {
         if any || self.prefix.is_empty() { Ok(()) } else { Err(self.not_there("list", &RelativePath::root())) }
     }
 
+    fn take_skipped(&self) -> Skipped {
+        self.skipped.take()
+    }
+
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let metadata = self.head("look at", &self.key(path)?, path).await?;
         let tag = self.tag_of(&metadata);
@@ -415,8 +426,9 @@ impl Place for Objects {
             return Err(TransferError::BadJob { what });
         }
         entry.taken = None;
-        // The last part is sent with it.
-        let close = self.dal.in_time("complete", STEP_LIMIT + body_limit(file.size), entry.writer.close()).await?;
+        // The last part is sent with it: 64 MiB at most in files of up to 640 GB.
+        let limit = STEP_LIMIT + body_limit(file.size.min(64 << 20));
+        let close = self.dal.in_time("complete", limit, entry.writer.close()).await?;
         let tag = match close {
             Ok(said) => self.written(path, &said, file.size).await?,
             Err(error) if error.kind() == ErrorKind::NotFound => self.completed(path, file).await?,

@@ -1,7 +1,8 @@
 //! A prefix of a bucket of S3 or anything that speaks like it.
 //!
 //! A file is an object; its mode and time are user metadata (`mtime` as decimal seconds, as other tools write it). An
-//! empty directory is a zero-byte object `dir/`; a link is a small object that holds its target and is marked in its
+//! empty directory, or one of another mode than 755, is a zero-byte object `dir/`;
+//! a link is a small object that holds its target and is marked in its
 //! metadata. An object appears when it is complete. Objects of other tools are files of mode 644 and their upload time.
 //!
 //! Uploads carry a checksum (`checksum.rs`, `docs/decisions/0009`). Whether a store compares it is found out, not assumed.
@@ -11,22 +12,25 @@
 mod checksum;
 mod client;
 mod copy;
-mod keys;
+mod list;
 pub mod live;
+mod options;
+mod response;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_model::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
 
 use self::checksum::{Receipts, Sum};
 use self::client::{Client, Header, Reply};
 use super::local::blocking;
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written, check_link};
+use super::skipped::{SkipLog, Skipped};
+use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written, check_link, if_present};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
@@ -42,6 +46,8 @@ const DEFAULT_MODE: u32 = 0o644;
 const SUM_INLINE: usize = 8 << 20;
 /// The longest link that is read.
 const LINK_LIMIT: u64 = 4096;
+/// How the names of probe objects begin.
+const PROBE: &str = ".fluvial-probe-";
 /// Metadata: decimal seconds since the epoch.
 const MTIME: &str = "x-amz-meta-mtime";
 /// Metadata: octal permission bits.
@@ -61,6 +67,9 @@ pub struct S3Place {
     without_copies: AtomicBool,
     /// Whether the store refuses what does not have its checksum; looked at once, when one is confirmed first.
     compares: OnceCell<bool>,
+    /// For a source: set once the location turned out to name one object and not a prefix.
+    single: Option<AtomicBool>,
+    skipped: SkipLog,
 }
 
 impl S3Place {
@@ -73,6 +82,11 @@ impl S3Place {
         let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
         if bucket.is_empty() || bucket.contains(['@', '?', '#', ':']) {
             return Err(bad("it must be `s3://bucket/prefix`".to_owned()));
+        }
+        if bucket.ends_with("--x-s3") {
+            return Err(bad(
+                "directory buckets (S3 Express) are not supported; use a general purpose bucket".to_owned()
+            ));
         }
         let prefix = prefix.trim_end_matches('/');
         if !prefix.is_empty() {
@@ -88,6 +102,8 @@ impl S3Place {
             without_sums: AtomicBool::new(false),
             without_copies: AtomicBool::new(false),
             compares: OnceCell::new(),
+            single: None,
+            skipped: SkipLog::default(),
         })
     }
 
@@ -99,9 +115,9 @@ impl S3Place {
         TransferError::BadEntry { place: self.name.clone(), name: name.escape_debug().to_string(), why: why.into() }
     }
 
-    /// A key beside the tree, so that no listing of it ever shows what is tried there.
+    /// A key below the prefix, which is all that a policy may allow. Listings leave it out.
     fn probe_key(&self) -> String {
-        format!("{}.fluvial-probe-{:016x}", self.prefix.trim_end_matches('/'), rand::random::<u64>())
+        format!("{}{PROBE}{:016x}", self.prefix, rand::random::<u64>())
     }
 
     /// Does a request with the headers of its checksum; without them, from then on, where the store does not know them.
@@ -113,9 +129,9 @@ impl S3Place {
             return request(Vec::new()).await;
         }
         match request(sums).await {
-            Err(refused @ TransferError::Server { status: 400 | 501, .. }) => {
+            Err(TransferError::Server { status: 400 | 501, code, .. }) if checksum::may_be_unsupported(&code) => {
                 // The request itself may be wrong: only one that goes through without shows that the checksum was it.
-                let done = request(Vec::new()).await.map_err(|_| refused)?;
+                let done = request(Vec::new()).await?;
                 self.without_sums.store(true, Ordering::Relaxed);
                 tracing::info!(place = self.name, "the store takes no checksums: what is written is read back");
                 Ok(done)
@@ -154,22 +170,44 @@ impl S3Place {
             .copied()
     }
 
-    /// What an object is, from its metadata; `listed` is the tag that it was listed with, if it was listed with one.
-    async fn look(&self, path: RelativePath, size: u64, listed: Option<Tag>) -> Result<Found, TransferError> {
-        let key = self.key(&path);
-        let head = self.client.head(&key, path.as_str()).await?;
-        let tag = tag_of(&head, size);
-        if listed.is_some_and(|listed| listed != tag) {
-            return Err(TransferError::Changed { place: self.name.clone(), path: path.to_string() });
+    /// Writes the marker object of a directory, with its mode.
+    ///
+    /// # Errors
+    /// When the store refuses.
+    pub async fn put_directory(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        let key = self.below(path);
+        if key.is_empty() {
+            return Ok(());
         }
-        if is_link(&head) {
-            if size > LINK_LIMIT {
-                return Err(self.bad_entry(path.as_str(), "it is marked as a link but too long to be one"));
-            }
-            let body = self.client.get(&key, path.as_str(), &head.etag(), 0, size).await?;
-            return Ok(Found { entry: self.link(&path, &body)?, path, tag });
-        }
-        Ok(Found { entry: Entry::File(file_of(&head, size)), path, tag })
+        // A bucket with Object Lock takes nothing without a checksum; this is the MD5 of no bytes.
+        let headers = [(MODE, format!("{mode:o}")), ("content-md5", "1B2M2Y8AsgTpgAmY7PhCfg==".to_owned())];
+        self.client.put(&key, path.as_str(), &headers, Bytes::new()).await.map(drop)
+    }
+
+    /// The prefix of what is in a directory, which is also the key of its marker.
+    fn below(&self, directory: &RelativePath) -> String {
+        if directory.is_root() { self.prefix.clone() } else { format!("{}/", self.key(directory)) }
+    }
+
+    /// ETag and checksum of an upload that the store no longer knows, if a try whose answer was lost has completed it.
+    async fn already_completed(
+        &self,
+        path: &RelativePath,
+        file: &File,
+        sent: Option<Sum>,
+    ) -> Result<(String, Option<Sum>), TransferError> {
+        let head = if_present(self.client.head_with_sum(&self.key(path), path.as_str()).await)?;
+        let is_ours = |head: &Reply| {
+            size_of(head).map(|size| file_of(head, size)) == Some(File { digest: None, ..*file })
+                && sent.zip(sum_of(head)).is_none_or(|(sent, kept)| sent == kept)
+        };
+        head.filter(is_ours).map(|head| (head.etag(), sum_of(&head))).ok_or_else(|| self.lost_upload(path))
+    }
+
+    /// The store has dropped an upload, as lifecycle rules do: the file has to be sent again.
+    fn lost_upload(&self, path: &RelativePath) -> TransferError {
+        let (place, path) = (self.name.clone(), path.to_string());
+        TransferError::Server { op: "write", place, path, status: 404, code: "NoSuchUpload".to_owned() }
     }
 
     /// The link that an object holds.
@@ -228,10 +266,17 @@ async fn sum_of_data(data: &Bytes) -> Result<Sum, TransferError> {
     blocking(move || Ok(Sum::of(&data))).await
 }
 
+fn size_of(head: &Reply) -> Option<u64> {
+    head.header("content-length")?.parse().ok()
+}
+
+fn mode_of(head: &Reply) -> Option<u32> {
+    u32::from_str_radix(head.header(MODE)?, 8).ok().filter(|mode| *mode <= 0o7777)
+}
+
 fn file_of(head: &Reply, size: u64) -> File {
-    let mode = head.header(MODE).and_then(|mode| u32::from_str_radix(mode, 8).ok()).filter(|mode| *mode <= 0o7777);
     let mtime_ns = head.header(MTIME).and_then(parse_seconds).or_else(|| head.modified_ns()).unwrap_or(0);
-    File { size, mtime_ns, mode: mode.unwrap_or(DEFAULT_MODE), digest: None }
+    File { size, mtime_ns, mode: mode_of(head).unwrap_or(DEFAULT_MODE), digest: None }
 }
 
 /// Decimal seconds as nanoseconds; `None` for anything else.
@@ -266,7 +311,9 @@ impl Place for S3Place {
     async fn probe(&self, access: Access) -> Result<(), TransferError> {
         let page = self.client.list(&self.prefix, None, Some(1)).await?;
         match access {
-            Access::Read if page.contents.is_empty() && !self.prefix.is_empty() => {
+            Access::Read
+                if page.contents.is_empty() && !self.prefix.is_empty() && self.single_object().await?.is_none() =>
+            {
                 Err(TransferError::NotFound { op: "probe", place: self.name.clone(), path: String::new() })
             }
             Access::Read => Ok(()),
@@ -279,66 +326,44 @@ impl Place for S3Place {
     }
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let mut token = None;
-        let mut any = false;
-        let mut keys = keys::Collisions::default();
-        loop {
-            let page = self.client.list(&self.prefix, token.take(), None).await?;
-            let mut looks = Vec::new();
-            for object in &page.contents {
-                any = true;
-                let Some(below) = object.key.strip_prefix(&self.prefix) else {
-                    return Err(self.bad_entry(&object.key, "the server listed a key outside the prefix"));
-                };
-                if below.is_empty() {
-                    continue;
-                }
-                let (name, directory) = below.strip_suffix('/').map_or((below, false), |name| (name, true));
-                let path = RelativePath::parse(name).map_err(|error| self.bad_entry(below, error.to_string()))?;
-                let size = object.size.unwrap_or(0);
-                if directory && size > 0 {
-                    return Err(self.bad_entry(below, "its key ends in `/` but it holds data"));
-                }
-                keys.add(below).map_err(|why| self.bad_entry(below, why))?;
-                // Some servers list no ETags: their objects are looked at one by one.
-                let tag = object.etag.as_deref().filter(|etag| !etag.is_empty()).map(|etag| tag(etag, size));
-                looks.push((path, directory, size, tag));
-            }
-            let looks = looks.into_iter().map(|(path, directory, size, tag)| async move {
-                match (detail, tag) {
-                    (_, tag) if directory => {
-                        Ok(Found { path, entry: Entry::Directory, tag: tag.unwrap_or(Tag(String::new())) })
-                    }
-                    (Detail::Tags, Some(tag)) => {
-                        let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };
-                        Ok(Found { path, entry: Entry::File(file), tag })
-                    }
-                    (_, tag) => self.look(path, size, tag).await,
-                }
-            });
-            let mut looks = stream::iter(looks).buffer_unordered(HEADS_AT_ONCE);
-            while let Some(entry) = looks.next().await {
-                if found.send(entry?).await.is_err() {
-                    return Ok(());
-                }
-            }
-            match page.next_continuation_token {
-                Some(next) => token = Some(next),
-                None => break,
-            }
+        self.list_tree(detail, found).await
+    }
+
+    fn take_skipped(&self) -> Skipped {
+        self.skipped.take()
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        let key = self.below(path);
+        if key.is_empty() {
+            return Ok(None);
         }
-        if any || self.prefix.is_empty() {
-            return Ok(());
+        match self.client.head(&key, path.as_str()).await {
+            Ok(head) => Ok(mode_of(&head)),
+            // Stores differ in how they say that there is no marker.
+            Err(
+                TransferError::NotFound { .. }
+                | TransferError::Denied { .. }
+                | TransferError::Server { status: 400, .. },
+            ) => Ok(None),
+            Err(error) => Err(error),
         }
-        Err(TransferError::NotFound { op: "list", place: self.name.clone(), path: String::new() })
+    }
+
+    async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
+        if mode == DIRECTORY_MODE { Ok(()) } else { self.put_directory(path, mode).await }
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        let head = self.client.head(&self.key(path), path.as_str()).await?;
-        let size = head.header("content-length").and_then(|size| size.parse().ok());
-        let size = size.ok_or_else(|| self.bad_entry(path.as_str(), "the server does not tell its size"))?;
+        let key = self.key_to_read(path).await?;
+        let head = self.client.head(&key, path.as_str()).await?;
+        let size = size_of(&head).ok_or_else(|| self.bad_entry(path.as_str(), "the server does not tell its size"))?;
         if is_link(&head) {
-            return self.look(path.clone(), size, None).await;
+            if size > LINK_LIMIT {
+                return Err(self.bad_entry(path.as_str(), "it is marked as a link but too long to be one"));
+            }
+            let body = self.client.get(&key, path.as_str(), &head.etag(), 0, size).await?;
+            return Ok(Found { entry: self.link(path, &body)?, path: path.clone(), tag: tag_of(&head, size) });
         }
         Ok(Found { entry: Entry::File(file_of(&head, size)), path: path.clone(), tag: tag_of(&head, size) })
     }
@@ -346,7 +371,7 @@ impl Place for S3Place {
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         // Another version may have other sizes: the caller sees which one it got.
         let most = size.max(MOST_OTHER_VERSION);
-        let (reply, body) = self.client.get_whole(&self.key(path), path.as_str(), None, most).await?;
+        let (reply, body) = self.client.get_whole(&self.key_to_read(path).await?, path.as_str(), None, most).await?;
         if is_link(&reply) {
             return Ok((self.stat(path).await?, body));
         }
@@ -363,7 +388,8 @@ impl Place for S3Place {
     async fn read_listed(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<(Entry, Bytes), TransferError> {
         let changed = || TransferError::Changed { place: self.name.clone(), path: path.to_string() };
         let etag = etag_of(tag);
-        let (reply, body) = self.client.get_whole(&self.key(path), path.as_str(), Some(&etag), size).await?;
+        let (reply, body) =
+            self.client.get_whole(&self.key_to_read(path).await?, path.as_str(), Some(&etag), size).await?;
         if tag_of(&reply, body.len() as u64) != *tag {
             return Err(changed());
         }
@@ -382,7 +408,7 @@ impl Place for S3Place {
             return Ok(Bytes::new());
         }
         let etag = tag.map(etag_of).unwrap_or_default();
-        self.client.get(&self.key(path), path.as_str(), &etag, offset, length).await
+        self.client.get(&self.key_to_read(path).await?, path.as_str(), &etag, offset, length).await
     }
 
     /// An ETag and what was written with it are one: the listing has the ETag.
@@ -451,7 +477,8 @@ impl Place for S3Place {
                 let (key, data) = (&key, data.clone());
                 async move { self.client.put_part(key, path.as_str(), upload, number, &sums, data).await }
             })
-            .await?;
+            .await;
+        let reply = if_present(reply)?.ok_or_else(|| self.lost_upload(path))?;
         let confirmed = self.confirmed(path, sum, sum_of(&reply)).await?;
         let sent = !self.without_sums.load(Ordering::Relaxed);
         Ok(checksum::receipt(&reply.etag(), sent.then_some((sum, length)), confirmed))
@@ -475,7 +502,10 @@ impl Place for S3Place {
         receipts: &[String],
     ) -> Result<Written, TransferError> {
         let Receipts { parts, whole, confirmed } = checksum::from_receipts(receipts, file.size);
-        let (etag, said) = self.client.complete(&self.key(path), path.as_str(), upload, &parts, whole).await?;
+        let (etag, said) = match self.client.complete(&self.key(path), path.as_str(), upload, &parts, whole).await {
+            Err(TransferError::NotFound { .. }) => self.already_completed(path, file, whole).await?,
+            completed => completed?,
+        };
         let checked = match whole {
             Some(whole) => self.confirmed(path, whole, said).await? && confirmed,
             None => false,
@@ -491,14 +521,7 @@ impl Place for S3Place {
     }
 
     async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError> {
-        if !empty {
-            return Ok(());
-        }
-        let key = if path.is_root() { self.prefix.clone() } else { format!("{}/", self.key(path)) };
-        if key.is_empty() {
-            return Ok(());
-        }
-        self.client.put(&key, path.as_str(), &[], Bytes::new()).await.map(drop)
+        if empty { self.put_directory(path, DIRECTORY_MODE).await } else { Ok(()) }
     }
 
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {

@@ -5,6 +5,9 @@
 //! the same. Not written to: such a store keeps neither modes nor times, so that no copy in it could have its source's root
 //! (`docs/decisions/0010`).
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
@@ -14,7 +17,7 @@ use reqwest::redirect::Policy;
 use tokio::sync::mpsc;
 
 use super::dal::{Dal, mtime_of};
-use super::http::{REQUEST_LIMIT, body_limit};
+use super::http::{REQUEST_LIMIT, body_limit, retried};
 use super::readonly::Source;
 use super::{Detail, Found, Tag};
 use crate::TransferError;
@@ -28,13 +31,17 @@ const MOST_REDIRECTS: usize = 3;
 /// A directory of a store.
 pub(crate) struct Store {
     dal: Dal,
+    /// One for each name node, and which of them is asked.
+    nodes: Vec<Operator>,
+    active: AtomicUsize,
     /// Empty, or with a `/` at its end.
     prefix: String,
 }
 
 impl Store {
     /// A directory of HDFS, by the REST API of its name node: `webhdfs://HOST:PORT/DIR`. Options are OpenDAL's:
-    /// `endpoint` (for TLS: `https://HOST:PORT`), `user_name` and, among the secrets, `delegation`.
+    /// `endpoint` (for TLS: `https://HOST:PORT`; several name nodes separated by commas),
+    /// `user_name` and, among the secrets, `delegation`.
     ///
     /// # Errors
     /// When the URI or an option cannot be used.
@@ -49,30 +56,58 @@ impl Store {
             RelativePath::parse(path).map_err(|error| bad(error.to_string()))?;
         }
         // The root stays `/`: OpenDAL makes a root that is not there, and sources are never written to.
-        let mut builder = services::Webhdfs::default().root("/");
-        builder = match location.option("endpoint") {
-            Some(endpoint) => builder.endpoint(endpoint),
-            None => builder.endpoint(&format!("http://{authority}")),
+        let open = |endpoint: &str| {
+            let mut builder = services::Webhdfs::default().root("/").endpoint(endpoint.trim());
+            if let Some(user) = location.option("user_name") {
+                builder = builder.user_name(user);
+            }
+            if let Some(token) = location.option("delegation") {
+                builder = builder.delegation(token);
+            }
+            let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
+            // A name node sends its readers to a data node.
+            Dal::new(operator, Policy::limited(MOST_REDIRECTS), location.shown()).map_err(bad)
         };
-        if let Some(user) = location.option("user_name") {
-            builder = builder.user_name(user);
+        let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
+        let mut endpoints = endpoints.split(',');
+        let dal = open(endpoints.next().unwrap_or_default())?;
+        let mut nodes = vec![dal.operator.clone()];
+        for endpoint in endpoints.filter(|endpoint| !endpoint.trim().is_empty()) {
+            nodes.push(open(endpoint)?.operator);
         }
-        if let Some(token) = location.option("delegation") {
-            builder = builder.delegation(token);
-        }
-        let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        // A name node sends its readers to a data node.
-        let dal = Dal::new(operator, Policy::limited(MOST_REDIRECTS), location.shown()).map_err(bad)?;
         let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
-        Ok(Self { dal, prefix })
+        Ok(Self { dal, nodes, active: AtomicUsize::new(0), prefix })
     }
 
     fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
         self.dal.key(&self.prefix, path)
     }
 
+    /// Does a request with retries; after a name node that is down or on standby, the next one is asked.
+    async fn request<'a, T, F>(
+        &'a self,
+        op: &'static str,
+        path: &str,
+        limit: Duration,
+        call: impl Fn(&'a Operator) -> F,
+    ) -> Result<T, TransferError>
+    where
+        F: Future<Output = opendal::Result<T>>,
+    {
+        retried(|| async {
+            let node = self.active.load(Ordering::Relaxed);
+            let answer = self.dal.in_time(op, limit, call(&self.nodes[node])).await;
+            let answer = answer.and_then(|answer| answer.map_err(|error| self.dal.failed(op, path, &error)));
+            if matches!(answer, Err(TransferError::Unreachable { .. })) {
+                self.active.store((node + 1) % self.nodes.len(), Ordering::Relaxed);
+            }
+            answer
+        })
+        .await
+    }
+
     async fn look(&self, op: &'static str, key: &str, path: &str) -> Result<Metadata, TransferError> {
-        self.dal.request(op, path, REQUEST_LIMIT, || self.dal.operator.stat(key)).await
+        self.request(op, path, REQUEST_LIMIT, |node| node.stat(key)).await
     }
 
     /// Sends what one directory holds; returns the directories among it.
@@ -83,7 +118,7 @@ impl Store {
     ) -> Result<Option<Vec<String>>, TransferError> {
         let shown = directory.strip_prefix(&self.prefix).unwrap_or(directory);
         let key = if directory.is_empty() { "/" } else { directory };
-        let mut entries = self.dal.request("list", shown, REQUEST_LIMIT, || self.dal.operator.lister(key)).await?;
+        let mut entries = self.request("list", shown, REQUEST_LIMIT, |node| node.lister(key)).await?;
         let mut below = Vec::new();
         loop {
             let next = self.dal.in_time("list", REQUEST_LIMIT, entries.try_next()).await?;
@@ -123,7 +158,7 @@ fn size_of(tag: &Tag) -> Option<u64> {
 
 fn found_of(path: RelativePath, metadata: &Metadata) -> Found {
     if metadata.is_dir() {
-        return Found { path, entry: Entry::Directory, tag: Tag(String::new()) };
+        return Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) };
     }
     let (size, mtime_ns) = (metadata.content_length(), mtime_of(metadata));
     Found { path, entry: Entry::File(File { size, mtime_ns, mode: MODE, digest: None }), tag: tag_of(metadata) }
@@ -173,11 +208,11 @@ impl Source for Store {
         let size = size_of(&tag).ok_or_else(|| self.dal.changed(path))?;
         let end = size.min(offset.saturating_add(length));
         let data = if offset < end {
-            let read = || {
-                let reading = self.dal.operator.read_with(&key).range(offset..end);
-                async move { reading.await }
-            };
-            let data = self.dal.request("read", path.as_str(), body_limit(end - offset), read).await;
+            let data = self
+                .request("read", path.as_str(), body_limit(end - offset), |node| {
+                    node.read_with(&key).range(offset..end).into_future()
+                })
+                .await;
             match data {
                 // It is shorter now.
                 Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. })

@@ -8,8 +8,6 @@
 //!
 //! Why not through OpenDAL: it lists nothing over HTTP, and takes the whole file for an answer to a range.
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_model::manifest::{Entry, File, RelativePath};
@@ -18,12 +16,12 @@ use percent_encoding::percent_decode_str;
 use reqwest::header::{self, HeaderMap};
 use reqwest::redirect::Policy;
 use reqwest::{Method, Response, StatusCode};
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 use url::Url;
 
-use super::http::{REQUEST_LIMIT, body_limit, client, innermost, retried};
+use super::http::{REQUEST_LIMIT, client, innermost, retried, timed_out};
 use super::readonly::Source;
-use super::{Detail, Found, Tag};
+use super::{Detail, Found, Tag, if_present};
 use crate::TransferError;
 use crate::location::Location;
 
@@ -41,8 +39,10 @@ pub(crate) struct Web {
     http: reqwest::Client,
     /// Of the file, or, with a `/` at its end, of the tree.
     url: Url,
-    /// The file's name, if it is one.
+    /// The last segment of a URL that does not end in `/`.
     single: Option<RelativePath>,
+    /// Whether the server redirects that URL to the one with a `/`: then it is a tree after all.
+    is_directory: OnceCell<bool>,
     authorization: Option<header::HeaderValue>,
     name: String,
 }
@@ -105,16 +105,64 @@ impl Web {
             (None, None) => None,
         };
         let http = client(Policy::limited(MOST_REDIRECTS)).map_err(bad)?;
-        Ok(Self { http, url, single, authorization, name: location.shown() })
+        Ok(Self { http, url, single, is_directory: OnceCell::new(), authorization, name: location.shown() })
     }
 
-    fn url_of(&self, path: &RelativePath) -> Result<Url, TransferError> {
-        if self.single.as_ref().is_some_and(|single| single == path) {
+    /// The file's name, if the location is one file.
+    async fn single_file(&self) -> Result<Option<&RelativePath>, TransferError> {
+        let Some(name) = &self.single else { return Ok(None) };
+        let ask = || async {
+            let answer = retried(|| self.head(name.as_str(), &self.url)).await?;
+            Ok::<_, TransferError>(decoded(answer.url().path()).ends_with(&format!("/{name}/")))
+        };
+        Ok((!*self.is_directory.get_or_try_init(ask).await?).then_some(name))
+    }
+
+    /// The headers of a URL; by a GET whose body is not read where the server does not allow HEAD.
+    async fn head(&self, path: &str, url: &Url) -> Result<Response, TransferError> {
+        match self.send("look at", path, Method::HEAD, url, &HeaderMap::new()).await {
+            Err(TransferError::Denied { .. } | TransferError::Server { status: 405 | 501, .. }) => {
+                self.send("look at", path, Method::GET, url, &HeaderMap::new()).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// `None` for an entry that has vanished. One that its index page still names stays an error.
+    async fn unless_vanished<T>(
+        &self,
+        path: &RelativePath,
+        result: Result<T, TransferError>,
+    ) -> Result<Option<T>, TransferError> {
+        if matches!(result, Err(TransferError::NotFound { .. }))
+            && let Some(parent) = path.parent()
+        {
+            let (directories, files) = if_present(self.index(&parent).await)?.unwrap_or_default();
+            if !directories.contains(path) && !files.contains(path) {
+                return Ok(None);
+            }
+        }
+        result.map(Some)
+    }
+
+    /// Waits for the next step of a request: its answer, or a chunk of the body.
+    async fn step<T>(
+        &self,
+        op: &'static str,
+        step: impl Future<Output = reqwest::Result<T>>,
+    ) -> Result<T, TransferError> {
+        let done = tokio::time::timeout(REQUEST_LIMIT, step).await;
+        done.map_err(|_| timed_out(op, &self.name, REQUEST_LIMIT))?.map_err(|error| self.broken(op, error))
+    }
+
+    async fn url_of(&self, path: &RelativePath) -> Result<Url, TransferError> {
+        let single = self.single_file().await?;
+        if single == Some(path) {
             return Ok(self.url.clone());
         }
         let missing = || TransferError::NotFound { op: "read", place: self.name.clone(), path: path.to_string() };
         let mut url = self.url.clone();
-        if self.single.is_some() {
+        if single.is_some() {
             return Err(missing());
         }
         url.path_segments_mut().map_err(|()| missing())?.pop_if_empty().extend(path.as_str().split('/'));
@@ -146,15 +194,14 @@ impl Web {
         method: Method,
         url: &Url,
         headers: &HeaderMap,
-        limit: Duration,
     ) -> Result<Response, TransferError> {
-        let mut request = self.http.request(method, url.clone()).timeout(limit).headers(headers.clone());
+        let mut request = self.http.request(method, url.clone()).headers(headers.clone());
         // What is compressed on the way has another length.
         request = request.header(header::ACCEPT_ENCODING, "identity");
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization.clone());
         }
-        let response = request.send().await.map_err(|error| self.broken(op, error))?;
+        let response = self.step(op, request.send()).await?;
         let (status, place, path) = (response.status(), self.name.clone(), path.to_owned());
         match status {
             status if status.is_success() => Ok(response),
@@ -183,10 +230,9 @@ impl Web {
     }
 
     async fn look(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        let url = self.url_of(path)?;
+        let url = self.url_of(path).await?;
         retried(|| async {
-            let op = "look at";
-            let answer = self.send(op, path.as_str(), Method::HEAD, &url, &HeaderMap::new(), REQUEST_LIMIT).await?;
+            let answer = self.head(path.as_str(), &url).await?;
             let size = length_of(answer.headers());
             let size = size.ok_or_else(|| self.bad_entry(path.as_str(), "the server does not tell its size"))?;
             let version = self.version(path.as_str(), answer.headers(), size)?;
@@ -205,7 +251,7 @@ impl Web {
     ) -> Result<Bytes, TransferError> {
         let expected = answer.content_length().unwrap_or(0).min(most);
         let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
-        while let Some(frame) = answer.chunk().await.map_err(|error| self.broken(op, error))? {
+        while let Some(frame) = self.step(op, answer.chunk()).await? {
             if body.len() as u64 + frame.len() as u64 > most {
                 return Err(self.malformed(op, path, "too many bytes"));
             }
@@ -217,14 +263,14 @@ impl Web {
     /// What an index page names: directories and files.
     async fn index(&self, directory: &RelativePath) -> Result<(Vec<RelativePath>, Vec<RelativePath>), TransferError> {
         let mut url = self.url.clone();
-        if !directory.is_root() {
-            let segments = url.path_segments_mut();
-            let mut segments = segments.map_err(|()| self.bad_entry(directory.as_str(), "it has no URL"))?;
-            segments.pop_if_empty().extend(directory.as_str().split('/')).push("");
-        }
+        url.path_segments_mut()
+            .map_err(|()| self.bad_entry(directory.as_str(), "it has no URL"))?
+            .pop_if_empty()
+            .extend(directory.components())
+            .push("");
         let (op, path) = ("list", directory.as_str());
         let page = retried(|| async {
-            let answer = self.send(op, path, Method::GET, &url, &HeaderMap::new(), body_limit(MOST_INDEX)).await?;
+            let answer = self.send(op, path, Method::GET, &url, &HeaderMap::new()).await?;
             let html = answer.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
             if !html.is_some_and(|kind| kind.starts_with("text/html")) {
                 return Err(self.malformed(op, path, "no index page, which a location that ends in `/` needs"));
@@ -287,14 +333,14 @@ impl Source for Web {
     }
 
     async fn probe(&self) -> Result<(), TransferError> {
-        match &self.single {
+        match self.single_file().await? {
             Some(file) => self.look(file).await.map(drop),
             None => self.index(&RelativePath::root()).await.map(drop),
         }
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        if let Some(file) = &self.single {
+        if let Some(file) = self.single_file().await? {
             let file = self.look(file).await?;
             // A receiver that is gone wants nothing more.
             let _ = found.send(file).await;
@@ -302,18 +348,22 @@ impl Source for Web {
         }
         let mut open = vec![RelativePath::root()];
         while let Some(directory) = open.pop() {
-            let (directories, files) = self.index(&directory).await?;
+            let index = self.index(&directory).await;
+            let (directories, files) = self.unless_vanished(&directory, index).await?.unwrap_or_default();
             for path in &directories {
-                let own = Found { path: path.clone(), entry: Entry::Directory, tag: Tag(String::new()) };
+                let own = Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) };
                 if found.send(own).await.is_err() {
                     return Ok(());
                 }
             }
             open.extend(directories);
-            let looks = files.into_iter().map(|path| async move { self.look(&path).await });
+            let looks =
+                files.into_iter().map(|path| async move { self.unless_vanished(&path, self.look(&path).await).await });
             let mut looks = stream::iter(looks).buffer_unordered(HEADS_AT_ONCE);
             while let Some(file) = looks.next().await {
-                if found.send(file?).await.is_err() {
+                if let Some(file) = file?
+                    && found.send(file).await.is_err()
+                {
                     return Ok(());
                 }
             }
@@ -335,7 +385,7 @@ impl Source for Web {
         if length == 0 {
             return Ok(Bytes::new());
         }
-        let url = self.url_of(path)?;
+        let url = self.url_of(path).await?;
         let mut headers = HeaderMap::new();
         let range = format!("bytes={offset}-{}", offset.saturating_add(length) - 1);
         let values = [(header::RANGE, Some(range.as_str())), (header::IF_MATCH, tag.and_then(etag_of))];
@@ -345,7 +395,7 @@ impl Source for Web {
         }
         let (op, shown) = ("read", path.as_str());
         retried(|| async {
-            let answer = self.send(op, shown, Method::GET, &url, &headers, body_limit(length)).await?;
+            let answer = self.send(op, shown, Method::GET, &url, &headers).await?;
             let size = match answer.status() {
                 // Nothing is there, as with a file; a file that is shorter now has another tag.
                 StatusCode::RANGE_NOT_SATISFIABLE => {

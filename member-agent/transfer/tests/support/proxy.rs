@@ -49,6 +49,8 @@ pub enum Act {
     Lose,
     /// Answered with this, from the status on, without asking the store.
     Answer(String),
+    /// Answered with this status and body, without asking the store.
+    Reply(u16, String),
 }
 
 pub struct Proxy {
@@ -118,6 +120,11 @@ fn pass(mut client: TcpStream, store: u16, seen: &Mutex<Vec<String>>, rule: &dyn
     match &act {
         Act::Answer(answer) => {
             let text = format!("HTTP/1.1 {answer}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+            return client.write_all(text.as_bytes()).ok();
+        }
+        Act::Reply(status, body) => {
+            let text =
+                format!("HTTP/1.1 {status} Reply\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             return client.write_all(text.as_bytes()).ok();
         }
         Act::DamageRequest => *body.last_mut()? ^= 1,

@@ -74,6 +74,10 @@ fn answer(mut stream: TcpStream, folder: &Path, manner: Manner) -> Option<()> {
                 body.extend(format!("<a href=\"{name}{slash}\">entry</a>\n").as_bytes());
             }
         }
+        Ok(metadata) if metadata.is_dir() => {
+            status = "301 Moved Permanently".to_owned();
+            head.push(format!("location: {target}/"));
+        }
         Ok(metadata) if metadata.is_file() => {
             let data = fs::read(&path).ok()?;
             let etag = format!("\"{}-{}\"", metadata.ino(), metadata.mtime_nsec());

@@ -155,7 +155,13 @@ impl Filler {
         let totals = Totals { files: 1000, directories: 10, bytes };
         let version = Version { root: format!("{number:064x}"), totals, digested: true };
         // Nobody is Ready, so nobody is asked to list it: it was listed before.
-        let scan = ScanReport { generation: 1, request: "/".to_owned(), found: Some(version.clone()), problem: None };
+        let scan = ScanReport {
+            generation: 1,
+            request: "/".to_owned(),
+            found: Some(version.clone()),
+            problem: None,
+            skipped: String::new(),
+        };
         let mut status = DatasetStatus {
             root: Some(version.root.clone()),
             scanned_root: Some(version.root.clone()),

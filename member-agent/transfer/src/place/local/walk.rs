@@ -1,6 +1,9 @@
-//! The walk over a directory: every entry once, no link followed, everything that a dataset cannot hold refused.
+//! The walk over a directory: every entry once, no link followed, everything that a dataset cannot hold refused or skipped.
+//!
+//! An entry that vanishes during the walk is left out.
 
-use std::fs::{self, Metadata};
+use std::fs::{self, DirEntry, Metadata};
+use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
@@ -8,38 +11,63 @@ use std::path::Path;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
-use super::{mtime_of, tag_of};
+use super::{Inner, mtime_of, tag_of};
 use crate::TransferError;
 use crate::place::{Found, check_link};
 
-/// Sends every entry below `root`; ends early when nobody receives any more.
-pub(super) fn walk(root: &Path, place: &str, found: &mpsc::Sender<Found>) -> Result<(), TransferError> {
+/// Sends every entry of the place; ends early when nobody receives any more.
+pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<(), TransferError> {
+    let root_metadata = || fs::metadata(&inner.root).map_err(|error| inner.failed("list", "", error));
+    if let Some(name) = inner.single_file() {
+        let _ = found.blocking_send(look("list", &inner.name, &name, &inner.root, root_metadata()?)?);
+        return Ok(());
+    }
     // Directories that are still to be read: bounded by the directories of the tree, not by its files.
     let mut open = vec![RelativePath::root()];
     while let Some(directory) = open.pop() {
-        let full = if directory.is_root() { root.to_owned() } else { root.join(directory.as_str()) };
-        let io = |error| TransferError::io("list", place, directory.as_str(), error);
-        for entry in fs::read_dir(&full).map_err(io)? {
-            let entry = entry.map_err(io)?;
-            let name = entry.file_name();
-            let refuse = |why: &str| TransferError::BadEntry {
-                place: place.to_owned(),
-                name: escaped(&directory, name.as_bytes()),
-                why: why.to_owned(),
-            };
-            let Some(text) = name.to_str() else { return Err(refuse("its name is not UTF-8")) };
-            let path = directory.join(text).map_err(|error| refuse(&error.to_string()))?;
-            let metadata = entry.metadata().map_err(|error| TransferError::io("list", place, path.as_str(), error))?;
-            if metadata.is_dir() {
-                open.push(path.clone());
-            }
-            let entry = look("list", place, &path, &entry.path(), metadata)?;
-            if found.blocking_send(entry).is_err() {
-                return Ok(());
+        let io = |error| inner.failed("list", directory.as_str(), error);
+        let is_gone = |kind| !directory.is_root() && matches!(kind, ErrorKind::NotFound | ErrorKind::NotADirectory);
+        let entries = match fs::read_dir(inner.full(&directory)) {
+            Err(error) if is_gone(error.kind()) => continue,
+            entries => entries.map_err(io)?,
+        };
+        for entry in entries {
+            match entry.map_err(io).and_then(|entry| inspect(&inner.name, &directory, &entry)) {
+                Ok(entry) => {
+                    if entry.entry.is_directory() {
+                        open.push(entry.path.clone());
+                    }
+                    if found.blocking_send(entry).is_err() {
+                        return Ok(());
+                    }
+                }
+                Err(TransferError::NotFound { .. }) => {}
+                Err(TransferError::BadEntry { place, name, why }) => match &inner.skipped {
+                    Some(skipped) => skipped.record(name, why),
+                    None => {
+                        let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
+                        return Err(TransferError::BadEntry { place, name, why });
+                    }
+                },
+                Err(error) => return Err(error),
             }
         }
     }
-    Ok(())
+    // A tree that was moved away as a whole is missing, not smaller.
+    root_metadata().map(drop)
+}
+
+fn inspect(place: &str, directory: &RelativePath, entry: &DirEntry) -> Result<Found, TransferError> {
+    let name = entry.file_name();
+    let refuse = |why: &str| TransferError::BadEntry {
+        place: place.to_owned(),
+        name: escaped(directory, name.as_bytes()),
+        why: why.to_owned(),
+    };
+    let text = name.to_str().ok_or_else(|| refuse("its name is not UTF-8"))?;
+    let path = directory.join(text).map_err(|error| refuse(&error.to_string()))?;
+    let metadata = entry.metadata().map_err(|error| TransferError::io("list", place, path.as_str(), error))?;
+    look("list", place, &path, &entry.path(), metadata)
 }
 
 /// What one entry is; everything that a dataset cannot hold is refused.
@@ -57,7 +85,7 @@ pub(super) fn look(
     };
     let kind = metadata.file_type();
     let entry = if kind.is_dir() {
-        Entry::Directory
+        Entry::Directory { mode: metadata.mode() & 0o7777 }
     } else if kind.is_file() {
         let (size, mode) = (metadata.len(), metadata.mode() & 0o7777);
         Entry::File(File { size, mtime_ns: mtime_of(&metadata), mode, digest: None })

@@ -2,13 +2,13 @@
 
 use std::fs::{self, File as FsFile, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fluvial_model::manifest::File;
 
-use super::tag_of;
+use super::{read_range, tag_of};
 use crate::place::Tag;
 
 /// Runs of zeros of this size are not written: one block of the common file systems.
@@ -77,6 +77,33 @@ pub(super) fn make_directories(root: &Path, full: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Sets the mode of a directory, through no link.
+pub(super) fn set_directory_mode(root: &Path, full: &Path, mode: u32) -> io::Result<()> {
+    open_inside(root, full)?.set_permissions(Permissions::from_mode(mode))
+}
+
+/// Lets the owner write every directory below `directory`: only root can empty a read-only one.
+pub(super) fn make_removable(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::set_permissions(entry.path(), Permissions::from_mode(0o700))?;
+            make_removable(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Copies into a file that [`create`] made. A dense file is copied by the kernel, which shares extents where it can.
+pub(super) fn copy_contents(mut source: &FsFile, mut out: &FsFile) -> io::Result<()> {
+    const STEP: usize = 256 << 10;
+    let metadata = source.metadata()?;
+    if metadata.blocks() * 512 >= metadata.len() {
+        return io::copy(&mut source, &mut out).map(drop);
+    }
+    (0..metadata.len()).step_by(STEP).try_for_each(|at| write_sparse(out, at, &read_range(source, at, STEP as u64)?))
 }
 
 /// Another stream may make the same directory at the same time.

@@ -50,6 +50,14 @@ pub(super) fn is_mismatch(code: &str) -> bool {
     matches!(code, "BadDigest" | "XAmzContentChecksumMismatch" | "ContentChecksumMismatch")
 }
 
+/// Whether the code of a 400 or 501 can mean that the store does not know the checksum headers.
+pub(super) fn may_be_unsupported(code: &str) -> bool {
+    matches!(code, "" | "InvalidArgument" | "InvalidRequest" | "BadRequest" | "InvalidDigest")
+        || ["NotImplemented", "NotSupported", "Unsupported", "Checksum", "Header"]
+            .iter()
+            .any(|word| code.contains(word))
+}
+
 /// The headers that start an upload whose parts carry sums.
 pub(super) fn upload_headers() -> Vec<Header> {
     vec![("x-amz-checksum-algorithm", "CRC64NVME".to_owned()), ("x-amz-checksum-type", "FULL_OBJECT".to_owned())]

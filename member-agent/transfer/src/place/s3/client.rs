@@ -1,6 +1,7 @@
 //! The requests of S3 that a tree needs: signed, with deadlines, tried again where that may help, errors typed.
 
 use std::borrow::Cow;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,17 +13,29 @@ use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, 
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 use url::Url;
 
-use super::SIGNATURE_LIFE;
 use super::checksum::{self, Sum};
+use super::response::{advice, element, expected_region, in_s3_namespace};
+use super::{SIGNATURE_LIFE, options};
 use crate::TransferError;
 use crate::location::Location;
 use crate::place::calls::Calls;
-use crate::place::http::{COMPLETE_LIMIT, REQUEST_LIMIT, body_limit, changes, client, innermost, retried};
+use crate::place::http::{
+    COMPLETE_LIMIT, REQUEST_LIMIT, Watchdog, body_limit, changes, client, innermost, retried, timed_out,
+};
 
 /// One bucket.
 pub(super) struct Client {
     http: reqwest::Client,
-    bucket: Bucket,
+    /// The bucket as it was configured.
+    bucket: Arc<Bucket>,
+    /// The bucket in the region that the store named instead.
+    redirected: Mutex<Option<Arc<Bucket>>>,
+    /// `None` for AWS's own, which follows from the region.
+    fixed_endpoint: Option<Url>,
+    style: UrlStyle,
+    /// Sent with every request that creates an object.
+    object_headers: Vec<Header>,
+    requester_pays: bool,
     credentials: Option<Credentials>,
     endpoint: String,
     place: String,
@@ -31,6 +44,8 @@ pub(super) struct Client {
 
 /// Room that is made for a body before it comes: a server may announce anything.
 const MOST_RESERVED: u64 = 64 << 20;
+/// Bytes that may sit in socket buffers, where their progress cannot be observed.
+const MOST_BUFFERED: u64 = 2 << 20;
 /// The longest XML: a page of 1,000 keys of 1,024 bytes, each byte escaped, takes about 4 MiB.
 const MOST_XML: u64 = 16 << 20;
 
@@ -59,6 +74,10 @@ impl Reply {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
+    fn text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.body)
+    }
+
     pub(super) fn etag(&self) -> String {
         self.header("etag").unwrap_or_default().to_owned()
     }
@@ -78,7 +97,10 @@ struct Request<'a> {
     method: Method,
     headers: Vec<(&'static str, String)>,
     body: Bytes,
+    /// How long it may go without progress.
     limit: Duration,
+    /// The store sends 200 before it has done the work: only an ETag in the body means success.
+    needs_etag: bool,
     /// The most bytes that the answer may have: what a server sends must not decide over our memory.
     most: u64,
 }
@@ -86,17 +108,32 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn new(op: &'static str, path: &'a str, method: Method) -> Self {
         let (headers, body) = (Vec::new(), Bytes::new());
-        Self { op, path, method, headers, body, limit: REQUEST_LIMIT, most: MOST_XML }
+        Self { op, path, method, headers, body, limit: REQUEST_LIMIT, needs_etag: false, most: MOST_XML }
     }
 
     /// With something that is sent, and headers that are signed with it.
     fn sending(self, headers: &[Header], body: Bytes) -> Self {
-        Self { headers: headers.to_vec(), limit: body_limit(body.len() as u64), body, ..self }
+        Self { headers: headers.to_vec(), limit: body_limit(MOST_BUFFERED.min(body.len() as u64)), body, ..self }
     }
 
     /// For an answer of so many bytes.
     fn expecting(self, bytes: u64) -> Self {
-        Self { limit: body_limit(bytes), most: bytes, ..self }
+        Self { most: bytes, ..self }
+    }
+}
+
+/// Signs one try of a request.
+struct Signer<'a> {
+    bucket: &'a Bucket,
+    headers: &'a [Header],
+}
+
+impl<'a> Signer<'a> {
+    fn sign(&self, mut action: impl S3Action<'a>) -> Url {
+        for (name, value) in self.headers.iter().filter(|(name, _)| name.starts_with("x-amz-")) {
+            action.headers_mut().insert(*name, value.as_str());
+        }
+        action.sign(SIGNATURE_LIFE)
     }
 }
 
@@ -105,6 +142,7 @@ enum Broken {
     /// Without the URL, which holds the signature.
     Http(reqwest::Error),
     TooLong,
+    Stalled,
 }
 
 impl From<reqwest::Error> for Broken {
@@ -114,7 +152,11 @@ impl From<reqwest::Error> for Broken {
 }
 
 /// Sends a request and takes its whole answer, if that is a success of at most `most` bytes or no success.
-async fn exchange(request: reqwest::RequestBuilder, most: u64) -> Result<(StatusCode, Reply), Broken> {
+async fn exchange(
+    request: reqwest::RequestBuilder,
+    most: u64,
+    watchdog: &Watchdog,
+) -> Result<(StatusCode, Reply), Broken> {
     let mut response = request.send().await?;
     let (status, headers) = (response.status(), response.headers().clone());
     // Into one buffer as it comes: gathered first, it would be in memory twice.
@@ -126,6 +168,7 @@ async fn exchange(request: reqwest::RequestBuilder, most: u64) -> Result<(Status
             return Err(Broken::TooLong);
         }
         body.extend_from_slice(&frame);
+        watchdog.progress();
     }
     Ok((status, Reply { headers, body: body.freeze() }))
 }
@@ -134,12 +177,14 @@ impl Client {
     pub(super) fn new(location: &Location, bucket: &str, place: String) -> Result<Self, TransferError> {
         let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
         let option = |key: &str| location.option(key).map(Cow::Borrowed);
-        let region = option("region").unwrap_or(Cow::Borrowed("us-east-1")).into_owned();
+        options::check(location).map_err(bad)?;
         let given = option("endpoint");
+        let region = location.option("region").or_else(|| options::aws_region(location.option("endpoint")?));
+        let region = region.unwrap_or("us-east-1").to_owned();
         let endpoint = match &given {
             Some(endpoint) if endpoint.contains("://") => endpoint.clone().into_owned(),
             Some(endpoint) => format!("https://{endpoint}"),
-            None => format!("https://s3.{region}.amazonaws.com"),
+            None => options::aws_endpoint(&region),
         };
         let url = Url::parse(&endpoint).map_err(|error| bad(format!("option `endpoint` is not a URL: {error}")))?;
         let style = match option("enable_virtual_host_style").as_deref() {
@@ -159,10 +204,24 @@ impl Client {
             Some(port) => format!("{}://{host}:{port}", url.scheme()),
             None => format!("{}://{host}", url.scheme()),
         });
+        let is_aws = shown == options::aws_endpoint(&region) || shown == "https://s3.amazonaws.com";
+        let fixed_endpoint = (!is_aws).then(|| url.clone());
         let bucket = Bucket::new(url, style, bucket.to_owned(), region).map_err(|error| bad(error.to_string()))?;
         let http = client(Policy::none()).map_err(bad)?;
         let calls = Calls::of(&place);
-        Ok(Self { http, bucket, credentials, endpoint: shown, place, calls })
+        Ok(Self {
+            http,
+            bucket: Arc::new(bucket),
+            redirected: Mutex::default(),
+            fixed_endpoint,
+            style,
+            object_headers: options::object_headers(location).map_err(bad)?,
+            requester_pays: location.flag("enable_request_payer")?,
+            credentials,
+            endpoint: shown,
+            place,
+            calls,
+        })
     }
 
     fn credentials(&self) -> Option<&Credentials> {
@@ -170,34 +229,78 @@ impl Client {
     }
 
     /// Sends a request until it succeeds, fails for good, or has been tried often enough.
-    async fn send(&self, request: Request<'_>, sign: impl Fn() -> Url) -> Result<Reply, TransferError> {
-        retried(|| self.send_once(&request, sign())).await
+    async fn send(&self, request: Request<'_>, sign: impl Fn(&Signer<'_>) -> Url) -> Result<Reply, TransferError> {
+        retried(|| self.send_once(&request, &sign)).await
     }
 
-    async fn send_once(&self, request: &Request<'_>, url: Url) -> Result<Reply, TransferError> {
-        let lasts = changes(&request.method, url.query());
-        let mut builder = self.http.request(request.method.clone(), url).timeout(request.limit);
-        for (name, value) in &request.headers {
+    /// One try; it is repeated at once if the store says that the bucket is in another region.
+    async fn send_once(
+        &self,
+        request: &Request<'_>,
+        sign: &impl Fn(&Signer<'_>) -> Url,
+    ) -> Result<Reply, TransferError> {
+        let mut headers = request.headers.clone();
+        headers.extend(self.requester_pays.then(|| ("x-amz-request-payer", "requester".to_owned())));
+        let redirected = self.redirected.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let bucket = redirected.unwrap_or_else(|| self.bucket.clone());
+        let url = sign(&Signer { bucket: &bucket, headers: &headers });
+        let (mut status, mut reply) = self.transmit(request, &headers, url).await?;
+        if matches!(status.as_u16(), 301 | 307 | 400)
+            && let Some(bucket) = self.follow_region(&bucket, &reply)
+        {
+            let url = sign(&Signer { bucket: &bucket, headers: &headers });
+            (status, reply) = self.transmit(request, &headers, url).await?;
+        }
+        if status.is_success() && request.needs_etag && element(&reply.text(), "ETag").is_none_or(str::is_empty) {
+            status = StatusCode::INTERNAL_SERVER_ERROR;
+        }
+        if status.is_success() { Ok(reply) } else { Err(self.refused(request, status, &reply.text())) }
+    }
+
+    /// Switches to the region that an error names, if it is not the one that was `tried`.
+    fn follow_region(&self, tried: &Bucket, reply: &Reply) -> Option<Arc<Bucket>> {
+        let text = reply.text();
+        let region =
+            expected_region(reply.header("x-amz-bucket-region"), &text).filter(|named| *named != tried.region())?;
+        let url = self.fixed_endpoint.clone().or_else(|| options::aws_endpoint(region).parse().ok())?;
+        let bucket = Arc::new(Bucket::new(url, self.style, tried.name().to_owned(), region.to_owned()).ok()?);
+        *self.redirected.lock().unwrap_or_else(PoisonError::into_inner) = Some(bucket.clone());
+        Some(bucket)
+    }
+
+    async fn transmit(
+        &self,
+        request: &Request<'_>,
+        headers: &[Header],
+        url: Url,
+    ) -> Result<(StatusCode, Reply), TransferError> {
+        let Request { op, path, limit, most, .. } = *request;
+        let (lasts, watchdog) = (changes(&request.method, url.query()), Watchdog::default());
+        let mut builder = self.http.request(request.method.clone(), url);
+        for (name, value) in headers {
             builder = builder.header(*name, value);
         }
         if request.method == Method::PUT || request.method == Method::POST {
-            builder = builder.header(header::CONTENT_LENGTH, request.body.len()).body(request.body.clone());
+            builder =
+                builder.header(header::CONTENT_LENGTH, request.body.len()).body(watchdog.body(request.body.clone()));
         }
-        let exchange = exchange(builder, request.most);
-        let done = if lasts { self.calls.finish(exchange).await } else { Some(exchange.await) };
-        let (status, reply) = match done {
-            Some(Ok(answer)) => answer,
-            Some(Err(Broken::TooLong)) => return Err(self.malformed(request.op, request.path, "too many bytes")),
-            Some(Err(Broken::Http(error))) => {
-                let (op, place) = (request.op, self.place.clone());
-                return Err(TransferError::Unreachable { op, place, why: innermost(&error) });
+        let exchange = Box::pin(async move {
+            tokio::select! {
+                answer = exchange(builder, most, &watchdog) => answer,
+                () = watchdog.stalled(limit) => Err(Broken::Stalled),
             }
-            None => return Err(TransferError::Cancelled { op: request.op }),
-        };
-        if status.is_success() {
-            return Ok(reply);
-        }
-        Err(self.refused(request, status, &String::from_utf8_lossy(&reply.body)))
+        });
+        let done = if lasts { self.calls.finish(exchange).await } else { Some(exchange.await) };
+        done.ok_or(TransferError::Cancelled { op })?.map_err(|broken| match broken {
+            Broken::TooLong => self.malformed(op, path, "too many bytes"),
+            Broken::Stalled => timed_out(op, &self.place, limit),
+            Broken::Http(error) => TransferError::Unreachable { op, place: self.place.clone(), why: innermost(&error) },
+        })
+    }
+
+    /// The headers of a request that creates an object.
+    fn creating(&self, headers: &[Header]) -> Vec<Header> {
+        [headers, &self.object_headers].concat()
     }
 
     /// Waits for what was sent and not waited for.
@@ -211,16 +314,27 @@ impl Client {
     /// What an answer that is no success means.
     fn refused(&self, request: &Request<'_>, status: StatusCode, body: &str) -> TransferError {
         let (op, place, path) = (request.op, self.place.clone(), request.path.to_owned());
-        let code = between(body, "<Code>", "</Code>").unwrap_or_default().to_owned();
+        let code = element(body, "Code").unwrap_or_default().to_owned();
+        let is_busy = matches!(status.as_u16(), 429 | 500 | 502..) || code.contains("Throttl");
+        if let Some(advice) = advice(&code, body).filter(|_| !is_busy) {
+            return TransferError::Refused { op, place, path, code, advice };
+        }
         match (status.as_u16(), code.as_str()) {
             (_, "NoSuchBucket") => TransferError::NoSuchBucket {
                 op,
                 bucket: self.bucket.name().to_owned(),
                 endpoint: self.endpoint.clone(),
             },
-            (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken") | (401, _) => {
-                TransferError::CredentialsRefused { op, place, code }
-            }
+            (
+                _,
+                "InvalidAccessKeyId"
+                | "SignatureDoesNotMatch"
+                | "ExpiredToken"
+                | "InvalidToken"
+                | "InvalidTokenId"
+                | "TokenRefreshRequired",
+            )
+            | (401, _) => TransferError::CredentialsRefused { op, place, code },
             (_, "XMinioStorageFull" | "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded") | (507, _) => {
                 TransferError::NoSpace { op, place, path }
             }
@@ -230,7 +344,14 @@ impl Client {
             (400, code) if checksum::is_mismatch(code) => {
                 TransferError::Damaged { op, place, path, code: code.to_owned() }
             }
-            (403, _) => TransferError::Denied { op, place, path },
+            (_, "RequestTimeout" | "IncompleteBody" | "OperationAborted" | "ConditionalRequestConflict") => {
+                TransferError::Unreachable { op, place, why: format!("status {} {code}", status.as_u16()) }
+            }
+            (400, _) if is_busy => TransferError::Server { op, place, path, status: 429, code },
+            (403, "" | "AccessDenied") => TransferError::Denied { op, place, path },
+            (403, _) => {
+                TransferError::Refused { op, place, path, code, advice: "check the account and the bucket's policy" }
+            }
             (404, _) => TransferError::NotFound { op, place, path },
             (405, _) => TransferError::ReadOnly { op, place, path },
             (412, _) => TransferError::Changed { place, path },
@@ -267,8 +388,8 @@ impl Client {
         limit: Option<usize>,
     ) -> Result<ListObjectsV2Response, TransferError> {
         let reply = self
-            .send(Request::new("list", "", Method::GET), || {
-                let mut action = self.bucket.list_objects_v2(self.credentials());
+            .send(Request::new("list", "", Method::GET), |signer| {
+                let mut action = signer.bucket.list_objects_v2(self.credentials());
                 action.with_prefix(prefix);
                 if let Some(delimiter) = delimiter {
                     action.with_delimiter(delimiter);
@@ -279,12 +400,13 @@ impl Client {
                 if let Some(limit) = limit {
                     action.with_max_keys(limit);
                 }
-                action.sign(SIGNATURE_LIFE)
+                signer.sign(action)
             })
             .await?;
         let text =
             std::str::from_utf8(&reply.body).map_err(|_| self.malformed("list", "", "a list that is not UTF-8"))?;
-        ListObjectsV2::parse_response(text).map_err(|_| self.malformed("list", "", "a list that cannot be parsed"))
+        ListObjectsV2::parse_response(&in_s3_namespace(text, "ListBucketResult"))
+            .map_err(|_| self.malformed("list", "", "a list that cannot be parsed"))
     }
 
     /// One page of one level: objects, and prefixes that end in `/`.
@@ -298,22 +420,25 @@ impl Client {
     }
 
     pub(super) async fn head(&self, key: &str, path: &str) -> Result<Reply, TransferError> {
-        let request = Request::new("look at", path, Method::HEAD);
-        self.send(request, || self.bucket.head_object(self.credentials(), key).sign(SIGNATURE_LIFE)).await
+        self.head_with(key, path, &[]).await
     }
 
     /// The same, with the checksum that the store keeps.
     pub(super) async fn head_with_sum(&self, key: &str, path: &str) -> Result<Reply, TransferError> {
-        let headers = [("x-amz-checksum-mode", "ENABLED".to_owned())];
-        let request = Request::new("look at", path, Method::HEAD).sending(&headers, Bytes::new());
-        self.send(request, || {
-            let mut action = self.bucket.head_object(self.credentials(), key);
-            for (name, value) in &headers {
-                action.headers_mut().insert(*name, value.as_str());
+        self.head_with(key, path, &[("x-amz-checksum-mode", "ENABLED".to_owned())]).await
+    }
+
+    async fn head_with(&self, key: &str, path: &str, headers: &[Header]) -> Result<Reply, TransferError> {
+        let request = || Request::new("look at", path, Method::HEAD).sending(headers, Bytes::new());
+        let sign = |signer: &Signer<'_>| signer.sign(signer.bucket.head_object(self.credentials(), key));
+        match self.send(request(), sign).await {
+            // The answer to HEAD has no body. That to GET says why: expired credentials, a skewed clock, another region.
+            Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. }) => {
+                self.get(key, path, "", 0, 1).await?;
+                self.send(request(), sign).await
             }
-            action.sign(SIGNATURE_LIFE)
-        })
-        .await
+            reply => reply,
+        }
     }
 
     /// Whether requests here reach the other's bucket as well: one endpoint and region, the same keys.
@@ -373,15 +498,10 @@ impl Client {
         mut headers: Vec<Header>,
     ) -> Result<(), TransferError> {
         headers.push(("x-amz-copy-source", utf8_percent_encode(source, COPY_SOURCE).to_string()));
-        let request = Request::new("copy", path, Method::PUT).sending(&headers, Bytes::new());
-        let limit = body_limit(size).max(COMPLETE_LIMIT);
-        let reply = self.send(Request { limit, ..request }, || self.signed_put(key, &headers)).await?;
-        let text = String::from_utf8_lossy(&reply.body);
-        // A success can still carry an error in its body.
-        if text.contains("<CopyObjectResult") {
-            return Ok(());
-        }
-        Err(self.refused(&Request::new("copy", path, Method::PUT), StatusCode::INTERNAL_SERVER_ERROR, &text))
+        let request = Request::new("copy", path, Method::PUT).sending(&self.creating(&headers), Bytes::new());
+        // The store may be silent while it copies, at 1 MiB/s or more.
+        let limit = COMPLETE_LIMIT.max(Duration::from_secs(size >> 20));
+        self.send(Request { limit, needs_etag: true, ..request }, |signer| self.signed_put(signer, key)).await.map(drop)
     }
 
     /// A whole object of at most `most` bytes, with what a look at it would tell; with an ETag, exactly that version.
@@ -394,7 +514,7 @@ impl Client {
     ) -> Result<(Reply, Bytes), TransferError> {
         let mut request = Request::new("read", path, Method::GET).expecting(most);
         request.headers.extend(etag.filter(|etag| !etag.is_empty()).map(|etag| ("if-match", etag.to_owned())));
-        let sign = || self.bucket.get_object(self.credentials(), key).sign(SIGNATURE_LIFE);
+        let sign = |signer: &Signer<'_>| signer.sign(signer.bucket.get_object(self.credentials(), key));
         let mut reply = self.send(request, sign).await?;
         let body = std::mem::take(&mut reply.body);
         Ok((reply, body))
@@ -414,7 +534,7 @@ impl Client {
         if !etag.is_empty() {
             request.headers.push(("if-match", etag.to_owned()));
         }
-        let reply = self.send(request, || self.bucket.get_object(self.credentials(), key).sign(SIGNATURE_LIFE)).await;
+        let reply = self.send(request, |signer| signer.sign(signer.bucket.get_object(self.credentials(), key))).await;
         match reply {
             // A range behind the end: nothing is there, as with a file.
             Err(TransferError::Server { status: 416, .. }) => Ok(Bytes::new()),
@@ -434,34 +554,37 @@ impl Client {
         headers: &[Header],
         body: Bytes,
     ) -> Result<Reply, TransferError> {
-        let request = Request::new("write", path, Method::PUT).sending(headers, body);
-        self.send(request, || self.signed_put(key, headers)).await
+        let request = Request::new("write", path, Method::PUT).sending(&self.creating(headers), body);
+        self.send(request, |signer| self.signed_put(signer, key)).await
     }
 
     /// Whether the store refuses bytes that do not have the checksum that is said: some take the header and give it back
-    /// unread. Written to `key` by one that does.
+    /// unread. Written to `key` by one that does. A store that forbids the probe is not known to compare.
     pub(super) async fn refuses_wrong_sums(&self, key: &str) -> Result<bool, TransferError> {
         let body = Bytes::from_static(b"these bytes have another checksum");
         let headers = [(checksum::HEADER, Sum::of(b"other bytes").to_string())];
-        let request = Request::new("probe", "", Method::PUT).sending(&headers, body);
-        match self.send_once(&request, self.signed_put(key, &headers)).await {
-            Err(TransferError::Damaged { .. }) => Ok(true),
-            Ok(_) => self.delete(key, "").await.map(|()| false),
-            Err(error) => Err(error),
+        let request = Request::new("probe", "", Method::PUT).sending(&self.creating(&headers), body);
+        let sign = |signer: &Signer<'_>| self.signed_put(signer, key);
+        let probe = || async {
+            match self.send_once(&request, &sign).await {
+                Err(TransferError::Damaged { .. }) => Ok(true),
+                Ok(_) => self.delete(key, "").await.map(|()| false),
+                Err(error) => Err(error),
+            }
+        };
+        match retried(probe).await {
+            Err(error) if !error.is_transient() => Ok(false),
+            compares => compares,
         }
     }
 
-    fn signed_put(&self, key: &str, headers: &[Header]) -> Url {
-        let mut action = self.bucket.put_object(self.credentials(), key);
-        for (name, value) in headers {
-            action.headers_mut().insert(*name, value.as_str());
-        }
-        action.sign(SIGNATURE_LIFE)
+    fn signed_put(&self, signer: &Signer<'_>, key: &str) -> Url {
+        signer.sign(signer.bucket.put_object(self.credentials(), key))
     }
 
     pub(super) async fn delete(&self, key: &str, path: &str) -> Result<(), TransferError> {
         let request = Request::new("remove", path, Method::DELETE);
-        let sent = self.send(request, || self.bucket.delete_object(self.credentials(), key).sign(SIGNATURE_LIFE)).await;
+        let sent = self.send(request, |signer| signer.sign(signer.bucket.delete_object(self.credentials(), key))).await;
         match sent {
             Ok(_) | Err(TransferError::NotFound { .. }) => Ok(()),
             Err(error) => Err(error),
@@ -469,25 +592,20 @@ impl Client {
     }
 
     pub(super) async fn begin(&self, key: &str, path: &str, headers: &[Header]) -> Result<String, TransferError> {
-        let request = Request::new("write", path, Method::POST).sending(headers, Bytes::new());
+        let request = Request::new("write", path, Method::POST).sending(&self.creating(headers), Bytes::new());
         let reply = self
-            .send(request, || {
-                let mut action = self.bucket.create_multipart_upload(self.credentials(), key);
-                for (name, value) in headers {
-                    action.headers_mut().insert(*name, value.as_str());
-                }
-                action.sign(SIGNATURE_LIFE)
-            })
+            .send(request, |signer| signer.sign(signer.bucket.create_multipart_upload(self.credentials(), key)))
             .await?;
-        let created = CreateMultipartUpload::parse_response(&String::from_utf8_lossy(&reply.body))
-            .map_err(|_| self.malformed("write", path, "no upload id"))?;
+        let created =
+            CreateMultipartUpload::parse_response(&in_s3_namespace(&reply.text(), "InitiateMultipartUploadResult"))
+                .map_err(|_| self.malformed("write", path, "no upload id"))?;
         Ok(created.upload_id().to_owned())
     }
 
     /// Whether the upload exists: an error when it does not.
     pub(super) async fn has_upload(&self, key: &str, path: &str, upload: &str) -> Result<(), TransferError> {
         let request = Request::new("write", path, Method::GET);
-        self.send(request, || self.bucket.list_parts(self.credentials(), key, upload).sign(SIGNATURE_LIFE))
+        self.send(request, |signer| signer.sign(signer.bucket.list_parts(self.credentials(), key, upload)))
             .await
             .map(drop)
     }
@@ -504,14 +622,7 @@ impl Client {
     ) -> Result<Reply, TransferError> {
         let part = u16::try_from(number + 1).map_err(|_| self.malformed("write", path, "too many parts"))?;
         let request = Request::new("write", path, Method::PUT).sending(headers, body);
-        self.send(request, || {
-            let mut action = self.bucket.upload_part(self.credentials(), key, part, upload);
-            for (name, value) in headers {
-                action.headers_mut().insert(*name, value.as_str());
-            }
-            action.sign(SIGNATURE_LIFE)
-        })
-        .await
+        self.send(request, |signer| signer.sign(signer.bucket.upload_part(self.credentials(), key, part, upload))).await
     }
 
     /// Completes an object and returns its ETag and, when the parts had checksums, that of the whole as the store says it.
@@ -524,33 +635,27 @@ impl Client {
         whole: Option<Sum>,
     ) -> Result<(String, Option<Sum>), TransferError> {
         let headers = whole.map(checksum::whole_headers).unwrap_or_default();
-        let sign = || {
-            let mut action =
-                self.bucket.complete_multipart_upload(self.credentials(), key, upload, std::iter::empty::<&str>());
-            for (name, value) in &headers {
-                action.headers_mut().insert(*name, value.as_str());
-            }
-            action.sign(SIGNATURE_LIFE)
+        let sign = |signer: &Signer<'_>| {
+            signer.sign(signer.bucket.complete_multipart_upload(
+                self.credentials(),
+                key,
+                upload,
+                std::iter::empty::<&str>(),
+            ))
         };
         let body = Bytes::from(checksum::parts_xml(parts, whole.is_some()));
         let request = Request::new("write", path, Method::POST).sending(&headers, body);
-        let reply = self.send(Request { limit: COMPLETE_LIMIT, ..request }, sign).await?;
-        let text = String::from_utf8_lossy(&reply.body).into_owned();
-        // A success can still carry an error in its body.
-        let done = CompleteMultipartUploadResponse::parse(&text).map_err(|_| {
-            self.refused(&Request::new("write", path, Method::POST), StatusCode::INTERNAL_SERVER_ERROR, &text)
-        })?;
-        Ok((done.etag().to_owned(), between(&text, checksum::START, checksum::END).and_then(Sum::parse)))
+        let reply = self.send(Request { limit: COMPLETE_LIMIT, needs_etag: true, ..request }, sign).await?;
+        let text = in_s3_namespace(&reply.text(), "CompleteMultipartUploadResult");
+        let done = CompleteMultipartUploadResponse::parse(&text)
+            .map_err(|_| self.malformed("write", path, "a result that cannot be parsed"))?;
+        Ok((done.etag().to_owned(), element(&text, "ChecksumCRC64NVME").and_then(Sum::parse)))
     }
 
     pub(super) async fn abort(&self, key: &str, path: &str, upload: &str) -> Result<(), TransferError> {
         let request = Request::new("abort", path, Method::DELETE);
-        self.send(request, || self.bucket.abort_multipart_upload(self.credentials(), key, upload).sign(SIGNATURE_LIFE))
+        self.send(request, |signer| signer.sign(signer.bucket.abort_multipart_upload(self.credentials(), key, upload)))
             .await
             .map(drop)
     }
-}
-
-fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
-    text.split_once(start)?.1.split_once(end).map(|(inner, _)| inner)
 }

@@ -22,18 +22,21 @@ impl S3Place {
             let page = self.client.list_level(&prefix, token.take(), None).await?;
             let path = |key: &str| {
                 let name = key.strip_prefix(&prefix).unwrap_or(key).trim_end_matches('/');
-                directory.join(name).map_err(|error| self.bad_entry(key, error.to_string()))
+                // A key that is no file name is not shown; a scan reports it.
+                directory.join(name).ok()
             };
             for below in &page.common_prefixes {
                 any = true;
-                found.push(Found { path: path(&below.prefix)?, entry: Entry::Directory, tag: Tag(String::new()) });
+                let Some(path) = path(&below.prefix) else { continue };
+                found.push(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) });
             }
             for object in &page.contents {
                 any = true;
                 if object.key == prefix {
                     continue;
                 }
-                let (path, size) = (path(&object.key)?, object.size.unwrap_or(0));
+                let Some(path) = path(&object.key) else { continue };
+                let size = object.size.unwrap_or(0);
                 if size <= LINK_LIMIT {
                     looks.push(path);
                     continue;
@@ -53,8 +56,8 @@ impl S3Place {
         let look = |path: RelativePath| async move {
             match self.stat(&path).await {
                 Ok(found) => Ok(Some(found)),
-                // Removed since it was listed.
-                Err(TransferError::NotFound { .. }) => Ok(None),
+                // Removed since it was listed, or a link that a dataset cannot hold.
+                Err(TransferError::NotFound { .. } | TransferError::BadEntry { .. }) => Ok(None),
                 Err(error) => Err(error),
             }
         };
@@ -91,11 +94,6 @@ impl S3Place {
         let replaced = file.map(metadata);
         self.client.copy_within(&self.key(from), &self.key(to), to.as_str(), size, replaced).await?;
         self.stat(to).await
-    }
-
-    /// The prefix of what is in a directory.
-    fn below(&self, directory: &RelativePath) -> String {
-        if directory.is_root() { self.prefix.clone() } else { format!("{}/", self.key(directory)) }
     }
 }
 

@@ -1,0 +1,42 @@
+//! Reading the XML of S3 responses, which compatible stores write in their own ways.
+
+/// The text of the first element of this name.
+pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    xml.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>")).map(|(inner, _)| inner)
+}
+
+/// The document with its `root` element in Amazon's namespace, which the parser requires. Other stores use their own, or none.
+pub(super) fn in_s3_namespace(xml: &str, root: &str) -> String {
+    let Some((attributes, rest)) = xml.split_once(&format!("<{root}")).and_then(|(_, tag)| tag.split_once('>')) else {
+        return xml.to_owned();
+    };
+    let close = if attributes.ends_with('/') { "/" } else { "" };
+    let kept: Vec<_> =
+        attributes.trim_end_matches('/').split_whitespace().filter(|word| word.starts_with("xmlns:")).collect();
+    format!("<{root} {} xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"{close}>{rest}", kept.join(" "))
+}
+
+/// The region that an error names as the right one. It may become part of a host name, so only a plain label counts.
+pub(super) fn expected_region<'a>(header: Option<&'a str>, xml: &'a str) -> Option<&'a str> {
+    let region = header.or_else(|| element(xml, "Region"))?;
+    let plain = region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    (plain && (1..64).contains(&region.len())).then_some(region)
+}
+
+/// What to do about a refusal that is not a matter of the bucket's policy. The store's message is not repeated: it can
+/// quote the signed request.
+pub(super) fn advice(code: &str, xml: &str) -> Option<&'static str> {
+    let message = element(xml, "Message").unwrap_or_default();
+    let mentions = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
+    if code == "InvalidObjectState" {
+        Some("the object is archived; restore it in the store first")
+    } else if code == "RequestTimeTooSkewed" || mentions(&["Request has expired", "not yet valid", "not valid yet"]) {
+        Some("the clocks of this machine and the store differ; synchronize them")
+    } else if code.starts_with("KMS.") || mentions(&["kms:", "KMS"]) {
+        Some("check that the KMS key is enabled and that the credentials may use it (kms:Decrypt, kms:GenerateDataKey)")
+    } else if matches!(code, "PermanentRedirect" | "IllegalLocationConstraintException") {
+        Some("the bucket is in another region; correct the options `endpoint` and `region`")
+    } else {
+        None
+    }
+}

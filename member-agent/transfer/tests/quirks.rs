@@ -1,0 +1,162 @@
+//! Servers as users meet them: lost answers, timeouts, narrow policies, other dialects, and entries that come and go.
+#![allow(clippy::unwrap_used, clippy::panic)]
+mod support;
+
+use std::collections::HashSet;
+use std::fs;
+use std::sync::Mutex;
+
+use fluvial_model::manifest::RelativePath;
+use fluvial_transfer::place::Detail;
+use fluvial_transfer::{Location, Scan, TransferError, copy};
+use support::proxy::{Act, Asked, Proxy};
+use support::*;
+use tokio_util::sync::CancellationToken;
+
+fn error(status: u16, code: &str) -> Act {
+    Act::Reply(status, format!("<Error><Code>{code}</Code></Error>"))
+}
+
+async fn scanned(location: Location) -> Result<Scan, TransferError> {
+    let bench = Bench::new();
+    scan(&at_root(location), &bench.blocks(), CancellationToken::new()).await
+}
+
+/// Uploads a small file and one of two parts through `rule`, and compares. Returns the parts sent and the reads back.
+async fn upload(minio: &Minio, prefix: &str, rule: impl Fn(&Asked) -> Act + Send + Sync + 'static) -> (usize, usize) {
+    let bench = Bench::new();
+    write(&bench.path("source"), "large", &bytes(1, 9 << 20), 0o644, 1);
+    write(&bench.path("source"), "small", b"1", 0o644, 1);
+    let proxy = Proxy::start(minio.port, rule);
+    copy(job("1", local(&bench.path("source")), minio.location_at(proxy.port, prefix)), bench.context()).await.unwrap();
+    copy(job("2", minio.location(prefix), local(&bench.path("back"))), bench.context()).await.unwrap();
+    assert_same(&bench.path("source"), &bench.path("back"));
+    let parts = proxy.asked.lock().unwrap().iter().filter(|line| line.contains("partNumber=")).count();
+    (parts, proxy.count("GET"))
+}
+
+/// A rule that acts on the first request of each object that has this method and `word` in its URL.
+fn once(method: &'static str, word: &'static str, act: fn() -> Act) -> impl Fn(&Asked) -> Act + Send + Sync {
+    let seen = Mutex::new(HashSet::new());
+    move |asked| {
+        let object = asked.target.split('?').next().unwrap().to_owned();
+        let hit = asked.method == method && asked.target.contains(word) && seen.lock().unwrap().insert(object);
+        if hit { act() } else { Act::Pass }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_survives_transient_failures_and_keeps_its_parts() {
+    let minio = Minio::start();
+    assert_eq!(upload(&minio, "lost", once("POST", "uploadId=", || Act::Lose)).await.0, 2);
+    assert_eq!(upload(&minio, "late", once("POST", "uploadId=", || error(200, "InternalError"))).await, (2, 0));
+    assert_eq!(upload(&minio, "slow", once("PUT", "", || error(400, "RequestTimeout"))).await, (3, 0));
+    assert_eq!(upload(&minio, "cut", once("PUT", "", || error(400, "IncompleteBody"))).await, (3, 0));
+    assert_eq!(upload(&minio, "expired", once("POST", "uploadId=", || error(404, "NoSuchUpload"))).await, (4, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_narrow_policy_or_another_region_is_no_obstacle() {
+    let minio = Minio::start();
+    let deny_if = |denied| if denied { error(403, "AccessDenied") } else { Act::Pass };
+    let one_prefix = move |asked: &Asked| deny_if(asked.object() && !asked.target.starts_with("/bucket/team/"));
+    assert_eq!(upload(&minio, "team", one_prefix).await, (2, 0));
+    assert_eq!(upload(&minio, "strict", move |asked| deny_if(asked.target.contains("probe"))).await, (2, 3));
+    let region = |asked: &Asked| {
+        let moved = "301 Moved Permanently\r\nx-amz-bucket-region: eu-west-1";
+        if asked.target.contains("eu-west-1") { Act::Pass } else { Act::Answer(moved.into()) }
+    };
+    assert_eq!(upload(&minio, "region", region).await, (2, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_are_sent_or_refused_and_refusals_say_what_to_do() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    write(&bench.path("source"), "file", b"1", 0o644, 1);
+    let proxy = Proxy::start(minio.port, |asked| {
+        let complete = asked.has("x-amz-request-payer") && (asked.method != "PUT" || asked.has("x-amz-storage-class"));
+        if complete { Act::Pass } else { error(403, "AccessDenied") }
+    });
+    let with = |options: &[(&str, &str)], mut location: Location| {
+        location.options.extend(options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
+        job(options[0].0, local(&bench.path("source")), location)
+    };
+    let options = [("storage_class", "REDUCED_REDUNDANCY"), ("enable_request_payer", "true")];
+    copy(with(&options, minio.location_at(proxy.port, "x")), bench.context()).await.unwrap();
+    // This server has no KMS, so it must refuse rather than store plain text.
+    for (option, expected) in
+        [(("server_side_encryption", "aws:kms"), "KMS key"), (("regoin", "x"), "`regoin` is not known")]
+    {
+        let refused = copy(with(&[option], minio.location("y")), bench.context()).await.unwrap_err();
+        assert!(refused.to_string().contains(expected), "{refused}");
+    }
+    for (code, expected) in
+        [("InvalidObjectState", "archived"), ("RequestTimeTooSkewed", "clocks"), ("ExpiredToken", "credentials")]
+    {
+        let proxy = Proxy::start(minio.port, move |asked| if asked.object() { error(403, code) } else { Act::Pass });
+        let refused = scanned(minio.location_at(proxy.port, "x")).await.unwrap_err().to_string();
+        assert!(refused.contains(code) && refused.contains(expected), "{refused}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys() {
+    let (minio, bench) = (Minio::start(), Bench::new());
+    for name in ["a/b", "out/x", "z"] {
+        write(&bench.path("source"), name, b"1", 0o644, 1);
+    }
+    copy(job("1", local(&bench.path("source")), minio.location("x")), bench.context()).await.unwrap();
+    // MinIO refuses to store such keys, so the proxy adds them.
+    let keys = ["z", "a/b", "a//b", "out/", "vanished", "a", "out/x", "out"]
+        .map(|key| format!("<Contents><Key>x/{key}</Key><ETag>old</ETag><Size>1</Size></Contents>"))
+        .concat();
+    for namespace in ["", r#" xmlns="http://doc.s3.amazonaws.com/2006-03-01""#] {
+        let page = format!("<?xml version='1.0'?><ListBucketResult{namespace}>{keys}</ListBucketResult>");
+        let proxy = Proxy::start(minio.port, move |asked| match asked.target.split('?').next().unwrap() {
+            "/bucket/x/a" => Act::Reply(200, "data".into()),
+            "/bucket/x/out" => Act::Reply(200, String::new()),
+            _ if asked.object() => Act::Pass,
+            _ => Act::Reply(200, page.clone()),
+        });
+        let location = minio.location_at(proxy.port, "x");
+        let found = scanned(location.clone()).await.unwrap();
+        assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
+        let summary = found.skipped.summary();
+        assert!(["3 left out", "\"a//b\"", "\"out/\"", "\"a\""].iter().all(|part| summary.contains(part)), "{summary}");
+        let shown = location.open().unwrap().as_s3().unwrap().children(&RelativePath::root()).await.unwrap();
+        assert!(shown.iter().any(|found| found.path.as_str() == "z"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_vanishes_while_a_folder_is_listed_is_left_out() {
+    let bench = Bench::new();
+    (0..20).for_each(|number| write(&bench.path("source"), &format!("{number}/file"), b"1", 0o644, 1));
+    let place = local(&bench.path("source")).open().unwrap();
+    // The walk cannot run ahead of this queue.
+    let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+    let remove = async {
+        receiver.recv().await.unwrap();
+        (0..20).for_each(|number| fs::remove_dir_all(bench.path(&format!("source/{number}"))).unwrap());
+        while receiver.recv().await.is_some() {}
+    };
+    tokio::join!(place.list(Detail::Full, sender), remove).0.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_web_folder_needs_neither_a_slash_nor_head_nor_lasting_files() {
+    let bench = Bench::new();
+    for name in ["set/set", "set/deep/file", "set/temporary"] {
+        write(&bench.path("site"), name, b"1", 0o644, 1);
+    }
+    let url = web::serve(&bench.path("site"), web::Manner { etags: true, ranges: true });
+    let temporary = bench.path("site/set/temporary");
+    let proxy = Proxy::start(url::Url::parse(&url).unwrap().port().unwrap(), move |asked| {
+        if asked.target.ends_with("temporary") {
+            let _ = fs::remove_file(&temporary);
+        }
+        if asked.method == "HEAD" { Act::Answer("405 Method Not Allowed".into()) } else { Act::Pass }
+    });
+    let found = scanned(Location::new(format!("http://127.0.0.1:{}/set", proxy.port))).await.unwrap();
+    assert_eq!((found.totals.files, found.root), (2, scanned(Location::new(format!("{url}set/"))).await.unwrap().root));
+}
