@@ -14,6 +14,7 @@ pub mod locate;
 pub mod plan;
 mod process;
 pub mod report;
+mod rotation;
 pub mod work;
 
 use std::collections::BTreeSet;
@@ -35,6 +36,8 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut seen = 0;
+    let rotation = runner.rotation.clone();
+    let mut rotated = Box::pin(rotation.changed());
     loop {
         let due = tokio::select! {
             biased;
@@ -42,6 +45,11 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
             // At once for the first time.
             _ = tick.tick() => Due::All,
             due = runner.one_ended() => due,
+            ids = &mut rotated => {
+                rotated.set(rotation.changed());
+                runner.restart(&ids);
+                Due::These(ids)
+            }
             // The sender is the ledger's, which is here.
             Ok(()) = changes.changed() => Due::These(BTreeSet::new()),
         };

@@ -103,6 +103,20 @@ impl Minio {
         self.signal("-CONT");
     }
 
+    /// Restarts the server with another secret key; the old one is refused from then on.
+    #[track_caller]
+    pub fn rotate_key(&mut self) {
+        self.child.kill().and_then(|()| self.child.wait()).expect("the server ends");
+        self.secret_key.push_str("-next");
+        let mut command = Command::new(bed_bin("minio"));
+        command.args(["server", "--quiet", "--address", self.endpoint.trim_start_matches("http://")]);
+        command.arg(self.dir.path().join(DATA_FOLDER)).env_clear().env("HOME", self.dir.path());
+        command.envs([("MINIO_ROOT_USER", &self.access_key), ("MINIO_ROOT_PASSWORD", &self.secret_key)]);
+        command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
+        self.child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("the bed's minio is executable");
+        self.wait_until_ready().expect("the server starts again");
+    }
+
     fn signal(&self, signal: &str) {
         let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status();
         assert!(sent.is_ok_and(|status| status.success()), "MinIO runs");

@@ -76,6 +76,29 @@ fn a_source_that_forbids_is_an_error_at_once_and_not_for_ever() {
 }
 
 #[test]
+fn an_open_file_is_read_with_a_rotated_key() {
+    let mut minio = Minio::start();
+    minio.create_bucket("data");
+    let contents = tree::bytes(1, 9 << 20);
+    minio.put_object("data", "file", &contents);
+    let up = Up::start(1, &["a"]);
+    up.api.s3_dataset("set", "data", &minio);
+    let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+    let open = File::open(mount.directory.join("file")).unwrap();
+
+    minio.rotate_key();
+    let secret = up.api.kubectl(&["get", "secrets", "--output=name"]).unwrap();
+    let patch = serde_json::json!({ "stringData": { "secret_access_key": minio.secret_key } }).to_string();
+    up.api.kubectl(&["patch", secret.trim(), "--type=merge", "--patch", &patch]).unwrap();
+
+    let mut read = vec![0; contents.len()];
+    wait_for(DEADLINE, "the new key to be used", || open.read_exact_at(&mut read, 0));
+    assert!(read == contents);
+    drop(open);
+    mount.end(&up.api);
+}
+
+#[test]
 fn killed_readers_and_writers_end_while_agent_and_store_are_away() {
     let minio = Minio::start();
     minio.create_bucket("data");

@@ -38,7 +38,7 @@ const STUCK: Duration = Duration::from_secs(15);
 /// all of them together.
 const TELL_AGAIN: Duration = Duration::from_millis(10);
 /// How often it is looked whether secrets that the cluster keeps have changed.
-const SECRETS_EVERY: Duration = Duration::from_secs(30);
+const SECRETS_EVERY: Duration = Duration::from_secs(15);
 /// Most bytes that the nodes are told of claims, which any pod may say: a quarter of what they take in one message.
 const GIVERS_BYTES: usize = 1 << 20;
 

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::gather::{Due, Ended};
 use super::plan::{Doing, Running, Step};
+use super::rotation::Rotation;
 use super::work::Works;
 
 /// How long tasks may take to stop at the end of the agent, before they are dropped where they are. They stop at the next
@@ -32,6 +33,7 @@ pub(super) enum Outcome {
 /// Starts and stops tasks.
 pub struct Runner {
     works: Arc<Works>,
+    pub(super) rotation: Arc<Rotation>,
     tasks: JoinSet<Outcome>,
     /// By assignment: each has one task at most.
     running: HashMap<String, Task>,
@@ -45,7 +47,8 @@ impl Runner {
     #[must_use]
     pub fn new(works: Works) -> Self {
         let (running, assignments, ended) = Default::default();
-        Self { works: Arc::new(works), tasks: JoinSet::new(), running, assignments, ended }
+        let rotation = Arc::new(Rotation::new(works.ledger.clone(), works.peers.kubernetes.clone()));
+        Self { works: Arc::new(works), rotation, tasks: JoinSet::new(), running, assignments, ended }
     }
 
     /// What ended by itself.
@@ -79,6 +82,15 @@ impl Runner {
         }
     }
 
+    /// Stops work whose secrets have changed; the next round starts it again.
+    pub(super) fn restart(&mut self, ids: &BTreeSet<String>) {
+        for id in ids {
+            tracing::info!(id, "restarting with changed secrets");
+            self.ended.remove(id);
+            self.cancel(id);
+        }
+    }
+
     fn cancel(&mut self, id: &str) {
         if let Some(task) = self.running.get_mut(id) {
             task.running.stopping = true;
@@ -89,11 +101,17 @@ impl Runner {
     fn spawn(&mut self, id: String, generation: u64, doing: Doing) {
         let (works, cancel) = (self.works.clone(), CancellationToken::new());
         let running = Running { id: id.clone(), generation, doing, stopping: false };
-        let (token, of) = (cancel.clone(), id.clone());
+        let (token, of, rotation) = (cancel.clone(), id.clone(), self.rotation.clone());
         let task = self.tasks.spawn(async move {
             match doing {
-                Doing::Working => works.work(&of, generation, token).await,
-                Doing::Cleaning => works.clean(&of, generation, token).await,
+                Doing::Working => {
+                    token.run_until_cancelled(Box::pin(rotation.note(&of))).await;
+                    works.work(&of, generation, token).await
+                }
+                Doing::Cleaning => match token.run_until_cancelled(works.until_evictable(&of)).await {
+                    Some(true) => works.clean(&of, generation, token).await,
+                    _ => Outcome::Stopped,
+                },
             }
         });
         self.assignments.insert(task.id(), id.clone());

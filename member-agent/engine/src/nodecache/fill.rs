@@ -1,6 +1,6 @@
 //! Fetching what is missing: list the sources where digests are not known, then read files in parallel, verify, keep.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, RelativePath, Root};
@@ -41,7 +41,9 @@ pub(super) struct Origin {
     pub dataset: String,
     of: Of,
     pub file: Missing,
-    place: Arc<dyn Place>,
+    shared: Weak<Shared>,
+    /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
+    place: Mutex<Arc<dyn Place>>,
     path: RelativePath,
     /// The version to read, if nothing else tells a good copy from a bad one.
     tag: Option<Tag>,
@@ -51,13 +53,20 @@ pub(super) struct Origin {
 
 impl Origin {
     /// Finds the mount that shows a file, and, where its digest is not known, which version of it is there.
-    pub(super) async fn find(dataset: &str, of: Of, file: Missing, mounts: &[OpenMount]) -> Result<Self, EngineError> {
+    async fn find(
+        shared: &Arc<Shared>,
+        dataset: &str,
+        of: Of,
+        file: Missing,
+        mounts: &[OpenMount],
+    ) -> Result<Self, EngineError> {
         let missing = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
         let path = RelativePath::parse(&file.path).map_err(|_| missing())?;
         let (mount, below) =
             mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?))).ok_or_else(missing)?;
-        let place = mount.place.clone();
-        let mut origin = Self { dataset: dataset.to_owned(), of, file, place, path: below, tag: None, unseen: false };
+        let (shared, place) = (Arc::downgrade(shared), Mutex::new(mount.place.clone()));
+        let mut origin =
+            Self { dataset: dataset.to_owned(), of, file, shared, place, path: below, tag: None, unseen: false };
         if origin.file.digest.is_some() {
             return Ok(origin);
         }
@@ -67,7 +76,7 @@ impl Origin {
                 origin.unseen = true;
                 return Ok(origin);
             }
-            None => match origin.place.stat(&origin.path).await {
+            None => match mount.place.stat(&origin.path).await {
                 Ok(Found { entry: Entry::File(found), tag, .. }) => {
                     ListedFile { path: path.to_string(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 }
                 }
@@ -109,12 +118,41 @@ impl Origin {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
+    fn place(&self) -> MutexGuard<'_, Arc<dyn Place>> {
+        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where the file would be read if it were opened now; nothing if the dataset has moved on to another version.
+    async fn current_place(&self) -> Option<Arc<dyn Place>> {
+        let shared = self.shared.upgrade()?;
+        let mounts = shared.mounts_of(&self.of.uid).ok()?;
+        let (uid, file) = (self.of.uid.clone(), self.file.path.clone());
+        let current = with_index(&shared, "read", move |inner| inner.index.openable(&uid, &file)).await.ok()??;
+        let path = RelativePath::parse(&self.file.path).ok()?;
+        let (mount, below) = mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)))?;
+        (current.root == self.of.root.to_string() && below == self.path).then(|| mount.place.clone())
+    }
+
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let place = self.place().clone();
+        let read = self.read_from(place.as_ref(), offset, length).await;
+        if !matches!(read, Err(EngineError::Source { .. })) {
+            return read;
+        }
+        let Some(current) = self.current_place().await.filter(|current| !Arc::ptr_eq(current, &place)) else {
+            return read;
+        };
+        let Ok(data) = self.read_from(current.as_ref(), offset, length).await else { return read };
+        *self.place() = current;
+        Ok(data)
+    }
+
+    async fn read_from(&self, place: &dyn Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         if !self.unseen {
-            let read = self.place.read(&self.path, self.tag.as_ref(), offset, length).await;
+            let read = place.read(&self.path, self.tag.as_ref(), offset, length).await;
             return read.map_err(|error| self.of_source(error));
         }
-        match self.place.fetch(&self.path, self.file.bytes).await {
+        match place.fetch(&self.path, self.file.bytes).await {
             Ok((Found { entry: Entry::File(found), .. }, data)) => {
                 self.check(found.size, found.mtime_ns)?;
                 let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
@@ -334,7 +372,7 @@ pub(super) async fn begin(
     mounts: &[OpenMount],
 ) -> Result<Begun, EngineError> {
     let object = file.object.clone();
-    let origin = Box::new(Origin::find(dataset, of, file, mounts).await?);
+    let origin = Box::new(Origin::find(shared, dataset, of, file, mounts).await?);
     let shared = shared.clone();
     blocking("load", move || {
         let mut origin = Some(origin);

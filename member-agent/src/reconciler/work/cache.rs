@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_engine::{CacheRequest, Loaded};
-use fluvial_model::desired::CacheWork;
+use fluvial_model::desired::{CacheWork, Work};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::report::{CacheReport, Problem, Report};
 use fluvial_transfer::listing::OpenMount;
@@ -93,6 +93,26 @@ impl Works {
             return Box::pin(self.follow(id, generation, work, held)).await;
         }
         Ok(Report::Cache(CacheReport { problem, ..held }))
+    }
+
+    /// Waits until no pod reads a withdrawn cache. Returns false if it is assigned again first, as when its runtime is replaced.
+    pub(in crate::reconciler) async fn until_evictable(&self, id: &str) -> bool {
+        let Some(Work::Cache(work)) = self.ledger.assignment(id).map(|assignment| assignment.work) else { return true };
+        let unused = async {
+            self.volumes.until_unused(&work.dataset.uid).await;
+            self.peers.nodes.until_unread(&work.dataset.uid).await;
+        };
+        let assigned_again = async {
+            let mut changes = self.ledger.changes();
+            while self.ledger.entry(id).is_some_and(|entry| entry.assignment.withdrawn)
+                && changes.changed().await.is_ok()
+            {}
+        };
+        tokio::select! {
+            biased;
+            () = unused => true,
+            () = assigned_again => false,
+        }
     }
 
     /// Follows a cache that fills as its files are read, for as long as it is wanted, and has it hold no more than it may. On a node

@@ -1,0 +1,77 @@
+//! Notices when a Secret of the Kubernetes cluster changes under a cache, a mount or a relay, which must then be restarted.
+//!
+//! A Secret of the hub raises the generation of its assignments. The hub never sees those of a cluster: the cluster's agent reads them
+//! from the API server, and its nodes find them in their ledger.
+//!
+//! Invariant: a Secret that cannot be read changes nothing.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::desired::Work;
+
+use crate::ledger::{Assignment, Ledger, Secrets};
+use crate::platform::kubernetes::Kubernetes;
+
+/// How often the values are compared. Most comparisons are answered from memory.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// The secrets that long-lived work was started with.
+pub(super) struct Rotation {
+    ledger: Ledger,
+    kubernetes: Option<Kubernetes>,
+    /// By assignment; `None` if they could not be read.
+    in_use: Mutex<HashMap<String, Option<Secrets>>>,
+}
+
+impl Rotation {
+    pub(super) fn new(ledger: Ledger, kubernetes: Option<Kubernetes>) -> Self {
+        Self { ledger, kubernetes, in_use: Mutex::default() }
+    }
+
+    fn in_use(&self) -> MutexGuard<'_, HashMap<String, Option<Secrets>>> {
+        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The assignment, if it is long-lived and names a Secret of a cluster.
+    fn watched(&self, id: &str) -> Option<Assignment> {
+        self.ledger.assignment(id).filter(|Assignment { work, withdrawn, .. }| {
+            let mut secrets = work.endpoints().flat_map(|endpoint| endpoint.secrets.values());
+            let is_long_lived = matches!(work, Work::Cache(_) | Work::Mount(_) | Work::Serve(_));
+            !withdrawn && is_long_lived && secrets.any(|secret| !secret.cluster.is_empty())
+        })
+    }
+
+    async fn current(&self, Assignment { work, mut secrets, .. }: Assignment) -> Option<Secrets> {
+        if let Some(kubernetes) = &self.kubernetes {
+            kubernetes.complete(&work, &mut secrets).await.ok()?;
+        }
+        Some(secrets)
+    }
+
+    /// To be called before work starts, so that the work never has older values than those noted here.
+    pub(super) async fn note(&self, id: &str) {
+        if let Some(assignment) = self.watched(id) {
+            let secrets = self.current(assignment).await;
+            self.in_use().insert(id.to_owned(), secrets);
+        }
+    }
+
+    /// Waits for assignments whose secrets have changed.
+    pub(super) async fn changed(&self) -> BTreeSet<String> {
+        let mut changed = BTreeSet::new();
+        while changed.is_empty() {
+            tokio::time::sleep(CHECK_EVERY).await;
+            self.in_use().retain(|id, _| self.watched(id).is_some());
+            let in_use = self.in_use().clone();
+            for (id, used) in in_use {
+                let Some(assignment) = self.watched(&id) else { continue };
+                if self.current(assignment).await.is_some_and(|current| Some(current) != used) {
+                    changed.insert(id);
+                }
+            }
+        }
+        changed
+    }
+}
