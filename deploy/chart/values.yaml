@@ -16,3 +16,8 @@ folder: /var/lib/fluvial
 local: /var/lib/fluvial/local
 # Where Fluid runs: leave its Datasets to it, and tell the hub of them.
 adopt: false
+# The priority class of all pods. Only this one makes the kubelet shield them, and their mount processes, from the OOM killer.
+priorityClass: system-node-critical
+# What each pod requests.
+cpuRequest: 100m
+memoryRequest: 256Mi

@@ -511,5 +511,8 @@ spec:
       type: string
       jsonPath: .status.root
       priority: 11
+    - name: Reason
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Ready")].reason
     subresources:
       status: {}

@@ -51,10 +51,11 @@ impl Offers<'_> {
     pub(crate) async fn take(&self, offer: &Offer) -> Result<Taken, ApiError> {
         let mut dataset = Dataset::new(&offer.namespace, &offer.name, offer.spec(self.cluster));
         dataset.metadata.labels = offer.labels(self.cluster);
+        offer.annotate(&mut dataset.metadata.annotations);
         valid(&dataset, None)?;
         for _ in 0..ROUNDS {
             let taken = match self.taken(offer).await? {
-                (record, Some(there)) => self.change(record, there, &dataset).await?,
+                (record, Some(there)) => self.change(record, there, offer, &dataset).await?,
                 (record, None) => self.make(record, offer, dataset.clone()).await?,
             };
             if let Some(taken) = taken {
@@ -85,6 +86,7 @@ impl Offers<'_> {
         &self,
         record: Option<KeyValue>,
         (taken, Stored { object: mut there, revision }): (Taken, Stored<Dataset>),
+        offer: &Offer,
         wanted: &Dataset,
     ) -> Result<Option<Taken>, ApiError> {
         let before = there.clone();
@@ -96,6 +98,7 @@ impl Offers<'_> {
         }
         // What the hub's users have added stays.
         there.metadata.labels.extend(wanted.metadata.labels.clone());
+        offer.annotate(&mut there.metadata.annotations);
         if there == before {
             return Ok(Some(taken));
         }

@@ -162,8 +162,9 @@ fn required<'a>(field: &str, value: &'a str) -> Result<&'a str, Status> {
     if value.is_empty() { Err(Status::invalid_argument(format!("{field} is missing"))) } else { Ok(value) }
 }
 
-/// The dataset that a volume is; nothing if its id is none of ours.
+/// The dataset that a volume is; nothing if its id is none of ours. What follows a `#` tells volumes of one dataset apart.
 pub(crate) fn dataset(volume: &str) -> Option<(&str, &str)> {
+    let volume = volume.split_once('#').map_or(volume, |(dataset, _)| dataset);
     volume.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains('/'))
 }
 
@@ -191,6 +192,7 @@ mod tests {
     #[test]
     fn a_volume_is_named_after_its_dataset() {
         assert_eq!(dataset("vision/imagenet"), Some(("vision", "imagenet")));
+        assert_eq!(dataset("vision/imagenet#team/view"), Some(("vision", "imagenet")));
         for other in ["", "/", "imagenet", "vision/", "/imagenet", "a/b/c"] {
             assert_eq!(dataset(other), None, "{other}");
         }

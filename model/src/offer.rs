@@ -20,6 +20,10 @@ pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
 /// The annotation by which an object is open to others than its own: their names, with commas between them, or `*` for all. Of a
 /// Dataset in a cluster those are namespaces, of a Storage and a BackupRepository of the hub clusters.
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
+/// The annotations of a cluster's Dataset that the hub acts on.
+const FORWARDED: [&str; 2] = ["fluvial.io/rescan-every", "fluvial.io/rescan-requested"];
+/// Lists those that the hub's Dataset has from its cluster, so that they go when the cluster drops them.
+const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
 /// The start of the keys under which it is remembered what became of offers.
 const OFFERS: &str = "/offers/";
 /// Letters of the digest that a shortened name ends with: 8 tell 10,000 names apart, but for one chance in a hundred.
@@ -44,6 +48,9 @@ pub struct Offer {
     pub name: String,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// Those that the hub acts on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
     /// With the runtimes that are to serve it in the cluster; without any it is only to be known.
     pub spec: DatasetSpec,
 }
@@ -57,6 +64,37 @@ pub struct Taken {
 }
 
 impl Offer {
+    /// The offer of the Dataset with this metadata.
+    #[must_use]
+    pub fn new(meta: &ObjectMeta, spec: DatasetSpec) -> Self {
+        let mut annotations = meta.annotations.clone();
+        annotations.retain(|key, _| FORWARDED.contains(&key.as_str()));
+        Self {
+            namespace: meta.namespace.clone(),
+            name: meta.name.clone(),
+            labels: meta.labels.clone(),
+            annotations,
+            spec,
+        }
+    }
+
+    /// Updates the annotations of the hub's Dataset. Those that only the hub's users set stay.
+    pub fn annotate(&self, annotations: &mut BTreeMap<String, String>) {
+        let before = annotations.remove(FORWARDED_KEYS).unwrap_or_default();
+        let mut keys = Vec::new();
+        for key in FORWARDED {
+            if let Some(value) = self.annotations.get(key) {
+                annotations.insert(key.to_owned(), value.clone());
+                keys.push(key);
+            } else if before.split(',').any(|known| known == key) {
+                annotations.remove(key);
+            }
+        }
+        if !keys.is_empty() {
+            annotations.insert(FORWARDED_KEYS.to_owned(), keys.join(","));
+        }
+    }
+
     /// The names that the hub's Dataset may have, the best first: other clusters, and users of the hub, have datasets too.
     #[must_use]
     pub fn names(&self, cluster: &str) -> [String; 2] {
@@ -129,6 +167,17 @@ mod tests {
         let mounts = vec![mount("local:///data"), mount("s3://bucket/")];
         let spec = DatasetSpec { mounts, shared_encrypt_options: vec![option.clone()], ..DatasetSpec::default() };
         Offer { namespace: "n".into(), name: name.into(), spec, ..Offer::default() }
+    }
+
+    #[test]
+    fn only_rescan_annotations_are_forwarded_and_they_can_be_dropped() {
+        let pair = |key: &str| (key.to_owned(), "10m".to_owned());
+        let [every, requested] = FORWARDED;
+        let mut on_hub = BTreeMap::from([pair(requested)]);
+        Offer { annotations: [pair(every), pair(SHARED_WITH)].into(), ..offer("set") }.annotate(&mut on_hub);
+        assert!(on_hub.contains_key(every) && !on_hub.contains_key(SHARED_WITH));
+        offer("set").annotate(&mut on_hub);
+        assert_eq!(on_hub, BTreeMap::from([pair(requested)]));
     }
 
     #[test]

@@ -37,7 +37,7 @@ fn objects(cluster: &Cluster) -> BTreeMap<String, Value> {
 }
 
 /// What the agent may do, and does not ask for in this test.
-const UNUSED: [&str; 18] = [
+const UNUSED: [&str; 27] = [
     // Where Fluid runs.
     "create dataloads.data.fluid.io",
     // Needed to patch what is not there yet.
@@ -51,14 +51,23 @@ const UNUSED: [&str; 18] = [
     "delete databackups.data.fluid.io",
     "delete datamigrates.data.fluid.io",
     // The test has one runtime; the others are told the same.
+    "patch cacheruntimes.data.fluid.io",
     "patch cacheruntimes.data.fluid.io/status",
+    "patch databackups.data.fluid.io",
     "patch databackups.data.fluid.io/status",
+    "patch datamigrates.data.fluid.io",
     "patch datamigrates.data.fluid.io/status",
+    "patch efcruntimes.data.fluid.io",
     "patch efcruntimes.data.fluid.io/status",
+    "patch goosefsruntimes.data.fluid.io",
     "patch goosefsruntimes.data.fluid.io/status",
+    "patch jindoruntimes.data.fluid.io",
     "patch jindoruntimes.data.fluid.io/status",
+    "patch juicefsruntimes.data.fluid.io",
     "patch juicefsruntimes.data.fluid.io/status",
+    "patch nodecacheruntimes.fluvial.io",
     "patch nodecacheruntimes.fluvial.io/status",
+    "patch thinruntimes.data.fluid.io",
     "patch thinruntimes.data.fluid.io/status",
 ];
 
@@ -67,6 +76,16 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let bed = Installation::prepare();
     let before = objects(&bed.cluster);
 
+    // As an earlier release installed it.
+    let quotas = json!({
+        "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": { "name": "quotas.fluvial.io", "labels": { "app.kubernetes.io/part-of": "fluvial" } },
+        "spec": {
+            "group": "fluvial.io", "scope": "Namespaced", "names": { "kind": "Quota", "plural": "quotas" },
+            "versions": [{ "name": "v1alpha1", "served": true, "storage": true, "schema": { "openAPIV3Schema": { "type": "object" } } }],
+        },
+    });
+    bed.cluster.create(&quotas.to_string()).unwrap();
     let joined = bed.join("k").unwrap_or_else(|error| panic!("{error}\n{}", bed.logs()));
     assert_eq!(joined.trim(), "cluster \"k\" has joined");
     let may = privileges(&bed.cluster);
@@ -79,11 +98,19 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         if names == ["one"] { Ok(()) } else { Err(format!("{names:?}\n{}", bed.logs())) }
     });
 
+    wait_for(DEADLINE, "the obsolete definition to go", || {
+        bed.cluster.get("crd", "quotas.fluvial.io").map_or(Ok(()), Err)
+    });
+    let classes =
+        bed.cluster.kubectl(&["get", "pods", NAMESPACE, "--output=jsonpath={.items[*].spec.priorityClassName}"]);
+    assert_eq!(classes.unwrap(), "system-node-critical system-node-critical");
+
     // Its secret stays in the cluster, and the node has it from there.
-    let store = Minio::start_at(&bed.cluster.network.address(0));
+    let mut store = Minio::start_at(&bed.cluster.network.address(0));
     store.create_bucket("data");
     let content = tree::bytes(1, 32 << 20);
     store.put_object("data", "large", &content);
+    store.put_object("data", "later", &tree::bytes(2, 9 << 20));
     bed.cluster.apply(&dataset("set", &store)).unwrap();
     wait_for(LONG, "the dataset to be bound", || match bed.cluster.get("dataset", "set") {
         Some(set) if set["status"]["phase"] == "Bound" => Ok(()),
@@ -93,6 +120,9 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.reader("reader", "set", "large");
     bed.until_read_again("reader", &expected);
 
+    // A rotated key reaches the running cache of the node meanwhile.
+    store.rotate_key();
+    bed.cluster.apply(&dataset("set", &store)).unwrap();
     reads_by_itself(&bed, &expected);
 
     // So has a folder of the machine, which the node lists.
@@ -115,9 +145,12 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let copied = store.keys("homes").into_iter().find(|key| key.ends_with("/file")).expect("the file is in the store");
     assert_eq!(store.get_object("homes", &copied), b"of this machine");
     bed.cluster.kubectl(&["delete", "pod", "own"]).unwrap();
-    bed.cluster.kubectl(&["delete", "dataset,alluxioruntime", "own"]).unwrap();
+    bed.cluster.kubectl(&["delete", "alluxioruntime,dataset", "own"]).unwrap();
 
     reads_a_claim(&bed);
+    wait_for(LONG, "the node to use the new key", || {
+        bed.cluster.kubectl(&["exec", "reader", "--", "sha256sum", "/data/later"])
+    });
 
     // The hub has it loaded, by the cluster's nodes, and it goes when its time is over.
     let load = json!({
@@ -355,6 +388,13 @@ fn reads_a_claim(bed: &Installation) {
     let other = bed.cluster.kubectl(&["delete", "deployment", "other", agent]).unwrap_err();
     assert!(other.contains("the agent changes no Deployment but its own"), "{other}");
     bed.cluster.kubectl(&["delete", "deployment", "other"]).unwrap();
+    let other = bed.cluster.kubectl(&["delete", "pvc", "disk", "--dry-run=server", agent]).unwrap_err();
+    assert!(other.contains("the agent changes only objects with the label"), "{other}");
+    let file = bed.federation.folder().join("volume.json");
+    fs::write(&file, volume.to_string().replace("\"disk\"", "\"other\"")).unwrap();
+    let other =
+        bed.cluster.kubectl(&["create", "--dry-run=server", "--filename", file.to_str().unwrap(), agent]).unwrap_err();
+    assert!(other.contains("only volumes of the driver"), "{other}");
 }
 
 /// All that the pods of the installation may do.

@@ -31,6 +31,16 @@ fn fluids(name: &str, folder: &str) -> String {
     )
 }
 
+/// Waits until a Dataset or runtime gives this reason, checks that it has an event for it, and returns its status.
+#[track_caller]
+fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Value {
+    let object = cluster.wait_until(kind, name, "/status/conditions/0/reason", |now| now == reason);
+    let selector =
+        format!("--field-selector=reason={reason},involvedObject.uid={}", object["metadata"]["uid"].as_str().unwrap());
+    assert_ne!(cluster.kubectl(&["get", "events", &selector, "--output=name"]).unwrap(), "", "no event {reason}");
+    object["status"].clone()
+}
+
 #[test]
 fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
     let mut member = Member::start();
@@ -66,6 +76,15 @@ fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
     member.until_read_again("first", &expected);
     member.until_read_again("second", &expected);
 
+    // The runtime is replaced under running pods: the claim stays, and new versions reach them.
+    member.cluster.kubectl(&["delete", "alluxioruntime", "set"]).unwrap();
+    until_reason(&member.cluster, "dataset", "set", "NoRuntime");
+    member.cluster.apply(&fluids("set", &folder)).unwrap();
+    until_reason(&member.cluster, "dataset", "set", "Served");
+    fs::write(Path::new(&folder).join("new"), "new").unwrap();
+    member.cluster.kubectl(&["annotate", "dataset", "set", "fluvial.io/rescan-requested=1"]).unwrap();
+    wait_for(DEADLINE, "the new file", || member.cluster.kubectl(&["exec", "first", "--", "cat", "/data/new"]));
+
     // Another namespace has it under another name, if it may.
     let view = |of: &str| {
         format!(
@@ -94,13 +113,13 @@ fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
             other => Err(format!("{other:?}\n{}", member.log())),
         });
     };
-    shows("default/set");
+    shows("default/set#team/view");
     member.cluster.wait_until("dataset", "set", "/status/datasetRef", |by| *by == json!(["team/view"]));
     // What it shows can be changed: nothing is left of what was shared for the one before.
     member.cluster.apply(&fluids("other", &folder)).unwrap();
     member.cluster.kubectl(&["annotate", "dataset", "other", "fluvial.io/shared-with=team"]).unwrap();
     member.cluster.apply(&view("other")).unwrap();
-    shows("default/other");
+    shows("default/other#team/view");
     member.cluster.kubectl(&["annotate", "dataset", "other", "fluvial.io/shared-with-"]).unwrap();
     seen(phase, "NotBound");
     member.until_gone("persistentvolume", "team-view");
@@ -110,7 +129,7 @@ fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
         (processes, 0) if processes.is_empty() => Ok(()),
         left => Err(format!("{left:?}\n{}", member.log())),
     });
-    member.cluster.kubectl(&["delete", "dataset,alluxioruntime", "other"]).unwrap();
+    member.cluster.kubectl(&["delete", "dataset", "other"]).unwrap();
     member.cluster.kubectl(&["delete", "alluxioruntime", "set"]).unwrap();
     member.until_gone("persistentvolumeclaim", "set");
     member.until_gone("persistentvolume", "default-set");
@@ -289,7 +308,7 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     cluster.define_kinds();
     cluster.kubectl(&["delete", "customresourcedefinition", "thinruntimes.data.fluid.io"]).unwrap();
     let federation = cluster.looked_after("k", &[]);
-    let minio = Minio::start();
+    let mut minio = Minio::start();
     minio.create_bucket("theirs");
     minio.put_object("theirs", "set/poem", b"Tyger Tyger");
     let keys = json!({ "id": minio.access_key, "secret": minio.secret_key });
@@ -336,6 +355,55 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     cluster.apply(foreign).unwrap();
     let said = cluster.wait_until("dataset", "foreign", "/status/phase", |phase| phase == "Failed");
     assert!(said["status"]["conditions"].to_string().contains("scheme \\\"juicefs\\\" is not supported"), "{said}");
+
+    // A rotated key reaches the running cache meanwhile.
+    minio.rotate_key();
+    let patch = json!({ "stringData": { "secret": minio.secret_key } }).to_string();
+    cluster.kubectl(&["patch", "secret", "keys", "--patch", &patch]).unwrap();
+    claims_and_runtimes_recover(&cluster, &federation);
+    let mut attempt = 0;
+    wait_for(DEADLINE, "a load to use the new key", || {
+        attempt += 1;
+        federation.api.fluvial(&["load", "alluxio", "--name", &format!("load-{attempt}"), "--wait", "--timeout", "30s"])
+    });
+}
+
+/// The mishaps of an ordinary day: each shows in the status and as an event, and ends with its cause.
+fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
+    let (folder, _) = source(federation.folder().join("source"));
+    let kubectl = |line: &str| cluster.kubectl(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    let reason = |reason: &str| until_reason(cluster, "dataset", "set", reason);
+    let is_bound = || cluster.wait_until("pvc", "set", "/status/phase", |phase| phase == "Bound");
+    cluster.apply("{apiVersion: data.fluid.io/v1alpha1, kind: JindoRuntime, metadata: {name: alone}}").unwrap();
+    kubectl("create quota storage --hard=requests.storage=10Gi");
+    cluster.wait_until("quota", "storage", "/status/used", Value::is_object);
+
+    cluster.apply(&fluids("set", &folder).replace("{mounts:", "{accessModes: [ReadWriteMeny], mounts:")).unwrap();
+    let refused = reason("ClaimRefused");
+    assert!(refused["phase"] == "Failed" && refused.to_string().contains("ReadWriteMeny"), "{refused}");
+    assert!(kubectl("get dataset set").contains("ClaimRefused"));
+    cluster.apply(&fluids("set", &folder)).unwrap();
+    reason("Served");
+    assert_eq!(cluster.get("pvc", "set").unwrap()["status"]["phase"], "Bound");
+
+    kubectl("delete pvc set");
+    is_bound();
+
+    cluster.apply(&fluids("set", &format!("{folder}/missing"))).unwrap();
+    assert_eq!(reason("SourceUnreadable")["phase"], "Failed");
+    cluster.apply(&fluids("set", &folder)).unwrap();
+    reason("Served");
+
+    let uid = federation.api.get("dataset", "set").unwrap()["metadata"]["uid"].clone();
+    federation.api.kubectl(&["delete", "dataset", "set", "--wait=false"]).unwrap();
+    federation.api.wait_until("dataset", "set", "/metadata/uid", |now| now.is_string() && *now != uid);
+
+    kubectl("delete dataset set");
+    cluster.apply(&fluids("set", &folder).replace("AlluxioRuntime", "JindoRuntime")).unwrap();
+    assert_eq!(reason("Served")["runtimes"][0]["type"], "JindoRuntime");
+    is_bound();
+    wait_for(DEADLINE, "the old runtime to go", || cluster.get("alluxioruntime", "set").map_or(Ok(()), Err));
+    until_reason(cluster, "jindoruntime", "alone", "NoDataset");
 }
 
 const PODS: usize = 200;

@@ -9,6 +9,7 @@ rules:
   - apiGroups: [data.fluid.io]
     resources: [datasets]
     verbs: [create, patch, delete, watch]
+  # Runtimes and operations are patched to make their Dataset their owner.
   - apiGroups: [data.fluid.io]
     resources:
       - alluxioruntimes
@@ -18,18 +19,18 @@ rules:
       - jindoruntimes
       - juicefsruntimes
       - thinruntimes
-    verbs: [watch]
+    verbs: [watch, patch]
   - apiGroups: [fluvial.io]
     resources: [nodecacheruntimes]
-    verbs: [watch]
+    verbs: [watch, patch]
   # Loads, which go when their time is over. Where Fluid serves the Datasets it is asked for those of the hub.
   - apiGroups: [data.fluid.io]
     resources: [dataloads]
-    verbs: [watch, create, delete]
+    verbs: [watch, create, patch, delete]
   # Migrations and backups, which the hub does as well.
   - apiGroups: [data.fluid.io]
     resources: [datamigrates, databackups]
-    verbs: [watch, delete]
+    verbs: [watch, patch, delete]
   # Processes, of the cluster's users and of the hub's, and the Jobs that run them. What those may be is said by a policy below.
   - apiGroups: [data.fluid.io]
     resources: [dataprocesses]
@@ -65,7 +66,10 @@ rules:
   - apiGroups: [data.fluid.io, fluvial.io]
     resources: ["*"]
     verbs: [list]
-  # Their volumes and claims.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
+  # Their volumes and claims, and no others: see the last policy below.
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [list, watch, create, patch, delete]
@@ -126,6 +130,16 @@ metadata:
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: fluvial-member }
 subjects:
   - { kind: ServiceAccount, name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
+---
+# Some clusters admit pods of a system priority class only in namespaces that have a quota for it.
+apiVersion: v1
+kind: ResourceQuota
+metadata: { name: fluvial-critical-pods, namespace: {{ .Release.Namespace | quote }} }
+spec:
+  hard: { pods: 100k }
+  scopeSelector:
+    matchExpressions:
+      - { scopeName: PriorityClass, operator: In, values: [system-node-critical, system-cluster-critical] }
 ---
 # Its identity, and what its nodes are told.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -229,3 +243,36 @@ metadata:
   name: fluvial-processes
   labels: { app.kubernetes.io/part-of: fluvial }
 spec: { policyName: fluvial-processes, validationActions: [Deny] }
+---
+# The agent makes volumes of its own driver only, and leaves other people's volumes, claims and Jobs alone.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: fluvial-ownership
+  labels: { app.kubernetes.io/part-of: fluvial }
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - { apiGroups: [""], apiVersions: [v1], resources: [persistentvolumes, persistentvolumeclaims], operations: [CREATE, UPDATE, DELETE] }
+      - { apiGroups: [batch], apiVersions: [v1], resources: [jobs], operations: [UPDATE, DELETE] }
+  matchConditions:
+    - name: by-the-agent
+      expression: >-
+        request.userInfo.username == "system:serviceaccount:" + {{ .Release.Namespace | quote }} + ":fluvial-member"
+  validations:
+    - message: the agent changes only objects with the label app.kubernetes.io/managed-by=fluvial
+      expression: >-
+        request.operation == "CREATE" || has(oldObject.metadata.labels) && "app.kubernetes.io/managed-by" in oldObject.metadata.labels
+        && oldObject.metadata.labels["app.kubernetes.io/managed-by"] == "fluvial"
+    - message: the agent makes only volumes of the driver csi.fluvial.io
+      expression: >-
+        request.operation == "DELETE" || request.resource.resource != "persistentvolumes"
+        || has(dyn(object.spec).csi) && dyn(object.spec).csi.driver == "csi.fluvial.io"
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: fluvial-ownership
+  labels: { app.kubernetes.io/part-of: fluvial }
+spec: { policyName: fluvial-ownership, validationActions: [Deny] }

@@ -42,6 +42,7 @@ spec:
       labels: { app.kubernetes.io/name: fluvial-member, app.kubernetes.io/part-of: fluvial }
     spec:
       serviceAccountName: fluvial-member
+      priorityClassName: {{ .Values.priorityClass | quote }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -77,7 +78,7 @@ spec:
             tcpSocket: { port: nodes }
             periodSeconds: 2
           resources:
-            requests: { cpu: 50m, memory: 64Mi }
+            requests: { cpu: {{ .Values.cpuRequest | quote }}, memory: {{ .Values.memoryRequest | quote }} }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -19,6 +19,7 @@ spec:
       labels: { app.kubernetes.io/name: fluvial-node, app.kubernetes.io/part-of: fluvial }
     spec:
       serviceAccountName: fluvial-node
+      priorityClassName: {{ .Values.priorityClass | quote }}
       # It has one token, for the agent of the cluster, and none for the API server.
       automountServiceAccountToken: false
       tolerations: [{ operator: Exists }]
@@ -57,8 +58,11 @@ spec:
             - { name: ADDRESS, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
           ports:
             - { name: nodes, containerPort: 7462 }
+          readinessProbe:
+            tcpSocket: { port: nodes }
+            periodSeconds: 2
           resources:
-            requests: { cpu: 50m, memory: 64Mi }
+            requests: { cpu: {{ .Values.cpuRequest | quote }}, memory: {{ .Values.memoryRequest | quote }} }
           securityContext:
             # Only a privileged container may show its mounts to other pods.
             privileged: true

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use fluvial_model::kinds::{
-    AlluxioRuntime, BoundRuntime, CacheRuntime, Dataset, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime,
-    NodeCacheRuntime, ThinRuntime,
+    AlluxioRuntime, BoundRuntime, CacheRuntime, Dataset, DatasetStatus, EFCRuntime, GooseFSRuntime, JindoRuntime,
+    JuiceFSRuntime, NodeCacheRuntime, ThinRuntime,
 };
 use fluvial_model::offer::Offer;
 use fluvial_model::resource::{DecodeError, KindInfo, Resource as _};
@@ -32,9 +32,8 @@ use tokio::time::Instant;
 
 use crate::Service;
 use crate::agent::{Agent, Named, Refusal, Standing};
-use crate::dataset::{self, FROM_HUB, Facts, MANAGER, is_from_hub};
+use crate::dataset::{self, Binding, FROM_HUB, Facts, MANAGER, is_from_hub};
 use crate::follow::{Known, Touched, reference};
-use crate::inventory::delete;
 use crate::operations::Operations;
 use crate::runtime::{self, Runtime};
 use crate::shared::{self, Showing};
@@ -61,6 +60,8 @@ const MOMENT: Duration = Duration::from_secs(2);
 const MOST_SAID: usize = 1000;
 /// The pause after the hub or the API server did not answer.
 pub(crate) const RETRY: Duration = Duration::from_secs(5);
+/// How often a cause that no watch reports is checked again: a refusal, a claim in use, a dataset that the hub has lost.
+pub(crate) const RECHECK: Duration = Duration::from_secs(15);
 
 /// Why an object of the cluster was not looked after.
 #[derive(Debug, Error)]
@@ -80,6 +81,21 @@ pub enum Error {
 impl Error {
     pub(crate) fn api(op: &'static str) -> impl Fn(kube::Error) -> Self {
         move |source| Self::Api { op, source: Box::new(source) }
+    }
+
+    /// The result of a write, for which it is no error that the object has changed, exists already or is gone.
+    pub(crate) fn unless_stale<T>(written: kube::Result<T>, op: &'static str) -> Result<(), Self> {
+        match written {
+            Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
+            written => written.map(drop).map_err(Self::api(op)),
+        }
+    }
+
+    /// The API server's message, if it will refuse the same request again.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let Self::Api { op, source } = self else { return None };
+        let kube::Error::Api(status) = &**source else { return None };
+        [400, 403, 422].contains(&status.code).then(|| format!("cannot {op}: {}", status.message))
     }
 }
 
@@ -157,11 +173,16 @@ impl Context {
         }
     }
 
-    /// The runtime object of this name, with its kind.
-    fn runtime(&self, namespace: &str, name: &str) -> Option<(&ApiResource, Arc<DynamicObject>)> {
-        let find =
-            |(kind, known): &'_ (ApiResource, Known<DynamicObject>)| known.get(&reference(kind, namespace, name));
-        self.runtimes.iter().find_map(|runtime| Some((&runtime.0, find(runtime)?)))
+    /// The runtime that serves the Dataset of this name, with its kind.
+    pub(crate) fn runtime(&self, namespace: &str, name: &str) -> Option<(&ApiResource, Arc<DynamicObject>)> {
+        let uid = self.datasets.get(&reference(&self.kind, namespace, name))?.uid()?;
+        let mut named = self.runtimes_named(namespace, name).into_iter();
+        named.find(|(_, runtime)| !dataset::is_left_over(&runtime.metadata, &uid))
+    }
+
+    fn runtimes_named(&self, namespace: &str, name: &str) -> Vec<(&ApiResource, Arc<DynamicObject>)> {
+        let all = self.runtimes.iter();
+        all.filter_map(|(kind, known)| Some((kind, known.get(&reference(kind, namespace, name))?))).collect()
     }
 
     /// What the hub calls a dataset of the cluster; it is offered unless that was done.
@@ -170,9 +191,15 @@ impl Context {
         let named = (meta.namespace.clone(), meta.name.clone());
         let mut spec = dataset.spec.clone();
         spec.runtimes = runtime.cloned().into_iter().collect();
-        let offer = Offer { namespace: named.0.clone(), name: named.1.clone(), labels: meta.labels.clone(), spec };
+        let offer = Offer::new(meta, spec);
+        let standings = self.standings();
+        let is_fresh = |known: &Offered| {
+            // With a runtime it has a scan or a cache here, unless it was deleted on the hub.
+            let is_lost = runtime.is_some() && !standings.contains_key(&(named.0.clone(), known.name.clone()));
+            known.at.elapsed() < if is_lost { RETRY } else { OFFER_AGAIN }
+        };
         let known = |offers: &HashMap<Named, Offered>| {
-            let known = offers.get(&named).filter(|known| known.offer == offer && known.at.elapsed() < OFFER_AGAIN);
+            let known = offers.get(&named).filter(|known| known.offer == offer && is_fresh(known));
             known.map(|known| known.name.clone())
         };
         if let Some(name) = known(&self.offers()) {
@@ -253,6 +280,9 @@ impl Context {
             None => {}
         }
         let gives = self.give_claims(&dataset).await;
+        for (kind, runtime) in self.runtimes_named(&meta.namespace, &meta.name) {
+            self.adopt(kind, &runtime, &meta.name).await;
+        }
         let served_by = self.runtime(&meta.namespace, &meta.name);
         let bound = served_by.as_ref().map(|(kind, object)| runtime::bound(&kind.kind, object));
         let runtime = bound.as_ref();
@@ -263,37 +293,57 @@ impl Context {
         let served = showing.iter().filter(|(_, is_served)| *is_served);
         let shown_by: Vec<String> = served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
         let (known, shown_by) = (known_as.as_deref(), shown_by.as_slice());
-        let facts = Facts { dataset: &dataset, runtime, known_as: known, standing, shown_by, now };
+        let facts =
+            Facts { dataset: &dataset, runtime, known_as: known, standing, shown_by, binding: &Binding::Pending, now };
+        let mut binding = Binding::Pending;
+        let mut again = known_as.as_ref().err().map_or(OFFER_AGAIN, offer_again);
         if let Ok(name) = &known_as
             && facts.is_served()
         {
-            self.serve(&dataset, &format!("{}/{name}", meta.namespace)).await?;
-        } else if runtime.is_none() && !is_from_hub(&dataset) {
+            binding = self.serve(&dataset, &format!("{}/{name}", meta.namespace)).await?;
+            again = check_again(&binding);
+        } else if runtime.is_some() || is_from_hub(&dataset) || self.is_claim_in_use(&dataset).await? {
+            // A claim in use outlives its runtime: if it were terminating, no new pod could start under the next runtime.
+            again = again.min(RECHECK);
+        } else {
             self.withdraw(&dataset).await?;
         }
+        let facts = Facts { binding: &binding, ..facts };
         if let Some(pause) = facts.may_wait() {
-            return Ok(Action::requeue(pause));
+            return Ok(Action::requeue(pause.min(again)));
         }
         let status = dataset::status(&facts);
         if dataset.status.as_ref() != Some(&status) {
             self.tell(&self.kind, object, &status).await?;
         }
         if let Some((kind, object)) = &served_by {
-            let runtime = Runtime {
-                kind: &kind.kind,
-                generation: object.metadata.generation.unwrap_or_default(),
-                created: object.creation_timestamp().and_then(|time| Timestamp::from_second(time.0.as_second()).ok()),
-                status: object.data.get("status"),
-            };
-            if let Some(said) = runtime::status(&runtime, &status, standing, now)? {
-                self.tell(kind, object, &said).await?;
-            }
+            self.update_runtime(kind, object, &status, standing).await?;
         }
         for (other, _) in &showing {
             self.wake(other).await;
         }
         gives?;
-        Ok(Action::requeue(known_as.err().as_ref().map_or(OFFER_AGAIN, offer_again)))
+        Ok(Action::requeue(again))
+    }
+
+    /// Writes the status of a runtime whose Dataset has this status.
+    pub(crate) async fn update_runtime(
+        &self,
+        kind: &ApiResource,
+        object: &DynamicObject,
+        status: &DatasetStatus,
+        standing: Option<&Standing>,
+    ) -> Result<(), Error> {
+        let runtime = Runtime {
+            kind: &kind.kind,
+            generation: object.metadata.generation.unwrap_or_default(),
+            created: object.creation_timestamp().and_then(|time| Timestamp::from_second(time.0.as_second()).ok()),
+            status: object.data.get("status"),
+        };
+        if let Some(said) = runtime::status(&runtime, status, standing, now())? {
+            self.tell(kind, object, &said).await?;
+        }
+        Ok(())
     }
 
     /// Has the hub know a Dataset that Fluid serves, and the agent what Fluid says of it.
@@ -311,70 +361,6 @@ impl Context {
         };
         tracing::warn!(meta.namespace, meta.name, %refusal, "the hub does not know a Dataset of the cluster");
         Action::requeue(offer_again(&refusal))
-    }
-
-    /// Makes the volume that is not there, and then the claim, of what the hub calls `handle`.
-    pub(crate) async fn serve(&self, dataset: &Dataset, handle: &str) -> Result<(), Error> {
-        let meta = &dataset.metadata;
-        let claim = ObjectRef::<PersistentVolumeClaim>::new(&meta.name).within(&meta.namespace);
-        let Some(volume) = self.volume_of(dataset, |_| true) else {
-            let volumes = Api::<PersistentVolume>::all(self.client.clone());
-            return self.make_volume(&volumes, dataset, handle).await;
-        };
-        // A volume cannot become another dataset's: it goes, and is made anew.
-        let shows = volume.spec.as_ref().and_then(|spec| Some(spec.csi.as_ref()?.volume_handle.as_str()));
-        if shows != Some(handle) {
-            return self.withdraw(dataset).await;
-        }
-        // A claim whose volume the cluster's controller does not know yet would wait for its next round, a quarter of a minute.
-        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-        let is_known = phase.is_some_and(|phase| phase != "Pending");
-        if is_known && self.claims.get(&claim).is_none() {
-            let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), &meta.namespace);
-            let wanted = dataset::claim(dataset, &volume.name_any());
-            claims.patch(&meta.name, &by_us(), &Patch::Apply(wanted)).await.map_err(Error::api("make the claim"))?;
-        }
-        Ok(())
-    }
-
-    /// Takes away the claim and the volume of a Dataset that is not served any more. Pods that read keep both until they end.
-    pub(crate) async fn withdraw(&self, dataset: &Dataset) -> Result<(), Error> {
-        let meta = &dataset.metadata;
-        let claim = ObjectRef::<PersistentVolumeClaim>::new(&meta.name).within(&meta.namespace);
-        if self.claims.get(&claim).is_some_and(|claim| claim.metadata.deletion_timestamp.is_none()) {
-            let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), &meta.namespace);
-            delete(&claims, &meta.name, "delete the claim of a Dataset that is not served").await?;
-        }
-        if let Some(volume) = self.volume_of(dataset, |volume| volume.metadata.deletion_timestamp.is_none()) {
-            let volumes = Api::<PersistentVolume>::all(self.client.clone());
-            delete(&volumes, &volume.name_any(), "delete the volume of a Dataset that is not served").await?;
-        }
-        Ok(())
-    }
-
-    /// The volume of a Dataset, if it is `good`.
-    fn volume_of(&self, dataset: &Dataset, good: fn(&PersistentVolume) -> bool) -> Option<Arc<PersistentVolume>> {
-        let meta = &dataset.metadata;
-        let is_its =
-            |volume: &PersistentVolume| claimed_by(volume) == Some((&meta.namespace, &meta.name)) && good(volume);
-        let named = |name: &String| self.volumes.get(&ObjectRef::new(name)).filter(|volume| is_its(volume));
-        // One of a Dataset before it may have another name.
-        dataset::volume_names(dataset).iter().find_map(named).or_else(|| self.volumes.find(is_its))
-    }
-
-    async fn make_volume(&self, volumes: &Api<PersistentVolume>, dataset: &Dataset, handle: &str) -> Result<(), Error> {
-        let [first, second] = dataset::volume_names(dataset);
-        // Unless it is forced, nothing becomes of a volume that is somebody else's, or another dataset's.
-        let carefully = PatchParams::apply(MANAGER);
-        let make = async |name: &str| {
-            let wanted = dataset::volume(dataset, name, handle, &self.driver);
-            volumes.patch(name, &carefully, &Patch::Apply(wanted)).await.map(drop)
-        };
-        let made = match make(&first).await {
-            Err(kube::Error::Api(status)) if [409, 422].contains(&status.code) => make(&second).await,
-            made => made,
-        };
-        made.map_err(Error::api("make the volume"))
     }
 
     /// Whether this was said of an object a moment ago.
@@ -403,6 +389,8 @@ impl Context {
         if self.was_said(&uid, &status) {
             return Ok(());
         }
+        // First, so that whoever sees the status finds its event.
+        self.record_status(kind, object, &status).await;
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, kind);
         let said = json!({
             "apiVersion": kind.api_version, "kind": kind.kind,
@@ -420,7 +408,16 @@ impl Context {
 
 /// When a dataset is offered again that the hub has not taken up.
 fn offer_again(refusal: &Refusal) -> Duration {
-    if matches!(refusal, Refusal::Final(_)) { OFFER_AGAIN } else { RETRY }
+    if matches!(refusal, Refusal::Final(_)) { RECHECK * 2 } else { RETRY }
+}
+
+/// When a Dataset is reconciled again whose claim is in this state.
+pub(crate) fn check_again(binding: &Binding) -> Duration {
+    match binding {
+        Binding::Bound => OFFER_AGAIN,
+        Binding::Pending => Duration::from_secs(1),
+        Binding::Terminating | Binding::Refused(_) => RECHECK,
+    }
 }
 
 /// As precise as Kubernetes' own times.
@@ -445,7 +442,8 @@ pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, A
     move |object, error, _| {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         tracing::warn!(kind, namespace, name, error = error as &dyn std::error::Error, "an object waits");
-        Action::requeue(RETRY)
+        let may_pass = matches!(error, Error::Api { .. }) && error.refusal().is_none();
+        Action::requeue(if may_pass { RETRY } else { RECHECK * 2 })
     }
 }
 
@@ -491,7 +489,10 @@ pub(crate) async fn run(
             },
             (),
         );
-    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move { context.reconcile(&object).await };
+    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
+        let result = context.reconcile(&object).await;
+        context.record_result(&context.kind, &object, result).await
+    };
     // What went wrong is said there.
     controller.run(look, waits("Dataset"), context).for_each(|_| std::future::ready(())).await;
 }

@@ -3,14 +3,15 @@
 //! Invariant: whatever Fluid's own definitions accept is accepted, and kept. Where Fluid fills in a value, it is filled in
 //! here, too.
 //!
-//! Deliberately absent: kinds that say who may use a hub. They mean nothing inside of a cluster.
+//! Deliberately absent: kinds that only a hub acts on. In a cluster they would do nothing, and `Quota` would take over
+//! `kubectl get quota`.
 
 mod embedded;
 mod schema;
 #[cfg(test)]
 mod tests;
 
-use fluvial_model::kinds::{DATA_GROUP, DataFlow, FLUVIAL_GROUP, IdentityProvider, JoinToken, KINDS, User, UserToken};
+use fluvial_model::kinds::{DATA_GROUP, Dataset, FLUVIAL_GROUP, KINDS, NodeCacheRuntime};
 use fluvial_model::resource::{Kind, KindInfo, Resource as _, Scope};
 use serde_json::{Map, Value, json};
 use thiserror::Error;
@@ -20,10 +21,6 @@ const HEADER: &str = "# Made by `fluvial member crds --output deploy/crds`.\n";
 
 /// The label of everything that is installed in a cluster, and its value.
 pub const PART_OF: (&str, &str) = ("app.kubernetes.io/part-of", "fluvial");
-
-/// Kinds that stay on the hub.
-const OF_THE_HUB: [&KindInfo; 5] =
-    [&DataFlow::INFO, &IdentityProvider::INFO, &JoinToken::INFO, &User::INFO, &UserToken::INFO];
 
 /// Why a definition cannot be written down.
 #[derive(Debug, Error)]
@@ -42,10 +39,12 @@ pub struct File {
 
 /// The kinds that a cluster's API server serves.
 pub fn kinds() -> impl Iterator<Item = &'static Kind> {
-    let of_clusters = |info: &KindInfo| {
-        [DATA_GROUP, FLUVIAL_GROUP].contains(&info.group) && !OF_THE_HUB.iter().any(|one| one.kind == info.kind)
-    };
-    KINDS.iter().filter(move |kind| of_clusters(&kind.info))
+    KINDS.iter().filter(|kind| kind.info.group == DATA_GROUP || kind.info.kind == NodeCacheRuntime::INFO.kind)
+}
+
+/// The kinds of the hub alone. Earlier releases defined most of them in clusters too.
+pub fn hub_kinds() -> impl Iterator<Item = &'static Kind> {
+    KINDS.iter().filter(|kind| kind.info.group == FLUVIAL_GROUP && kind.info.kind != NodeCacheRuntime::INFO.kind)
 }
 
 /// Every definition, one file for each.
@@ -101,7 +100,10 @@ fn columns(info: &KindInfo) -> Vec<Value> {
         }
         shown
     };
-    info.columns.iter().map(column).collect()
+    let path = r#".status.conditions[?(@.type=="Ready")].reason"#;
+    let reason =
+        (info.kind == Dataset::INFO.kind).then(|| json!({ "name": "Reason", "type": "string", "jsonPath": path }));
+    info.columns.iter().map(column).chain(reason).collect()
 }
 
 fn subresources(kind: &Kind) -> Option<Value> {

@@ -11,6 +11,7 @@ use fluvial_model::report::Problem;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::upkeep::{cache_states, cache_status, human_bytes};
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 
 use crate::agent::{Refusal, Standing};
@@ -23,7 +24,10 @@ pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub const FROM_HUB: &str = "fluvial.io/from-hub";
 /// Fluid's annotation for the size that a claim asks for; it says nothing of the dataset.
 const SIZE: &str = "pvc.fluid.io/resources.requests.storage";
+/// The capacity of a volume without it.
 const ANY_SIZE: &str = "100Pi";
+/// The request of a claim without it, which counts against the namespace's quota.
+const REQUEST: &str = "1Gi";
 /// The class that Fluid's volumes name; there need not be such an object.
 const CLASS: &str = "fluid";
 /// The one condition that says whether pods can read.
@@ -33,6 +37,53 @@ const OF_UID: usize = 8;
 
 /// For so long a Dataset is new.
 const NEW: Duration = Duration::from_secs(5);
+
+// Reasons of the condition `Ready` that other modules act on.
+pub(crate) const SERVED: &str = "Served";
+pub(crate) const LISTING: &str = "Listing";
+pub(crate) const SOURCE_UNREADABLE: &str = "SourceUnreadable";
+pub(crate) const CLAIM_PENDING: &str = "ClaimPending";
+const CLAIM_TERMINATING: &str = "ClaimTerminating";
+const CLAIM_REFUSED: &str = "ClaimRefused";
+
+/// The state of a Dataset's claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Binding {
+    Bound,
+    Pending,
+    /// The previous claim is not gone yet.
+    Terminating,
+    /// The API server refuses the claim or its volume; why.
+    Refused(String),
+}
+
+impl Binding {
+    /// Why new pods cannot use the claim: phase, reason and message.
+    pub(crate) fn obstacle(&self, claim: &str) -> Option<(DatasetPhase, (String, String))> {
+        let (phase, reason, message) = match self {
+            Self::Bound => return None,
+            Self::Pending => (DatasetPhase::NotBound, CLAIM_PENDING, format!("the claim \"{claim}\" is not bound yet")),
+            Self::Terminating => {
+                let message =
+                    format!("the claim \"{claim}\" was deleted; it is recreated when the pods that use it are gone");
+                (DatasetPhase::NotBound, CLAIM_TERMINATING, message)
+            }
+            Self::Refused(message) => (DatasetPhase::Failed, CLAIM_REFUSED, message.clone()),
+        };
+        Some((phase, (reason.to_owned(), message)))
+    }
+}
+
+/// The reason of the condition `Ready`.
+pub(crate) fn reason(status: &DatasetStatus) -> &str {
+    status.conditions.iter().find(|condition| condition.kind == READY).map_or("", |condition| &condition.reason)
+}
+
+/// Whether the cluster's cache serves a version of the dataset, whatever the state of its own claim and of its last scan.
+pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
+    let reasons = [CLAIM_PENDING, CLAIM_TERMINATING, CLAIM_REFUSED, SOURCE_UNREADABLE];
+    status.phase == DatasetPhase::Bound || (status.root.is_some() && reasons.contains(&reason(status)))
+}
 
 /// What is known of a Dataset.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +96,7 @@ pub struct Facts<'a> {
     pub standing: Option<&'a Standing>,
     /// Datasets of the cluster that show this one, as `NAMESPACE/NAME`.
     pub shown_by: &'a [String],
+    pub binding: &'a Binding,
     pub now: Timestamp,
 }
 
@@ -70,7 +122,7 @@ impl Facts<'_> {
     #[must_use]
     pub fn may_wait(&self) -> Option<Duration> {
         let is_well = self.known_as.is_ok() && self.standing.is_none_or(|standing| standing.problem.is_none());
-        if self.dataset.status.is_some() || self.is_served() || !is_well {
+        if self.dataset.status.is_some() || (self.is_served() && *self.binding != Binding::Pending) || !is_well {
             return None;
         }
         let age = self.now.duration_since(self.dataset.metadata.creation_timestamp?);
@@ -84,6 +136,15 @@ pub fn is_from_hub(dataset: &Dataset) -> bool {
     dataset.metadata.labels.contains_key(FROM_HUB)
 }
 
+pub(crate) fn is_dataset(owner: &OwnerReference) -> bool {
+    owner.kind == Dataset::INFO.kind && owner.api_version == Dataset::INFO.api_version()
+}
+
+/// Whether an object belongs to another Dataset than the one with this uid.
+pub(crate) fn is_left_over(object: &ObjectMeta, uid: &str) -> bool {
+    object.owner_references.iter().flatten().any(|owner| is_dataset(owner) && owner.uid != uid)
+}
+
 /// The names that the volume may have, the best first: `a-b` of `c` and `b-c` of `a` have the same.
 #[must_use]
 pub fn volume_names(dataset: &Dataset) -> [String; 2] {
@@ -93,13 +154,15 @@ pub fn volume_names(dataset: &Dataset) -> [String; 2] {
     [name, second]
 }
 
-fn access_modes(dataset: &Dataset) -> Vec<String> {
-    let modes = &dataset.spec.access_modes;
-    if modes.is_empty() { vec!["ReadOnlyMany".to_owned()] } else { modes.clone() }
+pub(crate) fn access_modes(dataset: &Dataset) -> Vec<String> {
+    let mut modes = dataset.spec.access_modes.clone();
+    // The kubelet passes only the first one to the driver.
+    modes.sort_by_key(|mode| mode != "ReadWriteMany");
+    if modes.is_empty() { vec!["ReadOnlyMany".to_owned()] } else { modes }
 }
 
-fn capacity(dataset: &Dataset) -> Value {
-    json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(ANY_SIZE, String::as_str) })
+fn size(dataset: &Dataset, default: &str) -> Value {
+    json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(default, String::as_str) })
 }
 
 /// The PersistentVolume, under this name, of what the hub calls `handle`: `NAMESPACE/NAME`.
@@ -111,7 +174,7 @@ pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Valu
         "apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": { "name": name, "labels": { MANAGED_BY: MANAGER } },
         "spec": {
-            "accessModes": access_modes(dataset), "capacity": capacity(dataset), "storageClassName": CLASS,
+            "accessModes": access_modes(dataset), "capacity": size(dataset, ANY_SIZE), "storageClassName": CLASS,
             "persistentVolumeReclaimPolicy": "Retain",
             "claimRef": { "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": meta.namespace, "name": meta.name },
             "csi": { "driver": driver, "volumeHandle": handle, "readOnly": read_only },
@@ -133,7 +196,7 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
         },
         "spec": {
             "accessModes": access_modes(dataset), "storageClassName": CLASS, "volumeName": volume,
-            "resources": { "requests": capacity(dataset) },
+            "resources": { "requests": size(dataset, REQUEST) },
         },
     })
 }
@@ -141,7 +204,7 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
 /// What is to be said of the Dataset.
 #[must_use]
 pub fn status(facts: &Facts<'_>) -> DatasetStatus {
-    let Facts { dataset, runtime, known_as, standing, shown_by, now } = *facts;
+    let Facts { dataset, runtime, known_as, standing, shown_by, binding, now } = *facts;
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
@@ -149,26 +212,49 @@ pub fn status(facts: &Facts<'_>) -> DatasetStatus {
     let held = standing.and_then(|standing| standing.held.as_ref());
     let said = |reason: &str, message: String| (reason.to_owned(), message);
     let (phase, (reason, message)) = match known_as {
-        _ if facts.is_served() => {
-            let message = match held.and_then(|held| held.problem.as_ref()) {
-                Some(problem) => told(problem),
-                None => format!("pods read it by the claim \"{}\"", meta.name),
-            };
-            (DatasetPhase::Bound, said("Served", message))
-        }
+        _ if facts.is_served() => binding.obstacle(&meta.name).unwrap_or_else(|| {
+            // Another cluster may be able to scan a dataset of the hub.
+            match (problem.filter(|_| !facts.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
+                (Some(problem), _) => {
+                    let phase = if problem.retrying { DatasetPhase::Bound } else { DatasetPhase::Failed };
+                    (
+                        phase,
+                        said(
+                            SOURCE_UNREADABLE,
+                            format!("{}; pods see the last version that was listed", told(problem)),
+                        ),
+                    )
+                }
+                (None, Some(problem)) => (DatasetPhase::Bound, said("CacheDegraded", told(problem))),
+                (None, None) => {
+                    (DatasetPhase::Bound, said(SERVED, format!("pods read it by the claim \"{}\"", meta.name)))
+                }
+            }
+        }),
         _ if runtime.is_none() && !facts.is_from_hub() => {
-            let message = format!("there is no runtime called \"{}\", such as a NodeCacheRuntime", meta.name);
+            let message = format!(
+                "there is no runtime called \"{}\", such as a NodeCacheRuntime (VineyardRuntime is not supported)",
+                meta.name
+            );
             (DatasetPhase::NotBound, said("NoRuntime", message))
         }
         Err(refusal @ Refusal::Final(_)) => (DatasetPhase::Failed, said("Refused", refusal.to_string())),
         Err(refusal @ Refusal::Busy(_)) => (DatasetPhase::NotBound, said("HubBusy", refusal.to_string())),
         Err(refusal @ Refusal::Away(_)) => (DatasetPhase::NotBound, said("HubAway", refusal.to_string())),
         Ok(_) => match problem {
-            Some(problem) if !problem.retrying => (DatasetPhase::Failed, said("SourceUnreadable", told(problem))),
-            Some(problem) => (DatasetPhase::NotBound, said("SourceUnreadable", told(problem))),
+            Some(problem) if !problem.retrying => (DatasetPhase::Failed, said(SOURCE_UNREADABLE, told(problem))),
+            Some(problem) => (DatasetPhase::NotBound, said(SOURCE_UNREADABLE, told(problem))),
             None => match dataset.spec.unsupported_mount() {
-                Some(unsupported) => (DatasetPhase::Failed, said("Unsupported", unsupported.to_string())),
-                None => (DatasetPhase::NotBound, said("Listing", "waits until its sources were listed".to_owned())),
+                Some(unsupported) => {
+                    let message =
+                        format!("{unsupported}; for NFS and other file systems, use pvc://CLAIM or local://PATH");
+                    (DatasetPhase::Failed, said("Unsupported", message))
+                }
+                None if dataset.spec.mounts.is_empty() && !facts.is_from_hub() => (
+                    DatasetPhase::Failed,
+                    said("NoMounts", "spec.mounts is empty: name at least one source".to_owned()),
+                ),
+                None => (DatasetPhase::NotBound, said(LISTING, "waits until its sources were listed".to_owned())),
             },
         },
     };
@@ -219,6 +305,7 @@ pub(crate) mod tests {
         let mut dataset = Dataset::new("vision", "set", DatasetSpec::default());
         dataset.metadata.uid = "0123456789".to_owned();
         dataset.metadata.generation = 3;
+        dataset.spec.mounts = vec![Mount { mount_point: "s3://bucket".into(), ..Mount::default() }];
         dataset
     }
 
@@ -245,7 +332,8 @@ pub(crate) mod tests {
         standing: Option<&Standing>,
     ) -> (DatasetPhase, String) {
         let now = Timestamp::UNIX_EPOCH;
-        let status = status(&Facts { dataset, runtime, known_as, standing, shown_by: &[], now });
+        let status =
+            status(&Facts { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now });
         assert_eq!(status.observed_generation, 3);
         (status.phase, status.conditions[0].reason.clone())
     }
@@ -262,6 +350,9 @@ pub(crate) mod tests {
         let (away, refused) = (Refusal::Away("gone".into()), Refusal::Final("no".into()));
         let runtime = BoundRuntime { kind: Some("AlluxioRuntime".into()), ..BoundRuntime::default() };
         let alluxio = Some(&runtime);
+        let stale = |retrying| Standing { problem: Some(problem(retrying)), ..ready.clone() };
+        let mut empty = dataset();
+        empty.spec.mounts.clear();
         use DatasetPhase::{Bound, Failed, NotBound};
         for (found, expected) in [
             (judged(&plain, alluxio, Ok("set"), Some(&ready)), (Bound, "Served")),
@@ -270,6 +361,9 @@ pub(crate) mod tests {
             (judged(&plain, alluxio, Err(&away), None), (NotBound, "HubAway")),
             (judged(&plain, alluxio, Err(&refused), None), (Failed, "Refused")),
             (judged(&plain, alluxio, Ok("set"), None), (NotBound, "Listing")),
+            (judged(&empty, alluxio, Ok("set"), None), (Failed, "NoMounts")),
+            (judged(&plain, alluxio, Ok("set"), Some(&stale(true))), (Bound, "SourceUnreadable")),
+            (judged(&plain, alluxio, Ok("set"), Some(&stale(false))), (Failed, "SourceUnreadable")),
             (judged(&foreign, alluxio, Ok("set"), None), (Failed, "Unsupported")),
             (judged(&plain, alluxio, Ok("set"), Some(&broken(true))), (NotBound, "SourceUnreadable")),
             (judged(&plain, alluxio, Ok("set"), Some(&broken(false))), (Failed, "SourceUnreadable")),
@@ -286,7 +380,7 @@ pub(crate) mod tests {
             let standing = Some(&ready);
             let shown_by = &["a/b".to_owned()];
             let runtime = Some(&BoundRuntime::default());
-            status(&Facts { dataset, runtime, known_as: Ok("set"), standing, shown_by, now })
+            status(&Facts { dataset, runtime, known_as: Ok("set"), standing, shown_by, binding: &Binding::Bound, now })
         };
         let said = say(&dataset, 0);
         assert_eq!((said.total_bytes, said.ufs_total.as_str()), (2048, "2.00KiB"));
@@ -301,7 +395,8 @@ pub(crate) mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         dataset.metadata.creation_timestamp = Some(at(100));
         let waits = |dataset: &Dataset, runtime, known_as, standing, now| {
-            Facts { dataset, runtime, known_as, standing, shown_by: &[], now: at(now) }.may_wait()
+            Facts { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now: at(now) }
+                .may_wait()
         };
         let (runtime, away) = (Some(&runtime), Refusal::Away("gone".into()));
         assert_eq!(waits(&dataset, runtime, Ok("set"), None, 102), Some(Duration::from_secs(3)));
@@ -319,7 +414,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_claim_finds_the_volume_of_its_dataset() {
-        let dataset = dataset();
+        let mut dataset = dataset();
+        dataset.spec.access_modes = vec!["ReadOnlyMany".into(), "ReadWriteMany".into()];
         let [name, second] = volume_names(&dataset);
         assert_eq!((name.as_str(), second.as_str()), ("vision-set", "vision-set-01234567"));
         let (volume, claim) = (volume(&dataset, &name, "vision/set-a", "csi.fluvial.io"), claim(&dataset, &name));
@@ -328,7 +424,8 @@ pub(crate) mod tests {
         for field in ["accessModes", "storageClassName"] {
             assert_eq!(claim["spec"][field], volume["spec"][field]);
         }
-        assert_eq!(claim["spec"]["resources"]["requests"], volume["spec"]["capacity"]);
+        assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "1Gi");
+        assert_eq!(volume["spec"]["accessModes"][0], "ReadWriteMany");
         assert_eq!(volume["spec"]["claimRef"]["name"], claim["metadata"]["name"]);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use fluvial_model::desired::CacheWork;
 use futures::StreamExt as _;
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolume};
+use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{Api, DeleteParams, DynamicObject, Patch};
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
@@ -180,13 +180,10 @@ fn offered_by(context: &Context) -> Offered {
 
 /// Volumes have no namespace, and so do not go with their Datasets by themselves.
 async fn clear_volumes(context: &Context) -> Result<(), Error> {
-    let volumes = Api::<PersistentVolume>::all(context.client.clone());
     for volume in context.volumes.state() {
         let Some((namespace, name)) = claimed_by(&volume) else { continue };
-        if volume.metadata.deletion_timestamp.is_none()
-            && context.datasets.get(&reference(&context.kind, namespace, name)).is_none()
-        {
-            delete(&volumes, &volume.name_any(), "delete a volume without its Dataset").await?;
+        if context.datasets.get(&reference(&context.kind, namespace, name)).is_none() {
+            context.delete_volume(&volume).await?;
         }
     }
     Ok(())

@@ -2,14 +2,14 @@
 //!
 //! Datasets that users made stay, as they were before anybody looked after them. Claims that pods read are gone when those end.
 
-use fluvial_model::kinds::{DataLoad, DataProcess, Dataset};
+use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams};
 use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
@@ -19,6 +19,7 @@ use crate::controller::{Error, RUNTIMES};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::follow::resource;
 use crate::inventory::delete;
+use crate::owners::set_owner;
 use crate::webhook;
 
 /// What is still there.
@@ -50,6 +51,14 @@ pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<R
                 gone => drop(gone.map_err(Error::api("delete the Job of a DataProcess"))?),
             }
         }
+        for info in
+            [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO].into_iter().chain(RUNTIMES)
+        {
+            let kind = resource(info);
+            for object in list(client, &kind).await? {
+                set_owner(client, &kind, &object, None).await?;
+            }
+        }
         // What has run would run again if nobody knew.
         forget_kind(client, &DataProcess::INFO, false).await?;
         for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
@@ -74,13 +83,7 @@ pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<R
 /// Deletes the objects of a kind that the hub has brought, and, if `unsay`, takes back what was said of the others.
 async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<(), Error> {
     let kind = resource(info);
-    let all = Api::<DynamicObject>::all_with(client.clone(), &kind);
-    let objects = match all.list(&ListParams::default()).await {
-        // The cluster does not have the kind.
-        Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
-        listed => listed.map_err(Error::api("list what was looked after"))?.items,
-    };
-    for object in objects {
+    for object in list(client, &kind).await? {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let of = Api::<DynamicObject>::namespaced_with(client.clone(), &namespace, &kind);
         if claims::has_some(&object) {
@@ -99,4 +102,12 @@ async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<()
         }
     }
     Ok(())
+}
+
+async fn list(client: &Client, kind: &ApiResource) -> Result<Vec<DynamicObject>, Error> {
+    match Api::<DynamicObject>::all_with(client.clone(), kind).list(&ListParams::default()).await {
+        // The cluster does not have the kind.
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+        listed => Ok(listed.map_err(Error::api("list what was looked after"))?.items),
+    }
 }

@@ -5,16 +5,19 @@
 //! memory, `runtime` says how their runtimes stand, `machines` which machines may keep them, [`shared`] shows one of them under other
 //! names, and `claims` has pods give the claims that some are made of. `offered` has the hub do the cluster's operations, and
 //! `processes` looks after its DataProcesses, which are [`jobs`]. All of them ask the API server by a [`client()`] that does not
-//! wait for ever. [`webhook`] has new pods run near their data. [`leave()`] takes it all away.
+//! wait for ever. [`webhook`] has new pods run near their data. [`leave()`] takes it all away. `binding` keeps volumes
+//! and claims bound, `owners` ties runtimes and operations to their Dataset, and `events` records what happens to them.
 //!
 //! Deliberately absent: engines and mounts. A pod's node reads by the agent's CSI driver.
 
 pub mod agent;
+mod binding;
 mod claims;
 mod client;
 mod controller;
 pub mod crd;
 pub mod dataset;
+mod events;
 mod follow;
 mod inventory;
 pub mod jobs;
@@ -22,6 +25,7 @@ mod leave;
 mod machines;
 mod offered;
 mod operations;
+mod owners;
 mod processes;
 pub mod runtime;
 pub mod shared;
@@ -177,6 +181,7 @@ async fn look_after(
                 let (nodes, of_nodes) = follow::nodes(&client);
                 tokio::join!(
                     machines::follow(context.clone(), nodes.clone(), of_nodes),
+                    owners::report_unused_runtimes(context.clone()),
                     place_pods(context, nodes, webhook)
                 );
             }

@@ -91,6 +91,9 @@ impl Context {
         let waiting_for = next.operation_status_mut().waiting_for.take();
         let (namespace, dataset) = own.dataset_of();
         let known_as = if namespace == meta.namespace { self.known_as(namespace, dataset) } else { None };
+        if known_as.is_some() {
+            self.adopt(&resource(&O::INFO), object, dataset).await;
+        }
         let again = match known_as {
             None => {
                 let message = format!("waits for a Dataset \"{dataset}\" in this namespace");
@@ -136,7 +139,10 @@ pub(crate) async fn run<O: Offered>(context: Arc<Context>, touched: Option<Touch
     let (Some(operations), Some(touched)) = (context.operations.of(O::KIND).map(Known::store), touched) else { return };
     let controller = Controller::for_stream_with(touched, operations, resource(&O::INFO));
     let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
-    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move { context.operate::<O>(&object).await };
+    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
+        let result = context.operate::<O>(&object).await;
+        context.record_result(&resource(&O::INFO), &object, result).await
+    };
     // What went wrong is said there.
     controller.run(look, waits(O::INFO.kind), context).for_each(|_| std::future::ready(())).await;
 }

@@ -35,6 +35,10 @@ impl Context {
         if process.phase().is_final() {
             return self.let_expire(&process).await;
         }
+        let (namespace, dataset) = process.dataset();
+        if namespace == meta.namespace {
+            self.adopt(&resource(&DataProcess::INFO), object, dataset).await;
+        }
         let mut status = process.status.clone().unwrap_or_default();
         status.operation.observed_generation = meta.generation;
         let again = self.go_on(&process, &mut status).await?;
@@ -174,7 +178,10 @@ pub(crate) async fn run(context: Arc<Context>, touched: Option<Touched<DynamicOb
     };
     let controller = Controller::for_stream_with(touched, processes, resource(&DataProcess::INFO));
     let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
-    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move { context.process(&object).await };
+    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
+        let result = context.process(&object).await;
+        context.record_result(&resource(&DataProcess::INFO), &object, result).await
+    };
     // What went wrong is said there.
     controller.run(look, waits("DataProcess"), context).for_each(|_| std::future::ready(())).await;
 }

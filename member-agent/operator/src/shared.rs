@@ -1,5 +1,5 @@
 //! ⑤ Datasets that are others of the cluster: `dataset://NAMESPACE/NAME` as the only mount shows what that one holds, from the
-//! same cache and mount.
+//! same cache.
 //!
 //! Invariants: another namespace is shown nothing that the other Dataset does not share with it ([`SHARED_WITH`]); what is
 //! no longer shared is taken from new pods at once. The hub does not hear of such Datasets.
@@ -14,8 +14,8 @@ use kube::api::DynamicObject;
 use kube::runtime::controller::Action;
 
 use crate::agent::Named;
-use crate::controller::{Context, Error, now, read};
-use crate::dataset::readiness;
+use crate::controller::{Context, Error, check_again, now, read};
+use crate::dataset::{self, Binding, SERVED, SOURCE_UNREADABLE, readiness};
 use crate::follow::reference;
 
 const SCHEME: &str = "dataset://";
@@ -76,7 +76,7 @@ fn shown<'a>(source: Option<&'a Dataset>, of: &Named, namespace: &str) -> Result
     if refers_to(source).is_some() {
         return Err(("InvalidReference", format!("\"{its}/{name}\" shows another Dataset itself: name that one")));
     }
-    let status = source.status.as_ref().filter(|status| status.phase == DatasetPhase::Bound);
+    let status = source.status.as_ref().filter(|status| dataset::has_cache(status));
     status.ok_or_else(|| not_bound(of))
 }
 
@@ -85,13 +85,29 @@ fn not_bound((namespace, name): &Named) -> Refused {
 }
 
 /// What is to be said of a Dataset that shows another one.
-fn status(dataset: &Dataset, shown: Result<&DatasetStatus, Refused>, now: Timestamp) -> DatasetStatus {
+fn status(
+    dataset: &Dataset,
+    shown: Result<&DatasetStatus, Refused>,
+    binding: &Binding,
+    now: Timestamp,
+) -> DatasetStatus {
     let before = dataset.status.clone().unwrap_or_default();
     let generation = dataset.metadata.generation;
     let (mut status, condition) = match shown {
         Ok(source) => {
-            let message = format!("pods read it by the claim \"{}\"", dataset.metadata.name);
-            (source.clone(), readiness(ConditionStatus::True, generation, ("Served".to_owned(), message), now))
+            let claim = &dataset.metadata.name;
+            let (phase, why) = binding.obstacle(claim).unwrap_or_else(|| match dataset::reason(source) {
+                SOURCE_UNREADABLE => (
+                    source.phase,
+                    (
+                        SOURCE_UNREADABLE.to_owned(),
+                        "the sources of the Dataset that it shows cannot be listed".to_owned(),
+                    ),
+                ),
+                _ => (DatasetPhase::Bound, (SERVED.to_owned(), format!("pods read it by the claim \"{claim}\""))),
+            });
+            let is = if phase == DatasetPhase::Bound { ConditionStatus::True } else { ConditionStatus::False };
+            (DatasetStatus { phase, ..source.clone() }, readiness(is, generation, why, now))
         }
         Err((reason, message)) => {
             let phase = if reason == "InvalidReference" { DatasetPhase::Failed } else { DatasetPhase::NotBound };
@@ -124,21 +140,22 @@ impl Context {
         let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
             let status = shown(source.as_ref(), of, &meta.namespace)?;
             let known_as = self.known_as(&of.0, &of.1).ok_or_else(|| not_bound(of))?;
-            Ok((status, format!("{}/{known_as}", of.0)))
+            // The kubelet takes two volumes with one handle for the same, and a pod that has both never starts.
+            Ok((status, format!("{}/{known_as}#{}/{}", of.0, meta.namespace, meta.name)))
         });
         let is_served = shown.is_ok();
-        match &shown {
+        let binding = match &shown {
             Ok((_, handle)) => self.serve(dataset, handle).await?,
-            Err(_) => self.withdraw(dataset).await?,
-        }
-        let status = status(dataset, shown.map(|(status, _)| status), now());
+            Err(_) => self.withdraw(dataset).await.map(|()| Binding::Terminating)?,
+        };
+        let status = status(dataset, shown.map(|(status, _)| status), &binding, now());
         if dataset.status.as_ref() != Some(&status) {
             self.tell(&self.kind, object, &status).await?;
         }
         if let Ok(of) = of {
             self.now_shown((meta.namespace.clone(), meta.name.clone()), Showing { of, is_served }).await;
         }
-        Ok(Action::requeue(LOOK_AGAIN))
+        Ok(Action::requeue(check_again(&binding).min(LOOK_AGAIN)))
     }
 
     /// Remembers who shows what, and wakes the one that is shown if that is news: its status names them.
@@ -236,10 +253,10 @@ mod tests {
             dataset_ref: vec!["a/view".to_owned()],
             ..DatasetStatus::default()
         };
-        let said = status(&view, Ok(&source), Timestamp::UNIX_EPOCH);
+        let said = status(&view, Ok(&source), &Binding::Bound, Timestamp::UNIX_EPOCH);
         assert_eq!((said.phase, &*said.ufs_total), (DatasetPhase::Bound, "1.00GiB"));
         assert_eq!((said.mounts, said.dataset_ref), (view.spec.mounts.clone(), Vec::new()));
-        let waits = status(&view, Err(("SourceNotBound", "no".to_owned())), Timestamp::UNIX_EPOCH);
+        let waits = status(&view, Err(("SourceNotBound", "no".to_owned())), &Binding::Bound, Timestamp::UNIX_EPOCH);
         assert_eq!((waits.phase, &*waits.conditions[0].reason), (DatasetPhase::NotBound, "SourceNotBound"));
     }
 }

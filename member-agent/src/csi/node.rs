@@ -179,7 +179,12 @@ impl node_server::Node for Node {
         let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
         let standing = standing.ok_or_else(missing)?;
         // Where no process serves the mount, asking the file system would wait for one.
-        let usage = if standing.mounted { usage(&blocking(move || Ok(statvfs(&path)?)).await?) } else { Vec::new() };
+        let usage = if standing.mounted {
+            usage(&blocking(move || Ok(statvfs(&path)?)).await?)
+        } else {
+            // The kubelet drops an answer without usage, and the condition with it.
+            [Unit::Bytes, Unit::Inodes].map(|unit| VolumeUsage { unit: unit.into(), ..VolumeUsage::default() }).into()
+        };
         let condition = VolumeCondition { abnormal: !standing.mounted, message: standing.problem };
         Ok(Response::new(NodeGetVolumeStatsResponse { usage, volume_condition: Some(condition) }))
     }

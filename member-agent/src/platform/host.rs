@@ -1,6 +1,7 @@
 //! A bare machine: its name, its cache tiers, what room there is.
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 pub use fluvial_engine::Marks;
@@ -19,7 +20,7 @@ pub struct TierConfig {
     pub medium: String,
     /// Its directory; a MEM tier's is on a memory file system.
     pub dir: PathBuf,
-    /// Most bytes in it; if not given, half of what is free there now, at most 20 GiB.
+    /// Most bytes in it; if not given, half of what is free there or used by the tier itself, at most 20 GiB.
     pub quota_bytes: Option<u64>,
     /// When files are given up beforehand.
     pub marks: Marks,
@@ -68,11 +69,28 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
         }
         let quota_bytes = match quota_bytes {
             Some(bytes) => *bytes,
-            None => (free(&dir).map_err(failed)? / DEFAULT_QUOTA_DIVISOR).min(DEFAULT_QUOTA_MOST),
+            None => default_quota(&dir, free(&dir).map_err(failed)?),
         };
         tiers.push(Tier { medium: medium.clone(), dir, quota_bytes, marks: *marks });
     }
     Ok(tiers)
+}
+
+/// The tier's own files count as free, or its quota would shrink with every restart. They are added up only while it matters.
+fn default_quota(dir: &Path, free: u64) -> u64 {
+    let (mut usable, mut folders) = (free, vec![dir.to_owned()]);
+    while usable / DEFAULT_QUOTA_DIVISOR < DEFAULT_QUOTA_MOST
+        && let Some(folder) = folders.pop()
+    {
+        for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+            match entry.metadata() {
+                Ok(found) if found.is_dir() => folders.push(entry.path()),
+                Ok(found) => usable += found.len().min(found.blocks() * 512),
+                Err(_) => {}
+            }
+        }
+    }
+    (usable / DEFAULT_QUOTA_DIVISOR).min(DEFAULT_QUOTA_MOST)
 }
 
 /// Bytes that an ordinary user can still write there.
@@ -104,6 +122,15 @@ pub fn node_name() -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_quota_does_not_shrink_as_the_cache_fills() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("objects")).unwrap();
+        let empty = default_quota(dir.path(), 1 << 20);
+        std::fs::write(dir.path().join("objects/file"), [1; 8192]).unwrap();
+        assert_eq!(default_quota(dir.path(), (1 << 20) - 8192), empty);
+    }
 
     #[test]
     fn without_tiers_there_is_one_of_half_the_free_space_at_most_twenty_gibibytes() {

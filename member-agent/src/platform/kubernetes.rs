@@ -26,9 +26,10 @@ use fluvial_model::resource::Resource;
 use fluvial_model::route::mount_endpoints;
 use fluvial_operator::agent::{Adopted, Agent, Named, Refusal, Standing};
 use fluvial_operator::webhook::sidecar::Sidecar;
-use fluvial_operator::{Service, webhook};
+use fluvial_operator::{Service, crd, webhook};
 use fluvial_proto::v1::{Offered, OfferedName, Offering, OperationOffering};
 use futures::stream::{BoxStream, StreamExt as _};
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -49,7 +50,9 @@ use crate::workers::{Unmet, Workers};
 /// The pause before an operator that could not work begins anew.
 const AGAIN: Duration = Duration::from_secs(10);
 /// How long a secret is remembered that was read: every node of the cluster needs it.
-const REMEMBERED: Duration = Duration::from_secs(20);
+const REMEMBERED: Duration = Duration::from_secs(10);
+/// How long it is remembered that an object of the cluster opens a place with its secrets.
+const ALLOWED: Duration = Duration::from_secs(20);
 /// How often it is looked whether a cluster that is left is clear.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long the hub may take to let the cluster go, before its agent takes itself away.
@@ -129,8 +132,14 @@ enum User {
     Writer,
 }
 
-/// Secrets that were read, and when, by namespace, user and what opens with them.
-type Remembered = HashMap<(String, User, Endpoint, SecretKeySelector), (Instant, String)>;
+/// Recent answers of the API server, and when each came.
+#[derive(Default)]
+struct Remembered {
+    /// By namespace, user and place; a place includes the names of its secrets.
+    allowed: HashMap<(String, User, Endpoint), Instant>,
+    /// Whole Secrets, so that the keys of one change together.
+    secrets: HashMap<Named, (Instant, BTreeMap<String, ByteString>)>,
+}
 
 /// The cluster. Clones are one.
 #[derive(Clone)]
@@ -207,7 +216,12 @@ impl Kubernetes {
     pub async fn operate(self) {
         let keep = async {
             match &self.installation {
-                Some(installation) => installation.keep(&self.data_dir).await,
+                Some(installation) => {
+                    if let Err(error) = installation.remove_definitions(crd::hub_kinds().collect()).await {
+                        tracing::warn!(error = chain(&error), "obsolete definitions stay until the next start");
+                    }
+                    installation.keep(&self.data_dir).await;
+                }
                 None => std::future::pending().await,
             }
         };
@@ -286,29 +300,38 @@ impl Kubernetes {
             let is_for = if target == Some(endpoint) { User::Writer } else { User::Reader };
             let own = endpoint.secrets.values().filter(|reference| reference.cluster == self.cluster);
             for reference in own {
-                let value = self.secret(&work.dataset().namespace, (is_for, endpoint), reference).await?;
+                let namespace = &work.dataset().namespace;
+                self.authorize(namespace, is_for, endpoint, &reference.name).await?;
+                let value = self.secret(namespace, reference).await?;
                 secrets.0.insert(Endpoint::secret_id(reference), value);
             }
         }
         Ok(())
     }
 
-    async fn secret(
-        &self,
-        namespace: &str,
-        (is_for, endpoint): (User, &Endpoint),
-        reference: &SecretKeySelector,
-    ) -> Result<String, Problem> {
-        let asked = (namespace.to_owned(), is_for, endpoint.clone(), reference.clone());
-        let is_fresh = |(at, _): &(Instant, String)| at.elapsed() < REMEMBERED;
-        if let Some((_, value)) = self.remembered().get(&asked).filter(|known| is_fresh(known)) {
-            return Ok(value.clone());
+    async fn secret(&self, namespace: &str, reference: &SecretKeySelector) -> Result<String, Problem> {
+        let SecretKeySelector { name, key, .. } = reference;
+        let named = (namespace.to_owned(), name.clone());
+        let text = |data: &BTreeMap<String, ByteString>| String::from_utf8(data.get(key)?.0.clone()).ok();
+        let known = self
+            .remembered()
+            .secrets
+            .get(&named)
+            .filter(|(at, _)| at.elapsed() < REMEMBERED)
+            .and_then(|(_, data)| text(data));
+        if let Some(value) = known {
+            return Ok(value);
         }
-        let value = self.read_secret(namespace, (is_for, endpoint), reference).await?;
+        let found = Api::<Secret>::namespaced(self.client.clone(), namespace).get_opt(name).await;
+        let data = found.map_err(|error| away(&error))?.and_then(|secret| secret.data).unwrap_or_default();
+        let value = text(&data);
         let mut remembered = self.remembered();
-        remembered.retain(|_, known| is_fresh(known));
-        remembered.insert(asked, (Instant::now(), value.clone()));
-        Ok(value)
+        remembered.secrets.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
+        remembered.secrets.insert(named, (Instant::now(), data));
+        value.ok_or_else(|| {
+            let message = format!("Secret {namespace}/{name} of this cluster has no text under \"{key}\"");
+            problem("NotFound", message, true)
+        })
     }
 
     fn remembered(&self) -> std::sync::MutexGuard<'_, Remembered> {
@@ -328,12 +351,12 @@ impl Kubernetes {
         Ok(all.items.iter().filter_map(read).collect())
     }
 
-    async fn read_secret(
-        &self,
-        namespace: &str,
-        (is_for, endpoint): (User, &Endpoint),
-        reference: &SecretKeySelector,
-    ) -> Result<String, Problem> {
+    /// Checks that an object of the namespace opens this place with the Secret `name`.
+    async fn authorize(&self, namespace: &str, is_for: User, endpoint: &Endpoint, name: &str) -> Result<(), Problem> {
+        let asked = (namespace.to_owned(), is_for, endpoint.clone());
+        if self.remembered().allowed.get(&asked).is_some_and(|at| at.elapsed() < ALLOWED) {
+            return Ok(());
+        }
         let mut datasets: Vec<Dataset> = self.all(namespace).await?;
         for dataset in &mut datasets {
             dataset.spec = Offer { spec: dataset.spec.clone(), ..Offer::default() }.spec(&self.cluster);
@@ -343,22 +366,18 @@ impl Kubernetes {
             User::Reader => (Dataset::INFO.kind, is_read || self.is_moved(namespace, endpoint, &[]).await?),
             User::Writer => (DataMigrate::INFO.kind, self.is_moved(namespace, endpoint, &datasets).await?),
         };
-        let SecretKeySelector { name, key, .. } = reference;
         if !is_there {
             let uri = &endpoint.uri;
             let message =
                 format!("no {kind} in namespace {namespace} of this cluster opens {uri} with its Secret {name}");
             return Err(problem("AccessDenied", message, true));
         }
-        let found = Api::<Secret>::namespaced(self.client.clone(), namespace)
-            .get_opt(name)
-            .await
-            .map_err(|error| away(&error))?;
-        let value = found.and_then(|secret| secret.data?.remove(key)).and_then(|value| String::from_utf8(value.0).ok());
-        value.ok_or_else(|| {
-            let message = format!("Secret {namespace}/{name} of this cluster has no text under \"{key}\"");
-            problem("NotFound", message, true)
-        })
+        // One listing answers for every Dataset of the namespace.
+        let read = datasets.iter().flat_map(mount_endpoints).map(|place| (namespace.to_owned(), User::Reader, place));
+        let mut remembered = self.remembered();
+        remembered.allowed.retain(|_, at| at.elapsed() < ALLOWED);
+        remembered.allowed.extend(read.chain([asked]).map(|allowed| (allowed, Instant::now())));
+        Ok(())
     }
 
     /// Whether a DataMigrate of the cluster names a place, or brings something into one of these datasets that has it.

@@ -46,6 +46,15 @@ pub(crate) struct Options {
     /// Of a Kubernetes cluster where Fluid runs: leave its Datasets to Fluid, and tell the hub of them.
     #[arg(long)]
     pub(super) adopt: bool,
+    /// Of a Kubernetes cluster: the priority class of the agent's pods. The default shields them from the OOM killer.
+    #[arg(long, value_name = "NAME", default_value = "system-node-critical")]
+    priority_class: String,
+    /// Of a Kubernetes cluster: the CPU that each of the agent's pods requests.
+    #[arg(long, value_name = "QUANTITY", default_value = "100m")]
+    cpu_request: String,
+    /// Of a Kubernetes cluster: the memory that each of the agent's pods requests.
+    #[arg(long, value_name = "QUANTITY", default_value = "256Mi")]
+    memory_request: String,
 }
 
 impl Options {
@@ -84,6 +93,9 @@ impl Options {
             ".Values.folder" => self.folder.clone(),
             ".Values.local" => self.local.clone(),
             ".Values.adopt" => self.adopt.to_string(),
+            ".Values.priorityClass" => self.priority_class.clone(),
+            ".Values.cpuRequest" => self.cpu_request.clone(),
+            ".Values.memoryRequest" => self.memory_request.clone(),
             ".Values.tier" => self.cache.clone().unwrap_or_else(|| format!("SSD={}/cache", self.folder)),
             _ => return None,
         })
@@ -122,6 +134,9 @@ mod tests {
             folder: "/var/lib/fluvial".to_owned(),
             local: "/var/lib/fluvial/local".to_owned(),
             cache: None,
+            priority_class: "system-node-critical".to_owned(),
+            cpu_request: "100m".to_owned(),
+            memory_request: "256Mi".to_owned(),
         }
     }
 

@@ -33,7 +33,13 @@ impl Agent {
     async fn offer(&mut self, name: &str, bucket: &str) -> Result<String, Status> {
         let mount = Mount { mount_point: format!("s3://{bucket}/"), path: "/".into(), ..Mount::default() };
         let spec = DatasetSpec { mounts: vec![mount], ..DatasetSpec::default() };
-        let offer = Offer { namespace: "team".into(), name: name.into(), labels: BTreeMap::new(), spec };
+        let offer = Offer {
+            namespace: "team".into(),
+            name: name.into(),
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            spec,
+        };
         let offer = serde_json::to_vec(&offer).unwrap().into();
         Ok(self.0.offer(v1::Offering { offer }).await?.into_inner().name)
     }

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use fluvial_certs::files;
-use fluvial_model::resource::Scope;
-use fluvial_operator::crd::PART_OF;
+use fluvial_model::resource::{Kind, Scope};
+use fluvial_operator::crd::{self, PART_OF};
 use fluvial_operator::webhook::CONFIGURATION;
 pub use fluvial_operator::webhook::sidecar::AUDIENCE;
 use fluvial_operator::webhook::sidecar::Sidecar;
@@ -217,13 +217,10 @@ impl Installation {
         Ok(())
     }
 
-    /// Takes the whole installation away, this agent with it.
-    ///
-    /// # Errors
-    /// When the API server does not answer, or refuses.
-    pub async fn remove(&self) -> Result<(), Error> {
+    /// Deletes the definitions of these kinds that were installed with the agent and have no objects.
+    pub(super) async fn remove_definitions(&self, kinds: Vec<&'static Kind>) -> Result<(), Error> {
         let definitions = Api::<CustomResourceDefinition>::all(self.client.clone());
-        for kind in fluvial_operator::crd::kinds() {
+        for kind in kinds {
             let info = &kind.info;
             let name = format!("{}.{}", info.plural, info.group);
             let found = definitions.get_opt(&name).await.map_err(api("look for a definition"))?;
@@ -243,6 +240,15 @@ impl Installation {
                 tracing::warn!(kind = info.kind, scope, "the definition stays: there are objects of it");
             }
         }
+        Ok(())
+    }
+
+    /// Takes the whole installation away, this agent with it.
+    ///
+    /// # Errors
+    /// When the API server does not answer, or refuses.
+    pub async fn remove(&self) -> Result<(), Error> {
+        self.remove_definitions(crd::kinds().chain(crd::hub_kinds()).collect()).await?;
         let namespaces = Api::<Namespace>::all(self.client.clone());
         gone(namespaces.delete(&self.namespace, &DeleteParams::default()).await, "delete the agent's namespace")
     }

@@ -1,0 +1,170 @@
+//! ⑤ Keeps the PersistentVolume and the claim of a Dataset bound to each other, and removes them.
+//!
+//! Invariants: a volume whose claim is gone is replaced, since it never binds again; a volume or claim is deleted by its uid, so
+//! that a stale cache never deletes its successor; what the API server refuses ends up in the Dataset's status.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use fluvial_model::kinds::Dataset;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use kube::runtime::reflector::ObjectRef;
+use kube::{Resource, ResourceExt as _};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::controller::{Context, Error, by_us, claimed_by, now};
+use crate::dataset::{self, Binding, MANAGER};
+
+/// Changed on a pending claim. After a write conflict Kubernetes' volume controller waits for a change, or for 15 s.
+const BIND_ATTEMPT: &str = "fluvial.io/bind-attempt";
+
+/// The dataset that a volume handle names. A view's handle goes on with `#` and its own name.
+fn dataset_of(handle: &str) -> &str {
+    handle.split_once('#').map_or(handle, |(dataset, _)| dataset)
+}
+
+impl Context {
+    /// Takes the next step towards a bound claim for the volume handle `handle`.
+    pub(crate) async fn serve(&self, dataset: &Dataset, handle: &str) -> Result<Binding, Error> {
+        self.bind(dataset, handle).await.or_else(|error| error.refusal().map(Binding::Refused).ok_or(error))
+    }
+
+    async fn bind(&self, dataset: &Dataset, handle: &str) -> Result<Binding, Error> {
+        let meta = &dataset.metadata;
+        let claim = self.claim_for(dataset);
+        if let Some(claim) = &claim
+            && (claim.metadata.deletion_timestamp.is_some() || dataset::is_left_over(&claim.metadata, &meta.uid))
+        {
+            // Without waiting for the garbage collector.
+            delete_by_uid(&self.claims_api(dataset), claim, "delete the claim of an earlier Dataset").await?;
+            return Ok(Binding::Terminating);
+        }
+        let Some(volume) = self.volume_for(dataset) else {
+            return self.make_volume(dataset, handle).await.map(|()| Binding::Pending);
+        };
+        let spec = volume.spec.clone().unwrap_or_default();
+        let claim_phase = claim.as_ref().and_then(|claim| claim.status.as_ref()?.phase.as_deref());
+        // A volume cannot become another dataset's.
+        if spec.csi.is_none_or(|csi| dataset_of(&csi.volume_handle) != dataset_of(handle))
+            || claim_phase == Some("Lost")
+        {
+            return self.withdraw(dataset).await.map(|()| Binding::Pending);
+        }
+        if claim_phase == Some("Bound") {
+            return Ok(Binding::Bound);
+        }
+        match (volume.status.as_ref().and_then(|status| status.phase.as_deref()), &claim) {
+            _ if volume.metadata.deletion_timestamp.is_some() => {}
+            (Some("Released" | "Failed"), _) => self.delete_volume(&volume).await?,
+            (Some("Available"), None) if spec.access_modes != Some(dataset::access_modes(dataset)) => {
+                self.delete_volume(&volume).await?;
+            }
+            // Not earlier: a claim whose volume the volume controller has not seen waits for its next resync.
+            (Some("Available"), None) => {
+                let wanted = Patch::Apply(dataset::claim(dataset, &volume.name_any()));
+                self.claims_api(dataset)
+                    .patch(&meta.name, &by_us(), &wanted)
+                    .await
+                    .map_err(Error::api("create the claim"))?;
+            }
+            (_, Some(claim)) => self.retry_binding(dataset, claim).await?,
+            (_, None) => {}
+        }
+        Ok(Binding::Pending)
+    }
+
+    /// Has the volume controller look at a pending claim again when it is 1, 2, 4, … seconds old.
+    async fn retry_binding(&self, dataset: &Dataset, claim: &PersistentVolumeClaim) -> Result<(), Error> {
+        let age = claim.creation_timestamp().map_or(0, |created| now().as_second().abs_diff(created.0.as_second()));
+        let attempt = age.checked_ilog2().map(|attempt| attempt.to_string());
+        if attempt.is_none() || claim.annotations().get(BIND_ATTEMPT) == attempt.as_ref() {
+            return Ok(());
+        }
+        let patch = Patch::Merge(json!({ "metadata": { "annotations": { BIND_ATTEMPT: attempt } } }));
+        let patched = self.claims_api(dataset).patch(&claim.name_any(), &PatchParams::default(), &patch).await;
+        Error::unless_stale(patched, "annotate the pending claim")
+    }
+
+    /// Deletes the claim and the volume of a Dataset. Pods that read keep both until they end.
+    pub(crate) async fn withdraw(&self, dataset: &Dataset) -> Result<(), Error> {
+        if let Some(claim) = self.claim_for(dataset) {
+            delete_by_uid(&self.claims_api(dataset), &claim, "delete the claim").await?;
+        }
+        match self.volume_for(dataset) {
+            Some(volume) => self.delete_volume(&volume).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a pod that is not ending uses the claim of a Dataset.
+    pub(crate) async fn is_claim_in_use(&self, dataset: &Dataset) -> Result<bool, Error> {
+        if self.claim_for(dataset).is_none_or(|claim| claim.metadata.deletion_timestamp.is_some()) {
+            return Ok(false);
+        }
+        let uses = |pod: &Pod| {
+            let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+            let mut claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
+            pod.metadata.deletion_timestamp.is_none() && claims.any(|claim| claim.claim_name == dataset.metadata.name)
+        };
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &dataset.metadata.namespace);
+        let mut page = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").limit(200);
+        loop {
+            let listed = pods.list(&page).await.map_err(Error::api("list the pods that may use the claim"))?;
+            let in_use = listed.items.iter().any(uses);
+            page.continue_token = listed.metadata.continue_.filter(|token| !token.is_empty());
+            if in_use || page.continue_token.is_none() {
+                return Ok(in_use);
+            }
+        }
+    }
+
+    fn claims_api(&self, dataset: &Dataset) -> Api<PersistentVolumeClaim> {
+        Api::namespaced(self.client.clone(), &dataset.metadata.namespace)
+    }
+
+    fn claim_for(&self, dataset: &Dataset) -> Option<Arc<PersistentVolumeClaim>> {
+        self.claims.get(&ObjectRef::new(&dataset.metadata.name).within(&dataset.metadata.namespace))
+    }
+
+    fn volume_for(&self, dataset: &Dataset) -> Option<Arc<PersistentVolume>> {
+        let meta = &dataset.metadata;
+        let is_its = |volume: &PersistentVolume| claimed_by(volume) == Some((&meta.namespace, &meta.name));
+        let named = |name: &String| self.volumes.get(&ObjectRef::new(name)).filter(|volume| is_its(volume));
+        // One of a Dataset before it may have another name.
+        dataset::volume_names(dataset).iter().find_map(named).or_else(|| self.volumes.find(is_its))
+    }
+
+    pub(crate) async fn delete_volume(&self, volume: &PersistentVolume) -> Result<(), Error> {
+        delete_by_uid(&Api::all(self.client.clone()), volume, "delete the volume").await
+    }
+
+    async fn make_volume(&self, dataset: &Dataset, handle: &str) -> Result<(), Error> {
+        let volumes = Api::<PersistentVolume>::all(self.client.clone());
+        let [first, second] = dataset::volume_names(dataset);
+        // Unless it is forced, nothing becomes of a volume that is somebody else's, or another dataset's.
+        let carefully = PatchParams::apply(MANAGER);
+        let make = async |name: &str| {
+            let wanted = dataset::volume(dataset, name, handle, &self.driver);
+            volumes.patch(name, &carefully, &Patch::Apply(wanted)).await.map(drop)
+        };
+        let made = match make(&first).await {
+            Err(kube::Error::Api(status)) if [409, 422].contains(&status.code) => make(&second).await,
+            made => made,
+        };
+        made.map_err(Error::api("create the volume"))
+    }
+}
+
+async fn delete_by_uid<K: Resource + Clone + DeserializeOwned + Debug>(
+    api: &Api<K>,
+    object: &K,
+    op: &'static str,
+) -> Result<(), Error> {
+    if object.meta().deletion_timestamp.is_some() {
+        return Ok(());
+    }
+    let params = DeleteParams::default().preconditions(Preconditions { uid: object.uid(), resource_version: None });
+    Error::unless_stale(api.delete(&object.name_any(), &params).await, op)
+}

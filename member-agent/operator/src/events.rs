@@ -1,0 +1,122 @@
+//! ⑤ Kubernetes events for Datasets, runtimes and operations: one for each change of phase or reason, and one for each error.
+//!
+//! Invariants: an event is named after its cause, so a retry adds no second one; an event that cannot be written stops nothing.
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+
+use fluvial_model::causes::chain;
+use k8s_openapi::api::core::v1::Event;
+use kube::api::{Api, ApiResource, DynamicObject, PostParams};
+use kube::runtime::controller::Action;
+use kube::{Resource as _, ResourceExt as _};
+use serde_json::{Value, json};
+
+use crate::controller::{Context, Error, now};
+use crate::dataset::{CLAIM_PENDING, LISTING, MANAGER, SERVED};
+
+/// Longer messages are cut; the status has all of it.
+const MESSAGE_CHARS: usize = 1000;
+
+/// What an event says of a status.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Summary<'a> {
+    phase: &'a str,
+    reason: &'a str,
+    message: &'a str,
+    is_warning: bool,
+}
+
+/// Operations have their reason in the status itself, Datasets and runtimes in their first condition.
+fn summary(status: &Value) -> Option<Summary<'_>> {
+    let text = |pointer: &str| status.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
+    let phase = text("/phase").unwrap_or_default();
+    if text("/conditions/0/type").is_some_and(|kind| kind.ends_with("Ready")) {
+        let (reason, message) = (text("/conditions/0/reason")?, text("/conditions/0/message")?);
+        return Some(Summary {
+            phase,
+            reason,
+            message,
+            is_warning: ![SERVED, LISTING, CLAIM_PENDING].contains(&reason),
+        });
+    }
+    let reason = text("/reason").or_else(|| text("/phase"))?;
+    let is_warning = phase == "Failed" || ["NoDataset", "HubAway"].contains(&reason);
+    Some(Summary { phase, reason, message: text("/message").unwrap_or(phase), is_warning })
+}
+
+fn transition<'a>(before: &Value, after: &'a Value) -> Option<Summary<'a>> {
+    summary(after).filter(|new| summary(before).is_none_or(|old| (old.phase, old.reason) != (new.phase, new.reason)))
+}
+
+impl Context {
+    /// Records that an object gets this status, if its phase or reason is new.
+    pub(crate) async fn record_status(&self, kind: &ApiResource, object: &DynamicObject, status: &Value) {
+        if let Some(summary) = transition(&object.data["status"], status) {
+            self.record(kind, object, &summary, object.resource_version()).await;
+        }
+    }
+
+    /// Records the error of a reconciliation, and passes the result on.
+    pub(crate) async fn record_result(
+        &self,
+        kind: &ApiResource,
+        object: &DynamicObject,
+        result: Result<Action, Error>,
+    ) -> Result<Action, Error> {
+        if let Err(error) = &result {
+            self.record_error(kind, object, error).await;
+        }
+        result
+    }
+
+    pub(crate) async fn record_error(&self, kind: &ApiResource, object: &DynamicObject, error: &Error) {
+        let message = error.refusal().unwrap_or_else(|| chain(error));
+        let summary = Summary { phase: "", reason: "ReconcileFailed", message: &message, is_warning: true };
+        self.record(kind, object, &summary, None).await;
+    }
+
+    async fn record(&self, kind: &ApiResource, object: &DynamicObject, summary: &Summary<'_>, version: Option<String>) {
+        let mut cause = DefaultHasher::new();
+        (summary, version).hash(&mut cause);
+        let event = json!({
+            "metadata": { "name": format!("{}.{:x}", object.uid().unwrap_or_default(), cause.finish()) },
+            "involvedObject": object.object_ref(kind), "source": { "component": MANAGER },
+            "type": if summary.is_warning { "Warning" } else { "Normal" },
+            "reason": summary.reason, "message": summary.message.chars().take(MESSAGE_CHARS).collect::<String>(),
+            "count": 1, "firstTimestamp": now(), "lastTimestamp": now(),
+        });
+        let events = Api::<Event>::namespaced(self.client.clone(), &object.namespace().unwrap_or_default());
+        let created = match serde_json::from_value::<Event>(event) {
+            Ok(event) => Error::unless_stale(events.create(&PostParams::default(), &event).await, "create an event"),
+            Err(error) => Err(error.into()),
+        };
+        if let Err(error) = created {
+            tracing::warn!(
+                name = object.name_any(),
+                reason = summary.reason,
+                error = chain(&error),
+                "an event is lost"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_phase_or_reason_is_an_event_and_progress_is_not() {
+        let dataset = |reason: &str| json!({ "phase": "Bound", "conditions": [{ "type": "Ready", "reason": reason, "message": "m" }] });
+        let load = |phase: &str, message: &str| json!({ "phase": phase, "message": message });
+        for (before, after, expected) in [
+            (Value::Null, dataset("Served"), Some(("Served", false))),
+            (dataset("Served"), dataset("Served"), None),
+            (dataset("Served"), dataset("SourceUnreadable"), Some(("SourceUnreadable", true))),
+            (load("Executing", "1 %"), load("Executing", "2 %"), None),
+            (load("Executing", ""), load("Failed", "no room"), Some(("Failed", true))),
+        ] {
+            assert_eq!(transition(&before, &after).map(|event| (event.reason, event.is_warning)), expected, "{after}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! ⑤ Runtimes and operations belong to their Dataset, so that Kubernetes deletes them with it.
+//!
+//! Invariants: what belongs to an earlier Dataset of the same name never serves the present one; a runtime that serves nothing says
+//! why.
+
+use std::sync::Arc;
+
+use fluvial_model::kinds::{DatasetPhase, DatasetStatus};
+use fluvial_model::meta::ConditionStatus;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
+use kube::{Client, Resource as _, ResourceExt as _};
+use serde_json::json;
+
+use crate::controller::{Context, Error, RETRY, now};
+use crate::dataset::{FROM_HUB, is_dataset, readiness};
+use crate::follow::reference;
+
+/// Replaces the Dataset among the owners of an object, unless the object has changed since it was read.
+pub(crate) async fn set_owner(
+    client: &Client,
+    kind: &ApiResource,
+    object: &DynamicObject,
+    dataset: Option<OwnerReference>,
+) -> Result<(), Error> {
+    let others = object.owner_references().iter().filter(|owner| !is_dataset(owner));
+    let owners: Vec<OwnerReference> = others.cloned().chain(dataset).collect();
+    if owners == object.owner_references() {
+        return Ok(());
+    }
+    let patch = json!({ "metadata": { "resourceVersion": object.resource_version(), "ownerReferences": owners } });
+    let objects = Api::<DynamicObject>::namespaced_with(client.clone(), &object.namespace().unwrap_or_default(), kind);
+    let patched = objects.patch(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch)).await;
+    Error::unless_stale(patched, "set the Dataset as the owner")
+}
+
+impl Context {
+    /// Makes the Dataset of this name own a user's object in its namespace. A failure is reported, and stops nothing.
+    pub(crate) async fn adopt(&self, kind: &ApiResource, object: &DynamicObject, dataset: &str) {
+        // Somebody else manages the life of an object that has an owner or comes from the hub.
+        if !object.owner_references().is_empty() || object.labels().contains_key(FROM_HUB) {
+            return;
+        }
+        let dataset = self.datasets.get(&reference(&self.kind, &object.namespace().unwrap_or_default(), dataset));
+        // A Dataset of the hub comes and goes with its Placement, which must not delete what users made.
+        let dataset =
+            dataset.filter(|it| it.metadata.deletion_timestamp.is_none() && !it.labels().contains_key(FROM_HUB));
+        let Some(dataset) = dataset else { return };
+        if let Err(error) = set_owner(&self.client, kind, object, dataset.owner_ref(&self.kind)).await {
+            self.record_error(kind, object, &error).await;
+        }
+    }
+
+    /// Why a runtime serves no Dataset: reason and message.
+    fn why_unused(&self, runtime: &DynamicObject) -> Option<(String, String)> {
+        let (namespace, name) = (runtime.namespace()?, runtime.name_any());
+        if self.datasets.get(&reference(&self.kind, &namespace, &name)).is_none() {
+            return Some(("NoDataset".to_owned(), format!("there is no Dataset \"{name}\" in this namespace")));
+        }
+        let (kind, serving) = self.runtime(&namespace, &name)?;
+        let message = || format!("the {} of this name serves the Dataset: delete one of the two", kind.kind);
+        (serving.uid() != runtime.uid()).then(|| ("DuplicateRuntime".to_owned(), message()))
+    }
+}
+
+/// Gives a status to the runtimes that the controller of Datasets does not reach, for as long as it is polled.
+pub(crate) async fn report_unused_runtimes(context: Arc<Context>) {
+    while context.datasets.has_listed().await {
+        tokio::time::sleep(RETRY).await;
+        for (kind, runtimes) in &context.runtimes {
+            for runtime in runtimes.state() {
+                let Some(why) = context.why_unused(&runtime) else { continue };
+                let conditions = vec![readiness(ConditionStatus::False, 0, why, now())];
+                let status = DatasetStatus { phase: DatasetPhase::NotBound, conditions, ..DatasetStatus::default() };
+                if let Err(error) = context.update_runtime(kind, &runtime, &status, None).await {
+                    tracing::warn!(
+                        name = runtime.name_any(),
+                        error = &error as &dyn std::error::Error,
+                        "cannot update an unused runtime"
+                    );
+                }
+            }
+        }
+    }
+}
