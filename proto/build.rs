@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-/// The protocols of others, by which a Kubernetes node hears of a driver and asks it for volumes.
+/// Third-party protocols: CSI and kubelet plugin registration.
 const OF_KUBELETS: [&str; 2] = ["csi/v1/csi.proto", "kubelet/v1/registration.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -15,7 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.sort();
     files.extend(OF_KUBELETS.map(|file| root.join(file)));
     let descriptors = protox::compile(&files, [root])?;
-    // Who may call what is decided method by method, and a method that nobody decided about fails the build.
+    // Access rules are per method; a method without a rule fails the build.
     let ours = descriptors.file.iter().filter(|file| file.package().starts_with("fluvial."));
     let methods = ours.flat_map(|file| {
         let of_service = |service: &'_ prost_types::ServiceDescriptorProto| {

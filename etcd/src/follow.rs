@@ -1,11 +1,11 @@
-//! ② Keeping the catalog up with etcd: everything once, then a watch from there.
+//! ② Keeps the catalog in sync with etcd: a full read, then a watch.
 //!
-//! One watch for each hub, over all keys of its fleet. When it breaks, it begins again after the last revision that was
-//! applied; when etcd has forgotten what came then, the catalog is filled anew. Progress that etcd reports says that
-//! nothing is missing up to a revision, which counts what others write to the same etcd too.
+//! Each hub has one watch on all keys of its fleet. A broken watch resumes after the last applied revision; if etcd has
+//! compacted that, the catalog is resynced. Progress notifications confirm that nothing is missing up to a revision,
+//! which also counts other clients' writes.
 //!
-//! Invariants: nothing is applied that is older than the catalog, or of another etcd than it was filled from; an etcd
-//! that went back is not followed.
+//! Invariants: nothing older than the catalog, or from a different etcd cluster, is applied; an etcd that was rolled
+//! back is not followed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,15 +27,15 @@ use crate::pb::watch_request::RequestUnion;
 use crate::store::Inner;
 use crate::wire::{Key, decode_audit, header, key_value, revision, signed};
 
-/// How long etcd may take to begin a watch, and to answer when it is asked how far the watch is.
+/// The timeout for starting a watch and for progress requests.
 const SILENCE: Duration = Duration::from_secs(5);
-/// The pause before a watch that broke begins again.
+/// The delay before a broken watch is restarted.
 const AGAIN: Duration = Duration::from_millis(100);
-/// How often a watch is asked how far it is: etcd does not answer while it is busy sending older events.
+/// The interval between progress requests, which etcd ignores while it is sending older events.
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(50);
-/// Requests to the watch that wait to be sent: one to begin it, then one for each question how far it is.
+/// Capacity of the watch's request queue: one create request, then progress requests.
 const REQUESTS: usize = 4;
-/// Keys in a page of the filling, if they fit into one answer.
+/// Keys per page of a resync, if they fit in one response.
 const PAGE: i64 = 1000;
 
 /// A hub that is up.
@@ -46,24 +46,24 @@ pub(crate) struct HubEntry {
     pub address: String,
 }
 
-/// Who leads, as etcd has it.
+/// The leader, as recorded in etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub id: u64,
-    /// When the key was made: the term.
+    /// The key's create revision, which serves as the term.
     pub created: Revision,
     pub lease: i64,
 }
 
-/// What is in etcd beside the data.
+/// The fleet's metadata in etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
-    /// Whose prefix it is.
+    /// The fleet that owns the prefix.
     pub fleet: Option<String>,
     pub compacted: Revision,
     pub hubs: BTreeMap<u64, HubEntry>,
     pub leader: Option<Leader>,
-    /// Where this was read; older events say nothing new.
+    /// The revision at which this was read; older events are ignored.
     pub at: Revision,
 }
 
@@ -105,7 +105,7 @@ pub(crate) async fn run(inner: Arc<Inner>) {
     }
 }
 
-/// Reads what is beside the data, and whose etcd this is.
+/// Reads the metadata and etcd's cluster id.
 async fn read_meta(inner: &Inner) -> Result<(Meta, u64), StoreError> {
     let (key, range_end) = inner.keys.all_meta();
     let answer = inner.range(pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() }).await?;
@@ -131,7 +131,7 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
     let source = inner.source(cluster);
     if inner.replica.source() != source {
         fill(inner, &source).await?;
-        // The watch begins after the filling: what changed meanwhile beside the data is in neither.
+        // The watch starts after the resync, so reread the metadata in case it changed meanwhile.
         (meta, _) = read_meta(inner).await?;
     }
     let (forget, newest) = (meta.compacted, meta.at);
@@ -145,7 +145,7 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
     followed
 }
 
-/// What is said when etcd has less than it had.
+/// The error for an etcd whose revision has decreased.
 pub(crate) fn went_back(from: Revision, to: Revision) -> StoreError {
     let what =
         format!("etcd went back from revision {from} to {to}: restore it with --bump-revision and --mark-compacted");
@@ -175,7 +175,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
                 unanswered.get_or_insert_with(Instant::now);
                 continue;
             }
-            // After a start nobody may ask before this hub is where etcd was.
+            // Request progress here too: after a start there may be no reader to request it.
             () = tokio::time::sleep(ASK_EVERY), if behind => {
                 ask(&requests);
                 unanswered.get_or_insert_with(Instant::now);
@@ -204,7 +204,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
     }
 }
 
-/// Asks how far the watch is; if it has been asked and has not answered, it need not be asked again.
+/// Requests a progress notification, unless requests are already pending.
 pub(crate) fn ask(requests: &mpsc::Sender<pb::WatchRequest>) {
     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
     let _ = requests.try_send(pb::WatchRequest { request_union: Some(request) });
@@ -236,10 +236,10 @@ async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<Begu
     Ok((requests, answers.map_err(refused)?.into_inner()))
 }
 
-/// Puts what a watch says into the catalog.
+/// Applies watch responses to the catalog.
 struct Feed<'a> {
     inner: &'a Inner,
-    /// The last revision of an answer of which more parts follow: it may be cut.
+    /// Events of the last revision of a fragmented response, which may be incomplete.
     pending: Vec<pb::Event>,
 }
 
@@ -301,7 +301,7 @@ impl Feed<'_> {
     }
 }
 
-/// Fills the catalog with all that etcd has, at one revision.
+/// Resyncs the catalog from etcd's state at one revision.
 async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     let started = Instant::now();
     let (mut at, mut count) = (0, 0);
@@ -334,7 +334,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
             count += page.kvs.len();
             filling = put(inner, filling, &page.kvs).await?;
             match page.kvs.last() {
-                // The next key is the one that is longer by a zero.
+                // Appending a zero byte gives the next possible key.
                 Some(last) if page.more => key = Bytes::from([&last.key[..], &[0]].concat()),
                 _ => break,
             }
@@ -346,7 +346,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Puts one page into the filling.
+/// Adds one page to the resync.
 async fn put(inner: &Inner, filling: Filling, page: &[pb::KeyValue]) -> Result<Filling, StoreError> {
     let (mut values, mut trail) = (Vec::new(), Vec::new());
     for kv in page {
@@ -373,7 +373,7 @@ impl Inner {
         self.link.call(self.deadline(), Asked::Read, call).await
     }
 
-    /// A write, or something like it.
+    /// Sends a request that may write.
     pub(crate) async fn write(
         &self,
         request: pb::TxnRequest,

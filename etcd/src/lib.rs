@@ -1,16 +1,21 @@
-//! ② The hub's store over an etcd that is already there.
+//! ② The hub's store on an existing etcd.
 //!
-//! etcd keeps the history: a write is one etcd transaction, a revision is etcd's, a lease says which hubs are up and who
-//! of them leads. Each hub keeps a catalog that follows (`fluvial_raft::replica`), and reads, lists, watches and
-//! answers SQL from it. Reading order: [`settings`] is what a hub is told; [`link`] reaches etcd, as whom, and says
-//! what an error leaves certain; [`wire`] translates; [`follow`] keeps the catalog up; [`read`] makes reads
-//! linearizable; [`presence`] is the lease; [`store`] puts them together.
+//! A write is one etcd transaction, revisions are etcd's, and leases track live hubs and the leader. Each hub keeps a
+//! local catalog in sync (`fluvial_raft::replica`) and serves reads, lists, watches and SQL from it.
 //!
-//! Invariants: a write that etcd may have made is never tried again and never called failed; a linearizable read waits
-//! for what etcd had when it was asked; the catalog is applied in etcd's order, whole revisions at a time.
+//! - [`settings`]: configuration.
+//! - [`link`]: connections, authentication and error classification.
+//! - [`wire`]: key layout and conversions.
+//! - [`follow`]: syncing the catalog.
+//! - [`read`]: linearizable reads.
+//! - [`presence`]: the lease and leader election.
+//! - [`store`]: the store built from these.
 //!
-//! Deliberately absent: forgetting etcd's history, which is also that of others who use it (`--auto-compaction-*`),
-//! and etcd's own members, users and alarms.
+//! Invariants: a write that etcd may have applied is never retried or reported as failed; a linearizable read waits for
+//! etcd's revision at the time of the request; whole revisions are applied in etcd's order.
+//!
+//! Deliberately absent: compacting etcd's history, which other clients share (`--auto-compaction-*`), and managing
+//! etcd's members, users and alarms.
 
 mod follow;
 mod link;

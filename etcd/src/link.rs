@@ -1,9 +1,9 @@
-//! ② Reaching etcd: one member at a time, the next one when it fails, and what an error leaves certain.
+//! ② The etcd connection: one member at a time, with failover and error classification.
 //!
-//! Reads and writes and the watch go to the same member, so that what the watch waits for is near. Where etcd asks for
-//! a user, a token is got with each connection and again when it is refused.
+//! Reads, writes and the watch use the same member, to keep watch lag low. If etcd requires authentication, a token is
+//! fetched for each connection and again when it is rejected.
 //!
-//! Invariants: every call has a deadline; a write is sent a second time only if it was certainly not made.
+//! Invariants: every call has a deadline; a write is resent only if it was certainly not applied.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -28,20 +28,20 @@ use crate::settings::{Settings, SettingsError, Target};
 
 /// How long a connection may take to be made, TLS included.
 const CONNECT: Duration = Duration::from_secs(2);
-/// How long a member may take to answer a read before the next one is asked: an election of etcd and some.
+/// The read timeout before trying the next member: somewhat longer than an etcd election.
 const READ: Duration = Duration::from_secs(3);
-/// The pause before what certainly was not done is tried again.
+/// The delay before retrying a call that certainly had no effect.
 const PAUSE: Duration = Duration::from_millis(50);
-/// etcd cuts clients that ping more often than every 5 s.
+/// etcd disconnects clients that ping more often than every 5 s.
 const PING_EVERY: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest answer: a page of the catalog's filling is made smaller until it fits, and a watch comes in parts of
-/// etcd's largest request, 1.5 MiB by default and seldom more than 10.
+/// The maximum response size. Resync pages shrink until they fit. Watch responses are fragmented at etcd's request
+/// limit, which is 1.5 MiB by default and rarely above 10.
 pub(crate) const MAX_ANSWER: usize = 16 << 20;
-/// What etcd takes in one request unless it is told otherwise (`--max-request-bytes`, `--max-txn-ops`).
+/// etcd's default request limits (`--max-request-bytes`, `--max-txn-ops`).
 const REQUEST_BYTES: usize = 1536 << 10;
 const REQUEST_OPS: usize = 128;
-/// How long to wait before asking an etcd again that refuses: an administrator has to do something.
+/// The retry delay after a refusal that needs an administrator's action.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
 
 /// A connection to one member.
@@ -64,44 +64,44 @@ impl Current {
 }
 
 struct State {
-    /// The member that is asked.
+    /// The index of the current member.
     at: usize,
     /// Connections are numbered, so that the failure of an old one does not end its successor.
     number: u64,
     current: Option<Current>,
 }
 
-/// The way to etcd.
+/// The etcd client.
 pub(crate) struct Link {
     settings: Settings,
     targets: Vec<Target>,
     state: Mutex<State>,
 }
 
-/// What a failed call leaves certain.
+/// What is known about the outcome of a failed call.
 #[derive(Debug)]
 enum Fault {
-    /// Certainly not done, and another member may do it.
+    /// Not applied; can be retried on another member.
     NotDone(String),
-    /// It may have been done.
+    /// Possibly applied.
     Unknown(String),
-    /// Certainly not done, because the token is no longer good.
+    /// Not applied, because the auth token is no longer valid.
     Token(String),
-    /// Certainly not done, and not to be done by asking again.
+    /// Not applied, and retrying will not help.
     Refused(StoreError),
 }
 
-/// What is asked.
+/// The kind of request, which determines how it can be retried.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Asked {
-    /// May be asked of as many members as it takes.
+    /// Safe to retry on any member.
     Read,
-    /// So many compares or writes, so many bytes.
+    /// A write, with its number of operations and its size.
     Write { ops: usize, bytes: usize },
 }
 
 impl Link {
-    /// A link that begins with one of the members, another for each hub.
+    /// Creates a client. The hub's id selects the first member, to spread the load.
     pub fn new(settings: Settings, hub: u64) -> Result<Self, SettingsError> {
         let targets = settings.targets()?;
         settings.tls()?;
@@ -143,7 +143,7 @@ impl Link {
             timeout_at(deadline.min(Instant::now() + READ), client.authenticate(request)).await.map_err(late)?;
         let token = match answer {
             Ok(answer) => answer.into_inner().token,
-            // An etcd that asks nobody who he is has no tokens.
+            // An etcd without authentication issues no tokens.
             Err(status) if status.message().contains("authentication is not enabled") => return Ok(None),
             Err(status) => {
                 return Err(match fault(&status, Asked::Read) {
@@ -158,7 +158,7 @@ impl Link {
         Ok(Some(token))
     }
 
-    /// Leaves a connection; `next` says whether for the next member's.
+    /// Drops a connection, and moves to the next member if `next` is true.
     async fn leave(&self, number: u64, next: bool) {
         let mut state = self.state.lock().await;
         if state.current.as_ref().is_some_and(|current| current.number == number) {
@@ -169,17 +169,17 @@ impl Link {
         }
     }
 
-    /// The connection that has failed its user, such as a watch that went silent.
+    /// Reports a failed connection, for example after a watch went silent.
     pub async fn failed(&self, current: &Current) {
         self.leave(current.number, true).await;
     }
 
-    /// A connection, for what is longer than a call.
+    /// A connection for a long-lived stream.
     pub async fn connection(&self, deadline: Instant) -> Result<Current, StoreError> {
         self.call(deadline, Asked::Read, |current| async move { Ok(current) }).await
     }
 
-    /// Makes `call` until it is done, or until going on would be wrong or late.
+    /// Retries `call` until it succeeds, a retry would be unsafe, or the deadline passes.
     pub async fn call<T, F, Fut>(&self, deadline: Instant, asked: Asked, call: F) -> Result<T, StoreError>
     where
         F: Fn(Current) -> Fut,
@@ -220,12 +220,12 @@ impl Link {
     }
 }
 
-/// A channel that connects when it is first used, and again.
+/// A channel that connects lazily and reconnects.
 fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, tonic::transport::Error> {
     let scheme = if target.tls { "https" } else { "http" };
     let authority = target.authority();
-    // The connector below makes the TLS connection itself, but etcd must hear that it is one: it asks who the caller's
-    // certificate names only then.
+    // The connector below does TLS itself, but requests must still say `https`: only then does etcd take the user from
+    // the client certificate.
     let mut endpoint = Endpoint::from_shared(format!("http://{authority}"))?
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_TIMEOUT)
@@ -262,7 +262,7 @@ async fn limited<T>(connecting: impl Future<Output = std::io::Result<T>>) -> std
     tokio::time::timeout(CONNECT, connecting).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
 }
 
-/// What etcd's answer leaves certain. Its errors are told apart by their texts, as its own client does.
+/// Classifies an etcd error by its message, as etcd's own client does.
 fn fault(status: &Status, asked: Asked) -> Fault {
     let message = status.message();
     let says = |text: &str| message.contains(text);
@@ -296,7 +296,7 @@ fn fault(status: &Status, asked: Asked) -> Fault {
             let reason = format!("etcd refuses: {message}");
             Fault::Refused(StoreError::Unavailable { reason, retry_after: REFUSED_RETRY })
         }
-        // Among them "database space exceeded": etcd may say so of a write that it has made.
+        // This includes "database space exceeded", which etcd can return for a write it has applied.
         _ => Fault::Unknown(message.to_owned()),
     }
 }
@@ -308,7 +308,7 @@ mod tests {
     const WRITE: Asked = Asked::Write { ops: 200, bytes: 2_000_000 };
 
     #[test]
-    fn only_what_was_certainly_not_done_is_called_so() {
+    fn only_definite_failures_are_classified_as_not_applied() {
         let fault = |code, message: &str| fault(&Status::new(code, message), WRITE);
         for (code, message) in [
             (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure"),

@@ -1,11 +1,11 @@
-//! ② The lease of a hub: that it is up, and that it leads.
+//! ② A hub's lease: liveness and leader election.
 //!
-//! A hub keeps one lease alive and hangs its entry on it, and, if nobody leads, the leader's key. A hub that dies is
-//! gone, and its lead with it, when the lease runs out; one that is told to stop gives it back. The term is the
-//! revision at which the leader's key was made, so that it grows with every election.
+//! A hub keeps one lease alive and attaches its member entry to it, plus the leader key if there is no leader. Both
+//! disappear when a dead hub's lease expires, or when a stopping hub revokes it. The term is the leader key's create
+//! revision, so it increases with every election.
 //!
-//! Invariants: a hub calls itself leader only while its own clock says that the lease cannot have run out. That is no
-//! proof (a process may be stopped between looking and acting): what a leader writes compares, as with any store.
+//! Invariant: a hub considers itself leader only while, by its own clock, the lease cannot have expired. A process can
+//! still be paused between checking and acting, so a leader's writes are conditional, as with any store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +21,17 @@ use crate::pb;
 use crate::store::Inner;
 use crate::wire::{absent, delete, put, unchanged};
 
-/// How long a hub is up without a sign of life: an election of etcd (1 to 2 s) and some.
+/// The lease's TTL, comfortably longer than an etcd election (1 to 2 s).
 const LEASE: Duration = Duration::from_secs(5);
-/// How often it gives one.
+/// The keep-alive interval.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
-/// How long one may take to be confirmed.
+/// The keep-alive timeout.
 const KEEP_WITHIN: Duration = Duration::from_millis(1500);
-/// A hub stops leading so long before its lease may run out.
+/// A leader steps down this long before its lease can expire.
 const MARGIN: Duration = Duration::from_secs(1);
 /// The pause before a lease is asked for again.
 const AGAIN: Duration = Duration::from_millis(200);
-/// How long giving back may take when the hub stops.
+/// The timeout for revoking the lease at shutdown.
 const GIVE_BACK: Duration = Duration::from_secs(2);
 
 /// Keeps this hub's lease until told to stop.
@@ -58,7 +58,7 @@ async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreErro
             let mut client = pb::lease_client::LeaseClient::new(current.channel.clone());
             client.lease_revoke(current.request(request)).await
         };
-        // If it is not given back it runs out.
+        // If revoking fails, the lease expires anyway.
         let _ = inner.link.call(Instant::now() + GIVE_BACK, Asked::Read, call).await;
     }
     held
@@ -87,7 +87,7 @@ async fn keep(
             changed = meta.changed() => if changed.is_err() { return Ok(()) },
             _ = tick.tick() => {
                 let asked_at = Instant::now();
-                // Waiting beyond the lease would be leading beyond it.
+                // Do not wait past the lease's expiry, or this hub would stay leader without one.
                 match keep_alive(inner, lease, (asked_at + KEEP_WITHIN).min(*good_until)).await {
                     Ok(true) => *good_until = asked_at + LEASE - MARGIN,
                     Ok(false) => return Err(StoreError::unavailable("etcd has ended the lease")),
@@ -105,11 +105,11 @@ async fn grant(inner: &Inner) -> Result<i64, StoreError> {
         let mut client = pb::lease_client::LeaseClient::new(current.channel.clone());
         client.lease_grant(current.request(request)).await
     };
-    // A lease that was granted without this hub hearing of it runs out: asking again does no harm.
+    // Safe to retry: a lease whose grant response was lost simply expires.
     Ok(inner.link.call(inner.deadline(), Asked::Read, call).await?.into_inner().id)
 }
 
-/// Whether the lease is still good.
+/// Renews the lease, and returns whether it is still valid.
 async fn keep_alive(inner: &Inner, lease: i64, deadline: Instant) -> Result<bool, StoreError> {
     let call = |current: Current| async move {
         let mut client = pb::lease_client::LeaseClient::new(current.channel.clone());
@@ -120,7 +120,7 @@ async fn keep_alive(inner: &Inner, lease: i64, deadline: Instant) -> Result<bool
     Ok(answer.is_some_and(|answer| answer.ttl > 0))
 }
 
-/// Says that this hub is up.
+/// Writes this hub's member entry.
 async fn register(inner: &Inner, lease: i64, deadline: Instant) -> Result<(), StoreError> {
     let entry = HubEntry { id: inner.id, address: inner.address.clone() };
     let value = serde_json::to_vec(&entry).map_err(StoreError::storage)?;
@@ -137,10 +137,10 @@ async fn register(inner: &Inner, lease: i64, deadline: Instant) -> Result<(), St
 async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: Instant) -> Result<(), StoreError> {
     let key = inner.keys.meta("leader");
     let (compare, success) = match leader {
-        // Only one process at a time has this hub's folder: that other one is dead.
+        // We hold the data directory's lock, so this hub's previous process is dead.
         Some(old) if old.id == inner.id && old.lease != lease => (unchanged(key.clone(), old.created), delete(key)),
         Some(_) => return Ok(()),
-        // The watch has not said yet that somebody, or nobody, leads.
+        // The watch has not caught up, so there may be a leader we do not know of.
         None if !*inner.caught_up.borrow() => return Ok(()),
         None if inner.yields_until.borrow().is_some_and(|until| Instant::now() < until) => return Ok(()),
         None => (absent(key.clone()), put(key, inner.id.to_string(), lease)),
@@ -153,7 +153,7 @@ async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: I
     inner.write(request, deadline).await.map(|_| ())
 }
 
-/// Tells this hub who leads; itself only while it holds `lease`.
+/// Publishes the leadership locally. This hub counts as leader only while it holds `lease`.
 fn publish(inner: &Inner, lease: Option<i64>) {
     let leader = inner.meta.borrow().leader;
     let now = Leadership {

@@ -1,10 +1,9 @@
-//! ② Linearizable reads: asking etcd at which revision it is, and waiting until the catalog is there.
+//! ② Linearizable reads: get etcd's revision, then wait for the catalog to reach it.
 //!
-//! All reads that wait while one question is under way share the next. Where others write to the same etcd, no event
-//! of this fleet may come up to that revision: then the watch is asked how far it is.
+//! Reads that arrive during one request share the next. In a shared etcd this fleet may have no event at that revision;
+//! the watch is then asked for a progress notification.
 //!
-//! Invariants: the question is asked after the last of the reads that share it has begun; etcd answers it from a
-//! majority.
+//! Invariants: the request starts after all the reads that share it; etcd confirms it with a quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +20,15 @@ use crate::wire::{header, revision};
 
 /// Reads that wait; when it is full, callers wait. Four times the 1,024 readers of a large fleet.
 const QUEUE: usize = 4096;
-/// How long events of this fleet are waited for before the watch is asked how far it is: longer than they take from
-/// etcd on the same network.
+/// How long to wait for events before requesting progress: longer than their latency on a local network.
 const EVENTS_WITHIN: Duration = Duration::from_millis(3);
 
-/// A read that waits for what etcd has.
+/// A read waiting for etcd's revision.
 pub(crate) struct Waiting {
     answer: oneshot::Sender<Result<Revision, String>>,
 }
 
-/// Where reads wait.
+/// The queue of waiting reads.
 pub(crate) type Reads = mpsc::Sender<Waiting>;
 
 pub(crate) fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
@@ -83,13 +81,13 @@ pub(crate) async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
     while queue.recv_many(&mut waiting, QUEUE).await > 0 {
         let newest = newest(&inner).await.map_err(|error| error.to_string());
         for read in waiting.drain(..) {
-            // A reader that gave up does not mind.
+            // The reader may have stopped waiting.
             let _ = read.answer.send(newest.clone());
         }
     }
 }
 
-/// The revision that etcd has, as a majority of its members confirms.
+/// etcd's current revision, confirmed by a quorum.
 pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
     let key = inner.keys.meta("fleet");
     let answer = inner.range(pb::RangeRequest { key, keys_only: true, ..pb::RangeRequest::default() }).await?;

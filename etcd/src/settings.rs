@@ -1,6 +1,6 @@
-//! ② Which etcd, as whom, and where in it.
+//! ② etcd endpoints, credentials and key prefix.
 //!
-//! Invariant: a password is never shown; files are read when a connection is made, so that renewed ones are used.
+//! Invariants: the password is never printed; files are read on each connection, so renewed certificates are picked up.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,21 +10,21 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use secrecy::SecretString;
 
-/// Where a fleet's keys are unless it is told otherwise.
+/// The default key prefix.
 pub const DEFAULT_PREFIX: &str = "/fluvial/";
 
-/// What a hub is told about its etcd.
+/// A hub's etcd configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// `http://HOST:PORT` or `https://HOST:PORT` of some or all members.
     pub endpoints: Vec<String>,
-    /// Who vouches for the members: PEM. Needed for `https`.
+    /// The CA certificate of the members, in PEM. Required for `https`.
     pub ca: Option<PathBuf>,
     /// This hub's certificate and key: PEM. Both or none.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// Name and password, where etcd asks for them.
+    /// User name and password, if etcd requires authentication.
     pub user: Option<(String, SecretString)>,
-    /// What all keys of this fleet begin with.
+    /// The prefix of all this fleet's keys.
     pub prefix: String,
 }
 
@@ -89,7 +89,7 @@ impl Target {
 }
 
 impl Settings {
-    /// The members to dial, once everything is known to make sense.
+    /// Validates the settings and returns the members to connect to.
     pub(crate) fn targets(&self) -> Result<Vec<Target>, SettingsError> {
         if !(self.prefix.starts_with('/') && self.prefix.ends_with('/')) {
             return Err(SettingsError::Prefix { prefix: self.prefix.clone() });
@@ -104,7 +104,7 @@ impl Settings {
         Ok(targets)
     }
 
-    /// How TLS is spoken to members, if it is.
+    /// The TLS configuration, if TLS is used.
     pub(crate) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, SettingsError> {
         let Some(ca) = &self.ca else { return Ok(None) };
         let mut roots = RootCertStore::empty();

@@ -1,4 +1,4 @@
-//! ② A hub's store over etcd: opens its parts, keeps its tasks, and is the [`Store`].
+//! ② The etcd-backed store: opens its components, runs its tasks and implements [`Store`].
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,7 +26,7 @@ use crate::wire::{Keys, absent, delete, first_failed, header, key_value, put, re
 /// How many changes of history a hub keeps in its catalog: as many revisions as a hub over Raft keeps.
 const HISTORY: usize = 100_000;
 
-/// What a hub is told at its start.
+/// The store's startup configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub settings: Settings,
@@ -36,7 +36,7 @@ pub struct Config {
     pub address: String,
     /// The fleet's id: a prefix that holds another fleet is refused.
     pub fleet: String,
-    /// Whether this hub begins the fleet, and may take a prefix that holds none.
+    /// Whether this hub creates the fleet, and may claim an unused prefix.
     pub first: bool,
     /// Where the catalog is kept; created if absent.
     pub data_dir: PathBuf,
@@ -61,7 +61,7 @@ pub enum OpenError {
     Missing { prefix: String },
 }
 
-/// What the parts share.
+/// State shared by the store's components.
 pub(crate) struct Inner {
     pub link: Link,
     pub keys: Keys,
@@ -73,29 +73,29 @@ pub(crate) struct Inner {
     pub leadership: watch::Sender<Leadership>,
     /// Whether the catalog is at least as new as before the last stop.
     pub caught_up: watch::Sender<bool>,
-    /// The running watch, to ask it how far it is.
+    /// The running watch's request channel, for progress requests.
     pub progress: watch::Sender<Option<mpsc::Sender<pb::WatchRequest>>>,
-    /// Changes when the watch is asked how far it is.
+    /// Notified on each progress request.
     pub asked: watch::Sender<()>,
-    /// Until when this hub leaves the lead to others.
+    /// This hub does not campaign until this time.
     pub yields_until: watch::Sender<Option<Instant>>,
     pub reads: Reads,
     request: Duration,
 }
 
 impl Inner {
-    /// When a call that begins now is given up.
+    /// The deadline of a call that starts now.
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.request
     }
 
-    /// Names the history of this fleet in the etcd whose id this is.
+    /// Identifies this fleet's history in the given etcd cluster.
     pub fn source(&self, cluster: u64) -> String {
         format!("etcd {cluster:x} {}", self.keys.prefix())
     }
 }
 
-/// A hub's store over etcd; clones share it. Call [`EtcdStore::shutdown`] before the last one goes.
+/// The etcd-backed store; clones share it. Call [`EtcdStore::shutdown`] before dropping the last clone.
 #[derive(Clone)]
 pub struct EtcdStore {
     inner: Arc<Inner>,
@@ -105,11 +105,11 @@ pub struct EtcdStore {
 }
 
 impl EtcdStore {
-    /// Opens the catalog, reaches etcd, checks whose prefix it is, and begins to follow.
+    /// Opens the catalog, connects to etcd, checks who owns the prefix and starts syncing.
     ///
     /// # Errors
-    /// Settings that make no sense, a catalog in use or damaged, an etcd that does not answer, refuses, or holds
-    /// another fleet.
+    /// If the settings are invalid, the catalog is in use or corrupt, or etcd is unreachable, refuses access or holds
+    /// another fleet under the prefix.
     pub async fn open(config: Config) -> Result<Self, OpenError> {
         let link = Link::new(config.settings.clone(), config.id)?;
         let dir = config.data_dir.clone();
@@ -143,7 +143,7 @@ impl EtcdStore {
         Ok(Self { inner, cancel, tasks: Arc::new(Mutex::new(tasks)), presence: Arc::new(Mutex::new(Some(presence))) })
     }
 
-    /// The hubs that are up, as this one knows. None has a vote of its own, for etcd votes: each counts as a voter.
+    /// The live hubs known to this one. All are listed as voters, although etcd does the voting.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         let meta = self.inner.meta.borrow();
@@ -157,7 +157,7 @@ impl EtcdStore {
         meta.hubs.values().map(member).collect()
     }
 
-    /// Removes a hub for good: it takes no place again, and if it leads it no longer does.
+    /// Removes a hub permanently: it loses any leadership and cannot register again.
     ///
     /// # Errors
     /// If etcd does not answer.
@@ -189,32 +189,32 @@ impl EtcdStore {
         self.inner.replica.path()
     }
 
-    /// Grows when the catalog's file was replaced: reopen what was opened before.
+    /// Increases when the catalog file is replaced; existing connections must then be reopened.
     #[must_use]
     pub fn catalog_generation(&self) -> u64 {
         self.inner.replica.generation()
     }
 
-    /// Why this hub can follow no more, to wait for.
+    /// Subscribes to the failure state.
     #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.inner.replica.failures()
     }
 
-    /// Whether the disk has answered everything that was asked of it.
+    /// Whether no disk write is in progress.
     #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         self.inner.replica.disk_is_idle()
     }
 
-    /// Lets another hub lead, if this one does and there is another. Whether that is so within `within`.
+    /// Transfers leadership to another hub, if there is one. Returns whether it finished in time or was unnecessary.
     pub async fn hand_over(&self, within: Duration) -> bool {
         let inner = &self.inner;
         let alone = inner.meta.borrow().hubs.keys().all(|id| *id == inner.id);
         let Some(own) = inner.meta.borrow().leader.filter(|leader| leader.id == inner.id && !alone) else {
             return true;
         };
-        // The others see the key go; this one waits for them.
+        // The others campaign when the leader key disappears; this hub holds back.
         let until = Instant::now() + within;
         inner.yields_until.send_replace(Some(until));
         let key = inner.keys.meta("leader");
@@ -233,7 +233,7 @@ impl EtcdStore {
         taken
     }
 
-    /// Gives back the lease and stops.
+    /// Revokes the lease and stops.
     pub async fn shutdown(&self) {
         self.cancel.cancel();
         let presence = self.presence.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -247,7 +247,7 @@ impl EtcdStore {
         self.inner.replica.close();
     }
 
-    /// Stale is not older than before a restart: waits until the catalog is where etcd was at the start.
+    /// Waits for the initial catch-up with etcd, so that stale reads never go backwards across a restart.
     async fn caught_up(&self) -> Result<(), StoreError> {
         let mut caught_up = self.inner.caught_up.subscribe();
         if *caught_up.borrow() {
@@ -260,7 +260,7 @@ impl EtcdStore {
     }
 }
 
-/// Checks whose prefix it is, and takes it for a new fleet.
+/// Checks who owns the prefix, and claims it for a new fleet.
 async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
     let key = inner.keys.meta("fleet");
     let prefix = inner.keys.prefix().to_owned();
@@ -281,7 +281,7 @@ async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
             failure: Vec::new(),
         };
         match inner.write(request, inner.deadline()).await {
-            // Looking again tells what became of it, and of another's that came first.
+            // Reading again shows whether this claim or a competing one succeeded.
             Ok(_) | Err(StoreError::UnknownOutcome { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -296,7 +296,7 @@ impl EtcdStore {
         let key = failed.key().to_owned();
         let request = pb::RangeRequest { key: self.inner.keys.data(&key), revision: at, ..pb::RangeRequest::default() };
         let found = match self.inner.range(request.clone()).await {
-            // Forgotten meanwhile: what is there now.
+            // Compacted meanwhile: read the current value.
             Err(StoreError::Compacted { .. }) => self.inner.range(pb::RangeRequest { revision: 0, ..request }).await?,
             found => found?,
         };
@@ -322,7 +322,7 @@ impl Store for EtcdStore {
             Consistency::Stale => self.caught_up().await?,
         }
         if request.revision.is_some_and(|revision| revision > self.revision()) {
-            // This hub may only be behind.
+            // This hub may just be lagging.
             self.barrier().await?;
         }
         self.inner.replica.list(request).await
@@ -356,7 +356,8 @@ impl Store for EtcdStore {
         self.inner.replica.watch(prefix, after).await
     }
 
-    /// Has every hub forget the history before `up_to`. etcd's own is not touched: others may need it.
+    /// Makes every hub compact its history before `up_to`. etcd's own history is left alone, since other clients may
+    /// need it.
     async fn compact(&self, up_to: Revision) -> Result<(), StoreError> {
         let key = self.inner.keys.meta("compacted");
         loop {

@@ -1,16 +1,16 @@
-//! ② Between the model's words and etcd's: keys, values, transactions.
+//! ② The key layout in etcd, and conversions of values and transactions.
 //!
 //! | key in etcd | content |
 //! |---|---|
 //! | PREFIX`data`KEY | the value of KEY |
-//! | PREFIX`audit/NUMBER` | what the audit trail says of one transaction, written by it; the order is that of revisions |
-//! | PREFIX`meta/fleet` | whose prefix this is: the fleet's id |
-//! | PREFIX`meta/compacted` | the revision before which hubs forget history |
-//! | PREFIX`meta/hubs/ID` | a hub that is up, under its lease |
-//! | PREFIX`meta/removed/ID` | a hub that was removed, and takes no place again |
-//! | PREFIX`meta/leader` | the hub that leads, under its lease |
+//! | PREFIX`audit/NUMBER` | one transaction's audit entries, written by it; ordered by revision |
+//! | PREFIX`meta/fleet` | the id of the fleet that owns the prefix |
+//! | PREFIX`meta/compacted` | the revision before which hubs compact their history |
+//! | PREFIX`meta/hubs/ID` | a live hub, under its lease |
+//! | PREFIX`meta/removed/ID` | a removed hub, which cannot register again |
+//! | PREFIX`meta/leader` | the leader, under its lease |
 //!
-//! Invariant: what a transaction compares and writes is what the model says, whatever etcd makes of a missing key.
+//! Invariant: transactions keep the model's semantics, even where etcd treats missing keys differently.
 
 use bytes::Bytes;
 use fluvial_model::audit;
@@ -29,7 +29,7 @@ pub(crate) struct Keys {
     data: String,
 }
 
-/// A key below the prefix, by what it is for.
+/// A parsed key below the prefix.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Key<'a> {
     Data(&'a str),
@@ -38,7 +38,7 @@ pub(crate) enum Key<'a> {
     Compacted,
     Hub(u64),
     Leader,
-    /// Of a newer version.
+    /// Written by a newer version.
     Other,
 }
 
@@ -72,7 +72,7 @@ impl Keys {
         range(&self.prefix)
     }
 
-    /// The range of what is not data.
+    /// The range of the metadata.
     pub fn all_meta(&self) -> (Bytes, Bytes) {
         range(&format!("{}meta/", self.prefix))
     }
@@ -82,7 +82,7 @@ impl Keys {
         range(&self.data)
     }
 
-    /// What a key of this fleet is for.
+    /// Parses a key of this fleet.
     pub fn read<'a>(&self, key: &'a [u8]) -> Result<Key<'a>, StoreError> {
         let damaged = || StoreError::Corrupt { what: format!("the key {:?} in etcd", String::from_utf8_lossy(key)) };
         let text = std::str::from_utf8(key).map_err(|_| damaged())?;
@@ -109,7 +109,8 @@ impl Keys {
         range(&format!("{}audit/", self.prefix))
     }
 
-    /// `txn` as etcd makes it; what it says to the audit trail is kept under `number`, which was never used. If a compare fails, the answer says of each compared key when it was last written.
+    /// Converts `txn` for etcd, storing its audit entries under the unused `number`. If a comparison fails, the
+    /// response has the mod revision of each compared key.
     pub fn txn(&self, txn: &Txn, number: u128) -> pb::TxnRequest {
         let mut compare = Vec::with_capacity(txn.compares.len());
         let mut failure = Vec::with_capacity(txn.compares.len());
@@ -120,7 +121,7 @@ impl Keys {
                 Compare::UnchangedSince { revision, .. } => {
                     compare.push(unchanged(key.clone(), *revision));
                     if revision.0 == 0 {
-                        // To etcd a missing key was last written at 0.
+                        // etcd gives a missing key the mod revision 0.
                         compare.push(present(key.clone()));
                     }
                 }
@@ -133,7 +134,7 @@ impl Keys {
             success.push(put(key.into(), encode_audit(txn.audit.clone()), 0));
         }
         if success.is_empty() {
-            // Without a read in it etcd would answer from what this member has.
+            // Without a read in the transaction, etcd would answer from this member's local state.
             success.push(pb::RequestOp { request: Some(RequestOp::RequestRange(keys_only(self.meta("fleet")))) });
         }
         pb::TxnRequest { compare, success, failure }
@@ -169,7 +170,7 @@ fn present(key: Bytes) -> pb::Compare {
     compare(key, CompareResult::Greater, CompareTarget::Create, TargetUnion::CreateRevision(0))
 }
 
-/// The key was last written at `revision`; at 0, it was never.
+/// The key's mod revision is `revision`; 0 means that it does not exist.
 pub(crate) fn unchanged(key: Bytes, revision: Revision) -> pb::Compare {
     compare(key, CompareResult::Equal, CompareTarget::Mod, TargetUnion::ModRevision(signed(revision)))
 }
@@ -182,7 +183,7 @@ pub(crate) fn delete(key: Bytes) -> pb::RequestOp {
     pb::RequestOp { request: Some(RequestOp::RequestDeleteRange(pb::DeleteRangeRequest { key })) }
 }
 
-/// Which of `compares` failed first, by what etcd said of their keys when it refused the transaction.
+/// Finds the first failed comparison from the responses of a refused transaction.
 pub(crate) fn first_failed<'a>(compares: &'a [Compare], responses: &[pb::ResponseOp]) -> Option<&'a Compare> {
     let written = |response: &pb::ResponseOp| match &response.response {
         Some(pb::response_op::Response::ResponseRange(range)) => range.kvs.first().map(|kv| revision(kv.mod_revision)),
@@ -191,12 +192,12 @@ pub(crate) fn first_failed<'a>(compares: &'a [Compare], responses: &[pb::Respons
     compares.iter().zip(responses).find(|(compare, response)| !compare.holds(written(response))).map(|(first, _)| first)
 }
 
-/// What a transaction says to the audit trail, in the log's own format.
+/// Encodes a transaction's audit entries in the Raft log's format.
 fn encode_audit(audit: Vec<audit::Entry>) -> Vec<u8> {
     fluvial_proto::v1::Txn::from(Txn { audit, ..Txn::default() }).encode_to_vec()
 }
 
-/// The same, read back.
+/// Decodes a transaction's audit entries.
 pub(crate) fn decode_audit(bytes: &[u8]) -> Result<Vec<audit::Entry>, StoreError> {
     let damaged = |_| StoreError::Corrupt { what: "a record of the audit trail in etcd".into() };
     fluvial_proto::v1::Txn::decode(bytes).map(|txn| Txn::from(txn).audit).map_err(damaged)
@@ -221,7 +222,7 @@ pub(crate) fn signed(revision: Revision) -> i64 {
     i64::try_from(revision.0).unwrap_or(i64::MAX)
 }
 
-/// What is missing in an answer that has no header.
+/// Returns a response's header, or an error if it has none.
 pub(crate) fn header(header: Option<pb::ResponseHeader>) -> Result<pb::ResponseHeader, StoreError> {
     header.ok_or_else(|| StoreError::unavailable("etcd's answer does not say at which revision it was made"))
 }
@@ -231,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_found_again_and_those_of_others_are_not() {
+    fn own_keys_round_trip_and_foreign_keys_are_rejected() {
         let keys = Keys::new("/fluvial/");
         assert_eq!(keys.read(&keys.data("/registry/a")).unwrap(), Key::Data("/registry/a"));
         assert_eq!(keys.read(&keys.data("ü")).unwrap(), Key::Data("ü"));

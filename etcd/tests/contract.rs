@@ -11,7 +11,7 @@ use fluvial_raft::StoreError;
 use fluvial_raft::contract::{self, Numbering};
 use fluvial_tests::etcd::{Etcd, USER};
 
-/// The suite counts revisions: the hub's own lease must have done its writing before.
+/// The suite counts revisions, so the hub's lease writes must finish first.
 async fn keeps_the_contract(store: EtcdStore) {
     led_by(&store, 1).await;
     contract::run(&store).await;
@@ -19,13 +19,13 @@ async fn keeps_the_contract(store: EtcdStore) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_over_one_member_keeps_the_contract() {
+async fn the_contract_suite_passes_on_one_member() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     keeps_the_contract(open(&etcd, 1, dir.path()).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_keeps_the_contract_over_tls_with_client_certificates() {
+async fn the_contract_suite_passes_with_mutual_tls() {
     let (etcd, dir) = (Etcd::start(3, true), tempfile::tempdir().unwrap());
     let nobody = Settings { identity: None, ..settings(&etcd) };
     etcd.wait();
@@ -40,7 +40,7 @@ fn common_with(settings: Settings, dir: &std::path::Path, seconds: u64) -> fluvi
     config
 }
 
-/// Makes users and has etcd ask for one.
+/// Creates users and enables authentication.
 fn ask_for_users(etcd: &Etcd) {
     etcd.wait();
     for arguments in [
@@ -59,7 +59,7 @@ fn ask_for_users(etcd: &Etcd) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_keeps_the_contract_as_a_user_with_its_prefix_alone() {
+async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
     let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     ask_for_users(&etcd);
     let user = |name: &str, password: &str| Settings {
@@ -71,7 +71,7 @@ async fn a_hub_keeps_the_contract_as_a_user_with_its_prefix_alone() {
         (user("stranger", "stranger-password"), "permission denied"),
         (settings(&etcd), "user name is empty"),
     ] {
-        // On a busy machine etcd may take longer than is waited here to say so.
+        // On a busy machine the request may time out before etcd refuses it.
         let mut text = String::new();
         for _ in 0..10 {
             let error = EtcdStore::open(common_with(wrong.clone(), dir.path(), 3)).await.err().unwrap();
@@ -85,7 +85,7 @@ async fn a_hub_keeps_the_contract_as_a_user_with_its_prefix_alone() {
     let store = EtcdStore::open(common_with(user("hub", "hub-password"), dir.path(), 20)).await.unwrap();
     led_by(&store, 1).await;
     contract::run(&store).await;
-    // An etcd that starts again knows no token of before.
+    // Restarting etcd invalidates its tokens.
     etcd.kill(0);
     etcd.run(0);
     assert_eq!(common::value(&store, "after").await, None);
@@ -95,7 +95,7 @@ async fn a_hub_keeps_the_contract_as_a_user_with_its_prefix_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_keeps_the_contract_as_the_user_that_its_certificate_names() {
+async fn the_contract_suite_passes_with_certificate_authentication() {
     let (etcd, dir) = (Etcd::start(1, true), tempfile::tempdir().unwrap());
     etcd.wait();
     for arguments in ["user add root:root-password", "user grant-role root root"] {
@@ -111,7 +111,7 @@ async fn a_hub_keeps_the_contract_as_the_user_that_its_certificate_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_second_hub_keeps_the_contract_while_others_write_to_the_same_etcd() {
+async fn the_contract_suite_passes_on_a_second_hub_in_a_shared_etcd() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let first = open(&etcd, 1, dir.path()).await;
     let second = open(&etcd, 2, dir.path()).await;

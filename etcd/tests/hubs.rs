@@ -1,4 +1,4 @@
-//! Several hubs over one etcd: who is up, who leads, and what they see when etcd or one of them fails.
+//! Several hubs on one etcd: liveness, leader election, and failures of etcd or a hub.
 
 mod common;
 
@@ -13,7 +13,7 @@ use fluvial_tests::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_the_hubs_leads_and_another_when_it_goes() {
+async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let one = open(&etcd, 1, dir.path()).await;
     let term = led_by(&one, 1).await;
@@ -26,13 +26,13 @@ async fn one_of_the_hubs_leads_and_another_when_it_goes() {
         if members == [(1, true), (2, false)] { Ok(()) } else { Err(members) }
     })
     .await;
-    // One that was removed does not come back, whatever its process does.
+    // A removed hub does not return, even if its process keeps running.
     one.remove_member(3).await.unwrap();
     let three = open(&etcd, 3, dir.path()).await;
     assert_eq!(value(&three, "any").await, None);
     three.shutdown().await;
     assert!(one.members().iter().all(|member| member.id != 3));
-    // It hands over and stays.
+    // It transfers leadership and keeps running.
     assert!(one.hand_over(Duration::from_secs(20)).await);
     let (term, before) = (led_by(&one, 2).await, term);
     assert!(term > before && !one.leadership().borrow().is_self);
@@ -63,9 +63,9 @@ async fn a_hub_that_cannot_reach_etcd_stops_leading_before_its_lease_ends() {
     let killed = std::time::Instant::now();
     let mut leadership = store.leadership();
     tokio::time::timeout(LIMIT, leadership.wait_for(|leadership| !leadership.is_self)).await.unwrap().unwrap();
-    // 5 s without the second before.
+    // The 5 s lease, less the 1 s margin.
     assert!(killed.elapsed() < Duration::from_secs(6), "{:?}", killed.elapsed());
-    // What is here is still shown to who does not mind its age; no more than that.
+    // Only stale reads are still served.
     assert_eq!(store.get("a", Consistency::Stale).await.unwrap(), None);
     etcd.run(0);
     led_by(&store, 1).await;
@@ -77,7 +77,7 @@ async fn a_hub_that_cannot_reach_etcd_stops_leading_before_its_lease_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_whose_answer_is_lost_is_unknown_and_is_not_made_twice() {
+async fn a_write_with_a_lost_response_is_unknown_and_not_retried() {
     let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let store = Arc::new(
         EtcdStore::open({
@@ -110,7 +110,7 @@ async fn a_write_whose_answer_is_lost_is_unknown_and_is_not_made_twice() {
     etcd.kill(0);
     let outcome = writing.await.unwrap();
     assert!(matches!(outcome, Err(StoreError::UnknownOutcome { .. })), "{outcome:?}");
-    // Nothing can be sent to an etcd that is not there: that is certain.
+    // A write to an etcd that is down was certainly not applied.
     let refused = store.txn(Txn::create("unsent", b"1".to_vec())).await;
     assert!(matches!(refused, Err(StoreError::Unavailable { .. })), "{refused:?}");
     etcd.run(0);
@@ -126,7 +126,7 @@ async fn watches_miss_nothing_while_members_of_etcd_are_killed() {
     etcd.wait();
     let one = open(&etcd, 1, dir.path()).await;
     let two = open(&etcd, 2, dir.path()).await;
-    // The second hub's history begins when it has read what there is.
+    // The second hub's history starts after its initial sync.
     assert_eq!(value(&two, "/start").await, None);
     let start = put(&one, "/start", "").await;
     let mut watch = two.watch("/w/", start).await.unwrap();
@@ -167,7 +167,7 @@ async fn watches_miss_nothing_while_members_of_etcd_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_that_missed_more_than_etcd_remembers_reads_all_anew() {
+async fn a_hub_resyncs_after_etcd_compacted_what_it_missed() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let one = open(&etcd, 1, dir.path()).await;
     for number in 0..30 {
@@ -184,7 +184,7 @@ async fn a_hub_that_missed_more_than_etcd_remembers_reads_all_anew() {
     assert_eq!((value(&two, "/a/1").await, value(&two, "/a/2").await.as_deref()), (None, Some("new")));
     let listing = two.list(ListRequest { prefix: "/a/".into(), ..ListRequest::default() }).await.unwrap();
     assert_eq!(listing.items.len(), 29);
-    // What it does not have it does not make up.
+    // It cannot serve the history that it missed.
     let watch = two.watch("/a/", before).await.err();
     assert!(matches!(watch, Some(StoreError::Compacted { oldest }) if oldest >= newest), "{watch:?}");
     one.shutdown().await;
@@ -192,7 +192,7 @@ async fn a_hub_that_missed_more_than_etcd_remembers_reads_all_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_etcd_that_went_back_is_not_followed() {
+async fn a_rolled_back_etcd_is_not_followed() {
     let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let store = open(&etcd, 1, dir.path()).await;
     for number in 0..10 {
@@ -213,7 +213,7 @@ async fn an_etcd_that_went_back_is_not_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fleets_share_an_etcd_and_nobody_takes_another_ones_place() {
+async fn fleets_can_share_an_etcd_but_not_a_prefix() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let lost = EtcdStore::open(config(settings(&etcd), 2, dir.path())).await.err();
     assert!(matches!(lost, Some(OpenError::Missing { .. })), "{lost:?}");
@@ -233,7 +233,7 @@ async fn fleets_share_an_etcd_and_nobody_takes_another_ones_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_large_for_etcd_is_refused_and_not_called_unknown() {
+async fn oversized_writes_are_refused_with_a_definite_error() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
     let store = open(&etcd, 1, dir.path()).await;
     let large = Txn::create("/large", vec![0; 1800 << 10]);

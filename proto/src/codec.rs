@@ -1,7 +1,7 @@
-//! How messages are put into bytes: as protobuf, with small buffers.
+//! A protobuf codec with small initial buffers.
 //!
-//! A stream holds a buffer for each direction for as long as it lives, and a hub has ten thousand that are idle. What is
-//! sent on most is a heartbeat; a buffer grows for what is larger.
+//! Each stream keeps one buffer per direction, and a hub can have ten thousand streams that carry little more than
+//! heartbeats. Buffers grow for larger messages.
 
 use std::marker::PhantomData;
 
@@ -9,9 +9,9 @@ use prost::Message;
 use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::ProstCodec;
 
-/// Bytes that a stream holds at first in each direction; tonic's own default is 8 KiB.
+/// Initial buffer size per direction; tonic's default is 8 KiB.
 const BUFFER: usize = 1024;
-/// Encoded bytes from which on they are sent before more is encoded: tonic's own default.
+/// Encoded data is flushed once it reaches this size (tonic's default).
 const YIELD_THRESHOLD: usize = 32 * 1024;
 
 /// The codec of all services.

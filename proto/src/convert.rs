@@ -1,4 +1,4 @@
-//! Conversions between the wire's messages and the model's words, one file per family.
+//! Conversions between protobuf messages and model types, one file per family.
 
 mod audit;
 pub mod store;

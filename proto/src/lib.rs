@@ -14,7 +14,7 @@ pub mod csi {
     tonic::include_proto!("csi.v1");
 }
 
-/// How a kubelet is told of plugins, from `proto/kubelet/v1/registration.proto`.
+/// Kubelet plugin registration, from `proto/kubelet/v1/registration.proto`.
 #[allow(clippy::all, missing_docs, unused_qualifications)]
 pub mod registration {
     tonic::include_proto!("pluginregistration");
@@ -23,5 +23,5 @@ pub mod registration {
 pub mod codec;
 pub mod convert;
 
-/// The path of every method of every service, `/fluvial.v1.SERVICE/METHOD`, as the descriptors have them.
+/// The path of every gRPC method, `/fluvial.v1.SERVICE/METHOD`, taken from the descriptors.
 pub const METHODS: &[&str] = include!(concat!(env!("OUT_DIR"), "/methods.rs"));

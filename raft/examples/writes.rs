@@ -25,7 +25,7 @@ enum Kind {
     Read,
 }
 
-/// What the API says of a change.
+/// An audit entry like those the API writes.
 fn entry(number: u64) -> Entry {
     Entry {
         user: "user/admin".into(),

@@ -1,15 +1,15 @@
-//! Work that blocks, and what a simulation is shown: see `fluvial_seams`.
+//! Blocking work and simulation hooks: see `fluvial_seams`.
 
 use std::io;
 
 pub(crate) use fluvial_seams::known_bug;
 
-/// Does `work` on a thread where blocking is fine. Once begun it is done, whether or not anyone still waits.
+/// Runs `work` on the blocking pool. Once started, it completes even if the caller stops waiting.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     fluvial_seams::blocking(work).await.map_err(io::Error::other)
 }
 
-/// Shows a simulation what this node does.
+/// Reports an event to the simulation's observer.
 #[cfg(debug_assertions)]
 macro_rules! seen {
     ($($what:tt)*) => {

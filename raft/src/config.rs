@@ -1,14 +1,13 @@
-//! What a node of the store is told at its start.
+//! Startup configuration of a store node.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Log entries after which a snapshot is due, if nothing else is said: a quarter of a minute of the fastest writing, and a few
-/// seconds of a start after a crash.
+/// Default log entries between snapshots: about 15 s at the peak write rate, and a few seconds of replay after a crash.
 pub const SNAPSHOT_AFTER: u64 = 50_000;
-/// Log entries that are kept behind the snapshot, if nothing else is said.
+/// Default number of log entries retained behind the snapshot.
 pub const KEEP_LOG: u64 = 5_000;
-/// Revisions of history that are kept, if nothing else is said.
+/// Default number of revisions of history retained.
 pub const HISTORY: u64 = 100_000;
 
 /// One node's settings. All nodes of a cluster should have the same timings.
@@ -25,7 +24,7 @@ pub struct Config {
     pub timings: Timings,
     /// Applied log entries after which a snapshot is due. A large catalog waits longer: see `snapshot.rs`.
     pub snapshot_after: u64,
-    /// Log entries that are kept behind the snapshot, for followers that were away shortly.
+    /// Log entries retained behind the snapshot, for followers that were briefly offline.
     pub keep_log: u64,
     /// How many revisions of history are kept at least.
     pub history: u64,
@@ -53,23 +52,24 @@ impl Config {
     }
 }
 
-/// How long things may take.
+/// Intervals and timeouts.
 #[derive(Debug, Clone, Copy)]
 pub struct Timings {
-    /// How often the leader shows that it lives.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for the longer of these two, and then for a random time between them, calls an election.
+    /// A follower starts an election after `election_max` of silence plus a random time between the minimum and the
+    /// maximum.
     pub election_min: Duration,
     pub election_max: Duration,
     /// How long a call waits for a leader, a quorum or the state machine before it gives up.
     pub request: Duration,
-    /// How long one write to the disk may last before the node stops: longer than the worst of a busy disk, and
-    /// with an election on top short enough for who waits for a leader.
+    /// The node stops if one disk write takes longer than this. It exceeds a busy disk's worst latency, but leaves time
+    /// for an election before waiting requests time out.
     pub disk: Duration,
 }
 
 impl Default for Timings {
-    /// A dead leader is replaced within a second, mostly; a stall of half a second on a loaded machine is endured.
+    /// Usually replaces a dead leader within a second, and tolerates half-second stalls on a loaded machine.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(100),

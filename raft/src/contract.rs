@@ -1,7 +1,6 @@
-//! The contract suite: what every store must do, run against any of them.
+//! The contract test suite that every store implementation must pass.
 //!
-//! [`run`] wants an empty store. Each check uses keys of its own, so that they do not disturb each other; they run in
-//! order because the last one forgets history.
+//! [`run`] needs an empty store. Each check uses its own keys. They run in order because the last one compacts history.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use fluvial_model::store::{Compare, Event, KeyValue, Op, Revision, Txn, TxnOutco
 
 use crate::store::{Consistency, ListRequest, MAX_TXN_BYTES, Store, StoreError, Watch};
 
-/// No step of the suite waits longer.
+/// The timeout of each step.
 const LIMIT: Duration = Duration::from_secs(20);
 
 fn put(key: &str, value: &str) -> Txn {
@@ -33,7 +32,7 @@ fn kv(key: &str, value: &str, created: Revision, modified: Revision) -> KeyValue
     KeyValue { key: key.into(), value: value.into(), create_revision: created, mod_revision: modified }
 }
 
-/// Pulls until at least `count` events came.
+/// Reads at least `count` events.
 async fn pull(watch: &mut Watch, count: usize) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     while events.len() < count {
@@ -48,16 +47,16 @@ async fn keys(store: &dyn Store, request: ListRequest) -> Vec<String> {
     store.list(request).await.unwrap().items.into_iter().map(|item| item.key).collect()
 }
 
-/// Whose changes a store's revisions count.
+/// Which writes advance a store's revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Numbering {
-    /// This store's alone: each change is one more, and where nothing changes the revision stays.
+    /// Only this store's: each change adds exactly one.
     Own,
-    /// Others' too, that write beside it: revisions grow, and gaps say nothing.
+    /// Other clients' too: revisions increase with arbitrary gaps.
     Shared,
 }
 
-/// Runs every check on a store that counts for itself. Panics at the first that fails.
+/// Runs every check with [`Numbering::Own`]. Panics at the first failure.
 pub async fn run(store: &dyn Store) {
     run_with(store, Numbering::Own).await;
 }
@@ -65,17 +64,17 @@ pub async fn run(store: &dyn Store) {
 /// Runs every check. Panics at the first that fails.
 pub async fn run_with(store: &dyn Store, numbering: Numbering) {
     a_transaction_writes_all_or_nothing(store).await;
-    a_conflict_tells_what_is_there(store).await;
+    a_conflict_returns_the_current_value(store).await;
     revisions_grow_with_each_change(store, numbering).await;
     create_and_modify_revisions_follow_the_key(store).await;
     malformed_and_oversized_requests_are_refused(store, numbering).await;
-    a_listing_is_cut_into_pages_at_one_revision(store).await;
+    a_listing_is_paginated_at_one_revision(store).await;
     an_older_revision_can_be_listed(store).await;
     prefixes_do_not_leak(store).await;
-    a_watch_is_ordered_whole_and_resumable(store).await;
-    the_future_is_refused(store).await;
+    a_watch_is_ordered_complete_and_resumable(store).await;
+    future_revisions_are_refused(store).await;
     stale_reads_catch_up(store).await;
-    what_is_compacted_is_refused(store).await;
+    compacted_revisions_are_refused(store).await;
 }
 
 async fn a_transaction_writes_all_or_nothing(store: &dyn Store) {
@@ -96,7 +95,7 @@ async fn a_transaction_writes_all_or_nothing(store: &dyn Store) {
     assert_eq!(get(store, "atomic/c").await, None);
 }
 
-async fn a_conflict_tells_what_is_there(store: &dyn Store) {
+async fn a_conflict_returns_the_current_value(store: &dyn Store) {
     let first = commit(store, Txn::create("conflict/a", b"1".to_vec())).await;
     let current = kv("conflict/a", "1", first, first);
     assert_eq!(
@@ -112,7 +111,7 @@ async fn a_conflict_tells_what_is_there(store: &dyn Store) {
         store.txn(Txn::delete("conflict/none", first)).await.unwrap(),
         TxnOutcome::Conflict { key: "conflict/none".into(), current: None }
     );
-    // The first compare that fails is the one that is told.
+    // The first failing comparison is reported.
     let two = Txn {
         compares: vec![
             Compare::UnchangedSince { key: "conflict/none".into(), revision: second },
@@ -170,7 +169,7 @@ async fn malformed_and_oversized_requests_are_refused(store: &dyn Store, numberi
     assert_eq!((get(store, "bad/a").await, get(store, "bad/b").await), (None, None));
 }
 
-async fn a_listing_is_cut_into_pages_at_one_revision(store: &dyn Store) {
+async fn a_listing_is_paginated_at_one_revision(store: &dyn Store) {
     for number in 0..7 {
         commit(store, put(&format!("page/{number}"), "old")).await;
     }
@@ -179,7 +178,7 @@ async fn a_listing_is_cut_into_pages_at_one_revision(store: &dyn Store) {
     let names = |items: &[KeyValue]| items.iter().map(|item| item.key.clone()).collect::<Vec<_>>();
     assert_eq!(names(&first.items), ["page/0", "page/1", "page/2"]);
     assert_eq!((first.more, first.remaining), (true, 4));
-    // What happens between the pages is not in them.
+    // Writes between pages do not appear in them.
     commit(store, put("page/3", "new")).await;
     commit(store, Txn { compares: vec![], ops: vec![Op::Delete { key: "page/4".into() }], ..Txn::default() }).await;
     commit(store, put("page/45", "new")).await;
@@ -239,7 +238,7 @@ async fn prefixes_do_not_leak(store: &dyn Store) {
     assert_eq!(events.iter().map(|event| event.key.as_str()).collect::<Vec<_>>(), ["leak/a/1"]);
 }
 
-async fn a_watch_is_ordered_whole_and_resumable(store: &dyn Store) {
+async fn a_watch_is_ordered_complete_and_resumable(store: &dyn Store) {
     let start = commit(store, Txn::default()).await;
     let mut early = store.watch("watch/", start).await.unwrap();
     let mut expected = Vec::new();
@@ -276,7 +275,7 @@ async fn a_watch_is_ordered_whole_and_resumable(store: &dyn Store) {
     assert_eq!(pull(&mut resumed, expected.len() - 4).await, expected[4..]);
 }
 
-async fn the_future_is_refused(store: &dyn Store) {
+async fn future_revisions_are_refused(store: &dyn Store) {
     let future = Revision(commit(store, Txn::default()).await.0 + 1000);
     assert!(matches!(store.watch("", future).await, Err(StoreError::FutureRevision { .. })));
     let request = ListRequest { revision: Some(future), ..ListRequest::default() };
@@ -298,12 +297,12 @@ async fn stale_reads_catch_up(store: &dyn Store) {
     assert!(listing.revision >= revision);
 }
 
-async fn what_is_compacted_is_refused(store: &dyn Store) {
+async fn compacted_revisions_are_refused(store: &dyn Store) {
     let first = commit(store, put("compact/a", "1")).await;
     let second = commit(store, put("compact/a", "2")).await;
     let third = commit(store, put("compact/b", "1")).await;
     store.compact(second).await.unwrap();
-    // Doing it again, or less of it, is fine.
+    // Compacting again, or to an earlier revision, succeeds.
     store.compact(first).await.unwrap();
     let at = |revision| ListRequest { prefix: "compact/".into(), revision: Some(revision), ..ListRequest::default() };
     // Reads at a revision see the compaction that was acknowledged before them.

@@ -1,19 +1,19 @@
-//! ② How this crate opens SQLite's files.
+//! ② Opening SQLite databases.
 //!
-//! Invariant: nothing of them is mapped. SQLite maps the index of a write-ahead log that several processes share; a write to
-//! a page of it for which a full disk has no block, or which a small block size puts beyond the file's end, ends the process
-//! by a signal. With `unix-excl` the index is in memory, shared by the connections of this process, and no other process
-//! gets in while one of them is open.
+//! Invariant: no database file is memory-mapped. SQLite normally maps the WAL index to share it between processes.
+//! Writing to a mapped page kills the process with a signal if the disk is full, or if a small block size puts the page
+//! beyond the end of the file. With `unix-excl` the index is on the heap, shared by this process's connections, and
+//! other processes are locked out while any connection is open.
 
 use std::path::Path;
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
 
-/// SQLite's way to its files here. All connections to one file must use the same.
+/// The SQLite VFS. All connections to a file must use the same one.
 pub const DATABASE_VFS: &str = "unix-excl";
 
-/// Opens a database for writing, with a write-ahead log, making it when it does not exist.
+/// Opens or creates a database for writing, in WAL mode.
 pub fn open(path: &Path, busy: Duration) -> rusqlite::Result<Connection> {
     let db = Connection::open_with_flags_and_vfs(path, OpenFlags::default(), DATABASE_VFS)?;
     db.busy_timeout(busy)?;
@@ -21,7 +21,7 @@ pub fn open(path: &Path, busy: Duration) -> rusqlite::Result<Connection> {
     Ok(db)
 }
 
-/// Opens a database that exists for reading.
+/// Opens an existing database for reading.
 pub fn open_reader(path: &Path, busy: Duration) -> rusqlite::Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let db = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
@@ -44,7 +44,7 @@ mod tests {
         let readers = [open_reader(&path, BUSY).unwrap(), open_reader(&path, BUSY).unwrap()];
         let count = |db: &Connection| db.query_row("SELECT count(*) FROM t", [], |row| row.get::<_, i64>(0)).unwrap();
         assert_eq!(readers.each_ref().map(&count), [1, 1]);
-        // A reader that is inside of a transaction keeps its state.
+        // A reader inside a transaction keeps its snapshot.
         readers[0].execute_batch("BEGIN; SELECT count(*) FROM t").unwrap();
         assert_eq!(count(&readers[0]), 1);
         writer.execute_batch("INSERT INTO t VALUES (2)").unwrap();

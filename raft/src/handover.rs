@@ -1,10 +1,9 @@
-//! ② Handing over the lead, so that a leader that ends costs its clients no election timeout.
+//! ② Leadership transfer, so that stopping a leader does not cost clients an election timeout.
 //!
-//! The voter that is known to have most of the log is told to call an election at once. From then on this node takes no
-//! writes, which wait for the new leader; a node that does not take over is replaced by an ordinary election, because
-//! this one has stopped its heartbeats.
+//! The most up-to-date voter is asked to start an election immediately. This node then stops its heartbeats and accepts
+//! no writes; they wait for the new leader. If the chosen voter does not take over, a normal election follows.
 //!
-//! Invariant: it is only ever a hint: losing or repeating it loses nothing.
+//! Invariant: the request is only a hint, and can safely be lost or repeated.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::node::Inner;
 
-/// Lets another voter lead if this node does. Whether another one leads, or nobody else could, within `within`.
+/// Transfers leadership if this node has it. Returns true if another node leads in time, or there is no other voter.
 pub async fn hand_over(inner: &Inner, within: Duration) -> bool {
     let own = inner.peers.self_id;
     if !inner.leadership.borrow().is_self {

@@ -1,10 +1,10 @@
-//! ② Whether this node may go on: what its disk last said, and since when it has said nothing.
+//! ② Node health: disk errors and stalls.
 //!
-//! After a write that failed the node stops at once, for good: what it holds in memory and what is on the disk may differ.
-//! What may help afterwards is told by [`FailureKind`]. A write that never ends is noticed by [`watch_stalls`]: a leader whose
-//! disk hangs would otherwise go on leading without ever answering.
+//! After a failed write the node stops immediately and permanently, because memory and disk may disagree.
+//! [`FailureKind`] says how to recover. [`watch_stalls`] detects hung writes; otherwise a leader with a stalled disk
+//! would keep its leadership without answering.
 //!
-//! Invariants: the first failure stays; nothing is acknowledged after it.
+//! Invariants: the first failure is kept; nothing is acknowledged after it.
 
 use std::error::Error;
 use std::io;
@@ -15,17 +15,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-/// How often is looked whether the disk still answers.
+/// The interval between stall checks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What may help a node that has stopped.
+/// The class of a failure, which determines how to recover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The disk has no room. Nothing is half written: with room the node can be opened again.
+    /// The disk is full. Nothing is partially written, and the node can be reopened once there is space.
     DiskFull,
-    /// The disk has not answered for [`Timings::disk`](crate::Timings). When it does, the node can be opened again.
+    /// A write has blocked for [`Timings::disk`](crate::Timings). The node can be reopened once it returns.
     DiskStalled,
-    /// Anything else, such as an error of the disk or damaged data: opening the node again says what is still good.
+    /// Anything else, such as an I/O error or corruption. Reopening the node checks what is intact.
     Broken,
 }
 
@@ -37,7 +37,7 @@ pub struct Failure {
     pub reason: String,
 }
 
-/// Says of an error of the disk what may help.
+/// Classifies an error by its chain of causes.
 pub fn kind_of(error: &(dyn Error + 'static)) -> FailureKind {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -45,7 +45,7 @@ pub fn kind_of(error: &(dyn Error + 'static)) -> FailureKind {
             if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
                 return FailureKind::DiskFull;
             }
-            // Its own source is that of the error inside, which would be left out.
+            // `io::Error::source` skips the wrapped error, so check that separately.
             if let Some(inner) = error.get_ref()
                 && kind_of(inner) == FailureKind::DiskFull
             {
@@ -62,18 +62,18 @@ pub fn kind_of(error: &(dyn Error + 'static)) -> FailureKind {
     FailureKind::Broken
 }
 
-/// Something that writes to the disk, one piece of work after the other.
+/// Tracks a component that performs one disk write at a time.
 #[derive(Debug, Default)]
 pub struct Worker {
-    /// The number of the piece that is under way; even if none is.
+    /// A counter that is odd while a write is in progress.
     turn: AtomicU64,
 }
 
-/// A piece of work under way; it ends when dropped.
+/// Marks a write as in progress until dropped.
 pub struct Working<'a>(&'a Worker);
 
 impl Worker {
-    /// A piece of work begins.
+    /// Marks the start of a write.
     pub fn begin(&self) -> Working<'_> {
         self.turn.fetch_add(1, Ordering::Relaxed);
         Working(self)
@@ -107,7 +107,7 @@ impl Default for Health {
 }
 
 impl Health {
-    /// The node must stop. A later reason than the first changes nothing.
+    /// Marks the node as failed. Only the first failure is kept.
     pub fn fail(&self, kind: FailureKind, reason: impl Into<String>) {
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
@@ -118,7 +118,7 @@ impl Health {
         });
     }
 
-    /// The same, of an error while `what` was being done.
+    /// Marks the node as failed because of an error during `what`.
     pub fn fail_with(&self, what: &str, error: &(dyn Error + 'static)) {
         let mut reason = format!("{what}: {error}");
         let mut source = error.source();
@@ -138,7 +138,7 @@ impl Health {
         self.failure.borrow().clone()
     }
 
-    /// The same, to wait for.
+    /// Subscribes to the failure state.
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.failure.subscribe()
     }
@@ -149,8 +149,8 @@ impl Health {
     }
 }
 
-/// Fails the node when one piece of work lasts longer than `limit`. A process that was stopped itself does not count: it is
-/// looked often, and each look counts for [`LOOK_EVERY`] at most.
+/// Fails the node when one write takes longer than `limit`. Each check counts for at most [`LOOK_EVERY`], so a
+/// suspended process is not mistaken for a stalled disk.
 pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
     let looks = u32::try_from(limit.as_millis() / LOOK_EVERY.as_millis()).unwrap_or(u32::MAX).max(1);
     let mut ticks = tokio::time::interval(LOOK_EVERY);
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_told_from_a_broken_one_however_deep_it_is() {
+    fn disk_full_is_detected_in_nested_errors() {
         let full = || io::Error::from(io::ErrorKind::StorageFull);
         assert_eq!(kind_of(&full()), FailureKind::DiskFull);
         assert_eq!(kind_of(&io::Error::other(io::Error::other(full()))), FailureKind::DiskFull);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_failure_stays() {
+    fn the_first_failure_is_kept() {
         let health = Health::default();
         health.fail(FailureKind::DiskFull, "first");
         health.fail(FailureKind::Broken, "second");
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_write_that_lasts_is_a_stall_and_many_short_ones_are_none() {
+    async fn one_long_write_is_a_stall_but_many_short_writes_are_not() {
         let health = Arc::new(Health::default());
         let watching = tokio::spawn(watch_stalls(Arc::clone(&health), Duration::from_secs(5)));
         for _ in 0..100 {

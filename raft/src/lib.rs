@@ -1,18 +1,24 @@
-//! ② The replicated store: one ordered map with revisions, the same on every hub.
+//! ② The replicated store: one ordered map with revisions, identical on every hub.
 //!
-//! Reading order: [`store`] says what a store promises; [`node`] is the store over Raft; a write goes through
-//! [`propose`] into the log ([`log`]), over [`transport`] to the other hubs, and, once a majority has it on disk,
-//! through [`machine`] into the catalog ([`schema`]) and to the watchers ([`watch`], [`wake`]). [`read`] makes reads
-//! linearizable, [`snapshot`] lets the log be cut, [`membership`] changes who takes part, [`seed`] makes the first node
-//! of a cluster that begins with given content, [`marker`] keeps a data directory from being used by another node, [`mark`]
-//! and [`seal`] tell what was lost or damaged on the disk, [`health`] stops a node whose disk fails, [`database`] is how
-//! files of SQLite are opened. [`replica`] is the same catalog for a store whose log is kept elsewhere.
+//! Start with [`store`], the interface, and [`node`], its Raft implementation. A write goes through [`propose`] into
+//! the [`log`] and over [`transport`] to the other hubs. Once a majority has synced it, [`machine`] applies it to the
+//! catalog ([`schema`]) and notifies watchers ([`watch`], [`wake`]).
 //!
-//! Invariants: a write is acknowledged only when a majority has synced it; every replica applies the same commands in
-//! the same order; what is applied and how far is one SQLite transaction.
+//! - [`read`]: linearizable reads.
+//! - [`snapshot`]: snapshots for log compaction.
+//! - [`membership`]: adding and removing nodes.
+//! - [`seed`]: bootstrapping a cluster from existing data.
+//! - [`marker`]: ownership of the data directory.
+//! - [`mark`], [`seal`]: detecting lost commits and catalog corruption.
+//! - [`health`]: stopping on disk failure.
+//! - [`database`]: opening SQLite files.
+//! - [`replica`]: the same catalog for a store with an external log.
 //!
-//! Deliberately absent: certificates (the caller hands over channels), authorisation of peers (the hub's), the meaning
-//! of keys and values, and wall-clock time in anything that is replicated.
+//! Invariants: a write is acknowledged only after a majority has synced it; all replicas apply the same commands in the
+//! same order; data and applied index are written in one SQLite transaction.
+//!
+//! Deliberately absent: certificates (the caller supplies channels), peer authorisation (done by the hub), the meaning
+//! of keys and values, and wall-clock time in anything replicated.
 
 mod blocking;
 pub mod config;

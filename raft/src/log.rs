@@ -1,16 +1,15 @@
-//! ② The log: entries and votes, synced to disk before anyone is told that they are there.
+//! ② The Raft log: entries and votes, synced to disk before they are acknowledged.
 //!
-//! One thread owns the writing connection. It drains its queue, makes one commit (SQLite, WAL, `synchronous=FULL`: one
-//! sync per commit) and then tells Raft, so many appends share one sync. Entries can be read as soon as `append`
-//! returns: the newest are kept in memory, at least until they are on disk.
+//! One thread owns the write connection. It drains its queue into one group commit (SQLite, WAL, `synchronous=FULL`)
+//! and then notifies Raft. Entries are readable as soon as `append` returns, because the newest stay in memory at least
+//! until they are on disk.
 //!
-//! Every commit counts itself and says where the log ends; [`mark`](crate::mark) has the count beside the log.
+//! Each commit records a commit counter and the end of the log; [`mark`](crate::mark) keeps a copy of the counter.
 //!
-//! Invariants: writes, votes included, happen in the order in which they were asked for; no callback before the sync;
-//! after a failed write nothing is written again; a record whose checksum is wrong stops the node, and so
-//! does a log that has lost commits.
+//! Invariants: writes, including votes, happen in request order; no callback runs before the sync; nothing is written
+//! after a failed write; a checksum mismatch or a lost commit stops the node.
 //!
-//! Deliberately absent: knowledge of what a command means.
+//! Deliberately absent: interpreting commands.
 
 mod meta;
 
@@ -42,20 +41,20 @@ use crate::types::{
 /// Jobs that may wait for the writer. Raft appends at most 4,096 entries a job and waits for votes, so this bounds
 /// what is in memory but not on disk to what Raft's own channels already admit.
 const QUEUE: usize = 1024;
-/// Jobs that share one commit: enough to make the sync's share small, few enough to keep the commit short.
+/// Maximum jobs per commit: enough to amortise the sync while keeping commits short.
 const JOBS_PER_COMMIT: usize = 256;
 /// How much of the newest log stays in memory for followers and for the state machine: 8 MiB is some 8,000 objects,
 /// several times what a healthy follower is ever behind.
 const CACHE_BYTES: usize = 8 << 20;
 /// How long a connection waits for another one's lock before it reports an error.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(5);
-/// How much one read for a follower returns at most; with one entry of 2 MiB on top it stays within the wire's limit.
+/// Maximum bytes per read for a follower. With one extra 2 MiB entry it still fits the message size limit.
 const READ_BYTES: usize = 1 << 20;
 
-/// The format of the tables below, kept as SQLite's `user_version`; logs from before it was kept have 0 and are alike.
+/// The schema version, stored as SQLite's `user_version`. Older logs have 0 and the same schema.
 const FORMAT: i64 = 1;
 
-/// What is to be done with a node whose log is damaged.
+/// Recovery advice for a node with a corrupt log.
 pub const REPLACE: &str = "this hub must not vote with what it cannot trust: remove it from the federation (`fluvial hub remove`) and let a new one join, under a new id and in an empty directory";
 
 /// The log cannot be opened, or must not be trusted.
@@ -93,7 +92,7 @@ pub enum LogError {
     },
 }
 
-/// What SQLite says of a file that is not as it wrote it is damage, and not a passing error.
+/// Distinguishes SQLite's corruption errors from transient ones.
 fn read_error(error: rusqlite::Error) -> LogError {
     use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
     match error.sqlite_error_code() {
@@ -102,7 +101,7 @@ fn read_error(error: rusqlite::Error) -> LogError {
     }
 }
 
-/// The same, while the log is opened.
+/// Classifies an error that occurred while opening the log.
 fn opening(path: &Path, error: rusqlite::Error) -> LogError {
     match read_error(error) {
         LogError::Read(source) => LogError::Open { path: path.to_owned(), source },
@@ -123,7 +122,7 @@ enum Job {
     Purge { upto: LogId, done: oneshot::Sender<io::Result<()>> },
 }
 
-/// What is known without asking the database.
+/// The log's in-memory state.
 #[derive(Default)]
 struct State {
     vote: Option<Vote>,
@@ -196,7 +195,7 @@ pub struct LogStore {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing here panics between two halves of a change.
+    // Poisoning is harmless: nothing panics in the middle of an update.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -246,7 +245,7 @@ fn set_up(db: &Connection) -> rusqlite::Result<()> {
     )
 }
 
-/// Makes the log of a node whose state begins at `at`: everything up to there was committed under `vote` and cut away.
+/// Creates a log in which everything up to `at` counts as committed under `vote` and purged.
 pub fn seed(path: &Path, vote: &Vote, at: LogId) -> Result<(), LogError> {
     let mut db = prepare(path)?;
     let mut seed = || {
@@ -293,7 +292,7 @@ impl LogStore {
         let mut writer = Writer { db, health, mark, extent, shared, failed: None, committed: None };
         #[cfg(debug_assertions)]
         if fluvial_seams::simulation::running() {
-            // A task in the thread's place; like the thread, it ends with the queue.
+            // A task replaces the writer thread, and likewise ends when the queue closes.
             tokio::spawn(async move {
                 let mut queue = queue;
                 while let Some(first) = queue.recv().await {
@@ -352,7 +351,7 @@ impl LogStore {
             state.push(entry);
             state.shrink();
         }
-        // What an earlier version wrote ahead of its entries.
+        // Earlier versions could store a commit index beyond the last entry.
         let end = state.last.map_or(0, |last| last.index);
         state.committed = state.committed.filter(|id| id.index <= end);
         state.cache_first =
@@ -372,7 +371,7 @@ impl LogStore {
         jobs.send(job).await.map_err(|_| io::Error::other("the log's writer has ended"))
     }
 
-    /// The index of the first record that may still be here: how many entries a snapshot must hold.
+    /// The index of the first unpurged record, which is the number of entries a snapshot must cover.
     pub fn cut_before(&self) -> u64 {
         lock(&self.inner.state).purged.map_or(0, |purged| purged.index + 1)
     }
@@ -465,9 +464,9 @@ struct Writer {
     health: Arc<Health>,
     mark: Mark,
     extent: Extent,
-    /// What is known of the log, for as long as anyone has it open.
+    /// The shared log state, while the log is open.
     shared: Weak<Inner>,
-    /// Why writing stopped. After a failed sync the disk's state is unknown: trying again could turn a loss into a lie.
+    /// Why writing stopped. After a failed sync the disk state is unknown, and a retry could falsely report success.
     failed: Option<String>,
     committed: Option<LogId>,
 }
@@ -479,7 +478,7 @@ impl Writer {
         }
     }
 
-    /// Makes one commit of `jobs` and then tells those who wait for it.
+    /// Commits `jobs` together, then notifies their callers.
     fn serve(&mut self, jobs: Vec<Job>) {
         let mut committed = None;
         self.with_state(|state| committed = state.committed);
@@ -517,7 +516,7 @@ impl Writer {
                     let _ = done.send(result);
                 }
                 Job::Truncate { done, .. } | Job::Purge { done, .. } => {
-                    // A caller that no longer waits has lost interest, not the write.
+                    // The write stands even if the caller has stopped waiting.
                     let _ = done.send(result);
                 }
             }
@@ -553,8 +552,8 @@ impl Writer {
                 }
             }
         }
-        // How far is committed rides along: it only saves work at the next start, so it is not worth a sync of its own. It
-        // may be said of entries that wait for the next commit, and must not be on the disk before them.
+        // The commit index only speeds up the next start, so it is saved with other writes instead of getting its own
+        // sync. It may refer to entries that are still queued, and must not reach the disk before them.
         let committed = committed.filter(|id| id.index < extent.next).or(self.committed);
         if committed != self.committed
             && let Some(id) = &committed

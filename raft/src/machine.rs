@@ -1,11 +1,11 @@
-//! ② The state machine: committed commands become rows of the catalog and events for watchers.
+//! ② The state machine: applies committed commands to the catalog and emits watch events.
 //!
-//! Invariants: a batch of entries, how far the log is applied, the membership and the revision are one SQLite
-//! transaction; the outcome of a command depends on the command and the state alone; answers and events go out after
-//! the commit.
+//! Invariants: a batch of entries, the applied index, the membership and the revision are written in one SQLite
+//! transaction; a command's outcome depends only on the command and the state; replies and events follow the commit.
 //!
-//! Deliberately absent: syncs. What a power cut takes is applied again from the log, which is never cut beyond the last synced
-//! snapshot; a catalog that was not closed in order, or not as it was then, is made again: see [`seal`].
+//! Deliberately absent: syncing. Changes lost in a power failure are replayed from the log, which is never purged
+//! beyond the last synced snapshot. A catalog that was not closed cleanly, or has changed since, is rebuilt: see
+//! [`seal`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,8 +34,7 @@ use crate::types::{
 };
 use crate::watch::Shared;
 
-/// Entries and bytes that share one transaction: large enough to make the commit's share small, small enough that
-/// answers do not wait long for their neighbours.
+/// Maximum entries and bytes per transaction: enough to amortise the commit while keeping latency low.
 const BATCH_ENTRIES: usize = 512;
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -60,7 +59,7 @@ pub enum MachineError {
     Lost { path: PathBuf },
 }
 
-/// What is applied, as decoded from the catalog.
+/// The applied state, decoded from the catalog.
 #[derive(Debug, Clone, Default)]
 pub struct Position {
     pub revision: u64,
@@ -113,7 +112,7 @@ pub struct Catalog {
     pub closed: bool,
 }
 
-/// The name of a generation's file. Each has its own, so that its write-ahead log can never be taken for another's.
+/// Each generation has its own file name, so that write-ahead logs cannot be mixed up.
 pub fn file_name(generation: u64) -> String {
     format!("catalog-{generation}.db")
 }
@@ -123,14 +122,14 @@ fn generation_of(name: &str) -> Option<u64> {
 }
 
 impl Catalog {
-    /// Opens the newest catalog of `dir` if it is as it was closed; otherwise the catalog is a new one, to be filled from
-    /// the snapshot and the log. `can_be_made_again` says whether they have all of it.
+    /// Opens the newest catalog in `dir` if it is unchanged since a clean close. Otherwise creates an empty one, to be
+    /// rebuilt from the snapshot and log; `can_be_made_again` says whether those are complete.
     pub fn open(dir: &Path, can_be_made_again: bool) -> Result<Self, MachineError> {
         let newest = generations(dir)?.into_iter().max();
         let mut generation = newest.unwrap_or(1);
         let path = dir.join(file_name(generation));
         let sealed = seal::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
-        // The mistake needs the other one: what is not trusted does no harm.
+        // This injected bug shows only if an unsealed catalog is trusted too.
         let trusted = known_bug!(AppliedApart) && newest.is_some();
         if !sealed && !trusted {
             if !can_be_made_again {
@@ -145,7 +144,8 @@ impl Catalog {
         Self::at_path(dir, generation)
     }
 
-    /// Closes it in order, so that it can be opened again, unless somebody still reads: then it is made again.
+    /// Closes the catalog cleanly so that it can be reused. If a reader is still active, it is rebuilt at the next
+    /// start.
     pub fn seal(&mut self) {
         let left = self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, i64>(0));
         let sealed = match left {
@@ -182,7 +182,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Applies `entries`, all or none, and returns what each came to and the events.
+    /// Applies `entries` atomically, and returns their results and events.
     pub fn apply(&mut self, entries: &[Entry]) -> rusqlite::Result<(Vec<Applied>, Vec<Arc<Event>>)> {
         let mut at = self.at.clone();
         let mut results = Vec::with_capacity(entries.len());
@@ -223,7 +223,7 @@ impl Catalog {
     }
 }
 
-/// What an entry came to, for the comparison of replicas.
+/// A digest of an entry's result, for comparing replicas.
 #[cfg(debug_assertions)]
 fn outcome_digest(result: Option<&Applied>, events: &[Arc<Event>]) -> u32 {
     crc32c::crc32c(format!("{result:?} {events:?}").as_bytes())
@@ -347,7 +347,7 @@ pub fn record(db: &Connection, event: &Event) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Waits for what is being applied and lets nothing follow; a catalog that is whole can be opened again. Blocks.
+/// Blocks until the current batch is applied, and refuses further ones. The catalog is reusable if `whole` is true.
 pub fn close(catalog: &Mutex<Catalog>, whole: bool) {
     let mut catalog = lock(catalog);
     if !std::mem::replace(&mut catalog.closed, true) && whole {
@@ -383,12 +383,12 @@ impl StateMachine {
         Ok((machine, shared))
     }
 
-    /// What [`close`] needs later.
+    /// The handle to pass to [`close`].
     pub fn catalog(&self) -> Arc<Mutex<Catalog>> {
         Arc::clone(&self.catalog)
     }
 
-    /// Puts the catalog of `snapshot` in the place of this one.
+    /// Replaces the catalog with the one in `snapshot`.
     fn install(
         catalog: &mut Catalog,
         shared: &Shared,
@@ -401,7 +401,7 @@ impl StateMachine {
         }
         let dir = snapshots.dir().to_owned();
         let generation = catalog.generation + 1;
-        // Kept first: a crash after it finds the snapshot at the next start and installs it then.
+        // Save it first, so that after a crash the next start finds and installs it.
         snapshots.keep(meta, snapshot)?;
         let mut file = tempfile::Builder::new().prefix("incoming-").tempfile_in(&dir)?;
         copy_checked(snapshot, file.as_file_mut())?;

@@ -1,12 +1,11 @@
-//! ② How far the log has come, told beside the log.
+//! ② A commit counter stored beside the log, to detect lost commits.
 //!
-//! SQLite drops a write-ahead log from its first damaged frame on. That is right for what was being written when the power went,
-//! and would be a silent loss for what was synced: a node that forgets a vote or an entry that it confirmed can split the
-//! cluster. So commits are counted: in each of them, and, after its sync, here. A log that opens with fewer than this file
-//! says has lost some.
+//! SQLite discards a write-ahead log from its first corrupt frame onwards. That is right for a torn write, but would
+//! silently lose synced data, and a node that forgets an acknowledged vote or entry can cause split brain. Each commit
+//! therefore stores a counter, which is copied to this file after the sync. A log with a lower count has lost commits.
 //!
-//! Invariants: this file is never ahead of what is synced. It is not synced itself: it is as it was left when the process
-//! ends, however it ends; a power cut may take its last numbers, and then it accuses nobody.
+//! Invariant: this file is never ahead of the synced log. It is not synced itself: it survives any process crash, while
+//! a power failure may leave it behind, which causes no false alarm.
 
 use std::fs::File;
 use std::io;
@@ -15,20 +14,20 @@ use std::path::Path;
 
 use crate::marker::sync_dir;
 
-/// Magic, number of commits (little endian), CRC-32C of both. One sector: written whole or not.
+/// Magic, commit count (little endian) and a CRC-32C of both. Fits in one sector, so writes are atomic.
 const BYTES: usize = 16;
 const MAGIC: [u8; 4] = *b"FVLM";
 
-/// The file, open.
+/// The open counter file.
 #[derive(Debug)]
 pub struct Mark(File);
 
-/// The file holds no number that was written to it.
+/// The counter file is corrupt.
 #[derive(Debug)]
 pub struct Damaged;
 
 impl Mark {
-    /// Opens it, or makes it; for the number that it holds ask [`Mark::read`].
+    /// Opens or creates the file. [`Mark::read`] returns its count.
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         if file.metadata()?.len() == 0 {
@@ -39,7 +38,7 @@ impl Mark {
         Ok(Self(file))
     }
 
-    /// How many commits were synced at least.
+    /// A lower bound on the number of synced commits.
     pub fn read(&self) -> io::Result<Result<u64, Damaged>> {
         let mut bytes = [0; BYTES];
         if self.0.metadata()?.len() != BYTES as u64 {
@@ -55,7 +54,7 @@ impl Mark {
         Ok(if bytes == encode(commits) { Ok(commits) } else { Err(Damaged) })
     }
 
-    /// So many commits are synced.
+    /// Records the number of synced commits.
     pub fn set(&self, commits: u64) -> io::Result<()> {
         self.0.write_all_at(&encode(commits), 0)
     }
@@ -75,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_number_is_there_again_and_no_flipped_bit_passes() {
+    fn the_counter_persists_and_every_bit_flip_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log.mark");
         let mark = Mark::open(&path).unwrap();

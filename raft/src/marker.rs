@@ -1,8 +1,8 @@
-//! Whose data directory this is.
+//! Ownership of the data directory.
 //!
-//! A node that starts on another node's files would vote twice under two names; one that starts on an emptied
-//! directory under its old name forgets its votes. Both can split the cluster, so the directory names its owner and
-//! a marked directory without its log is refused.
+//! A node started on another node's files would vote under two ids, and one started on an emptied directory under its
+//! old id would forget its votes. Both can cause split brain. A marker file therefore names the owner, and a marked
+//! directory without its log is refused.
 
 use std::fs;
 use std::io::Write as _;
@@ -14,7 +14,7 @@ use crate::log::REPLACE;
 
 const FILE: &str = "node.json";
 
-/// The data directory is not this node's to use.
+/// This node must not use the data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum MarkerError {
     #[error(
@@ -59,7 +59,7 @@ struct Owner {
     cluster: String,
 }
 
-/// Keeps other processes away from `dir` for as long as the returned file is open.
+/// Locks `dir` against other processes while the returned file is open.
 pub fn lock(dir: &Path) -> Result<fs::File, MarkerError> {
     let path = dir.join("lock");
     let failed = |source| MarkerError::Lock { path: path.clone(), source };

@@ -1,10 +1,9 @@
-//! ② Who takes part: adding and removing hubs, one at a time.
+//! ② Membership changes: adding and removing hubs, one at a time.
 //!
-//! A new hub first learns (its log is filled without a vote), then votes. The change runs on the leader; elsewhere it is
-//! forwarded.
+//! A new hub catches up as a learner and is then promoted to voter. Followers forward changes to the leader.
 //!
-//! Invariants: one change at a time; a change ends with a single configuration or reports an error; an address never
-//! changes under an id. The caller never gives an id a second time, not even after its node was removed.
+//! Invariants: one change at a time; a change ends in a uniform configuration or returns an error; an id's address
+//! never changes. The caller must never reuse an id, even after its node was removed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,8 +16,7 @@ use crate::node::Inner;
 use crate::propose::leader;
 use crate::types::StoredMembership;
 
-/// How long a new hub may take to catch up before its addition is given up. It then stays a learner, and adding it
-/// again goes on from there.
+/// How long a new hub may take to catch up. After a timeout it stays a learner, and adding it again resumes from there.
 const CATCH_UP: Duration = Duration::from_secs(300);
 
 /// What a node may do.
@@ -26,7 +24,7 @@ const CATCH_UP: Duration = Duration::from_secs(300);
 pub enum Role {
     /// Counts for majorities and can lead.
     Voter,
-    /// Receives everything, counts for nothing.
+    /// Receives the log but does not vote.
     Learner,
 }
 
@@ -39,7 +37,7 @@ pub struct Member {
     pub leader: bool,
 }
 
-/// A change of members did not come about, or not surely.
+/// A membership change failed, or its outcome is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipError {
     #[error(
@@ -94,17 +92,17 @@ pub(crate) fn list(membership: &StoredMembership, leader: Option<u64>) -> Vec<Me
     members
 }
 
-/// Whether a change is half done: then majorities of both sets of voters are needed.
+/// Whether the cluster is in joint consensus, which needs majorities of both voter sets.
 pub(crate) fn is_joint(membership: &StoredMembership) -> bool {
     membership.membership().get_joint_config().len() > 1
 }
 
-/// Ends a change that a former leader left half done; this node must lead. Whether there was one.
+/// Completes a change that a former leader left unfinished, and returns whether there was one. Leader only.
 pub(crate) async fn settle(inner: &Inner) -> Result<bool, MembershipError> {
     if !is_joint(&inner.membership()) {
         return Ok(false);
     }
-    // One that is under way here is no former leader's.
+    // If the lock is held, the change is this leader's own.
     let Ok(_one_at_a_time) = inner.changing.try_lock() else { return Ok(false) };
     finish(inner).await?;
     Ok(true)
@@ -178,7 +176,7 @@ async fn remove(inner: &Inner, id: u64) -> Result<(), MembershipError> {
     run(inner, ChangeMembers::RemoveVoters(BTreeSet::from([id])), false).await
 }
 
-/// Ends a change that a former leader left half done.
+/// Completes a change that a former leader left unfinished.
 async fn finish(inner: &Inner) -> Result<(), MembershipError> {
     if is_joint(&inner.membership()) {
         return run(inner, ChangeMembers::AddVoterIds(BTreeSet::new()), true).await;

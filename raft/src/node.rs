@@ -1,4 +1,4 @@
-//! ② A node of the replicated store: opens its parts, keeps its background tasks, and is the [`Store`].
+//! ② A node of the replicated store: opens its components, runs its background tasks and implements [`Store`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ use crate::watch::{LocalWatch, Shared};
 
 /// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, thrice.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
-/// How long a stopping node waits for what it is doing.
+/// How long shutdown waits for work in progress.
 const SHUTDOWN: Duration = Duration::from_secs(10);
 
 /// The node cannot start.
@@ -70,7 +70,7 @@ pub enum OpenError {
     Initialize { reason: String },
 }
 
-/// How a node is doing.
+/// A node's current status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metrics {
     pub leadership: Leadership,
@@ -84,7 +84,7 @@ pub struct Metrics {
     pub replicated: BTreeMap<u64, Option<u64>>,
 }
 
-/// What a node's parts share.
+/// State shared by a node's components.
 pub(crate) struct Inner {
     pub raft: Raft,
     pub peers: Arc<Peers>,
@@ -94,12 +94,12 @@ pub(crate) struct Inner {
     pub timings: Timings,
     pub proposals: Proposals,
     pub reads: Reads,
-    /// Held by the one change of members that is under way.
+    /// Serialises membership changes.
     pub changing: tokio::sync::Mutex<()>,
     /// Whether the state is at least as new as before the last stop.
     recovered: watch::Sender<bool>,
     history: u64,
-    /// What must be closed, and the lock on the data directory, until the node is shut down.
+    /// The open files and the data directory lock, until shutdown.
     files: Mutex<Option<OpenFiles>>,
 }
 
@@ -123,7 +123,7 @@ impl Drop for Tasks {
     }
 }
 
-/// A node of the replicated store; clones share it. Call [`RaftStore::shutdown`] before the last one goes.
+/// A node of the replicated store; clones share it. Call [`RaftStore::shutdown`] before dropping the last clone.
 #[derive(Clone)]
 pub struct RaftStore {
     pub(crate) inner: Arc<Inner>,
@@ -144,7 +144,7 @@ fn raft_config(config: &Config) -> Result<openraft::Config, OpenError> {
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_after),
         max_in_snapshot_log_to_keep: config.keep_log,
-        // A follower further behind than this gets the snapshot instead of the log, if the log is cut.
+        // A follower further behind than this gets a snapshot, if the log has been purged.
         replication_lag_threshold: config.snapshot_after.saturating_add(config.keep_log),
         purge_batch_size: 256,
         max_payload_entries: 512,
@@ -157,11 +157,11 @@ fn raft_config(config: &Config) -> Result<openraft::Config, OpenError> {
 }
 
 impl RaftStore {
-    /// Opens the node's data and starts it. A new node does nothing until it is [initialized](Self::initialize) or
-    /// added by the leader.
+    /// Opens the node's data and starts it. A new node is idle until it is [initialized](Self::initialize) or added by
+    /// the leader.
     ///
     /// # Errors
-    /// A data directory that is another node's or damaged, and what the disk says.
+    /// If the data directory belongs to another node or is corrupt, or on an I/O error.
     pub fn open(config: Config, connector: Arc<dyn PeerConnector>) -> BoxFuture<'static, Result<Self, OpenError>> {
         async move {
             let raft_config = Arc::new(raft_config(&config)?);
@@ -207,8 +207,7 @@ impl RaftStore {
         .boxed()
     }
 
-    /// Makes this node, with `members` (id and address, itself among them), a new cluster. Doing it again on an
-    /// initialized node changes nothing.
+    /// Bootstraps a cluster of `members` (ids and addresses, including this node). Does nothing if already initialized.
     pub fn initialize(&self, members: BTreeMap<u64, String>) -> BoxFuture<'_, Result<(), OpenError>> {
         async move {
             let failed = |reason: String| OpenError::Initialize { reason };
@@ -231,7 +230,7 @@ impl RaftStore {
         .boxed()
     }
 
-    /// Adds a node: it learns first, then votes. Any node of the cluster can be asked. Adding a voter again succeeds.
+    /// Adds a node as a learner, then promotes it. Can be called on any node. Adding an existing voter succeeds.
     pub fn add_member<'a>(&'a self, id: u64, address: &'a str) -> BoxFuture<'a, Result<(), MembershipError>> {
         async move { membership::change(&self.inner, Change::Add { id, address: address.to_owned() }).await }.boxed()
     }
@@ -241,13 +240,13 @@ impl RaftStore {
         async move { membership::change(&self.inner, Change::Remove { id }).await }.boxed()
     }
 
-    /// Whether a change of members is half done, as far as this node knows.
+    /// Whether this node sees an unfinished membership change.
     #[must_use]
     pub fn is_changing(&self) -> bool {
         membership::is_joint(&self.inner.membership())
     }
 
-    /// Ends a change that a former leader left half done, if this node leads. Whether there was one.
+    /// On the leader, completes a change that a former leader left unfinished. Returns whether there was one.
     ///
     /// # Errors
     /// If no majority confirms it in time.
@@ -261,7 +260,7 @@ impl RaftStore {
         membership::list(&self.inner.membership(), self.inner.leadership.borrow().leader)
     }
 
-    /// How the node is doing.
+    /// The node's current status.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         let metrics = self.inner.raft.metrics();
@@ -282,13 +281,13 @@ impl RaftStore {
         }
     }
 
-    /// Why the node stops, to wait for.
+    /// Subscribes to the node's failure state.
     #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.inner.shared.health.failures()
     }
 
-    /// Whether the disk has answered everything that was asked of it.
+    /// Whether no disk write is in progress.
     #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         self.inner.shared.health.is_idle()
@@ -305,7 +304,7 @@ impl RaftStore {
         self.inner.shared.path()
     }
 
-    /// Grows when an installed snapshot has replaced the catalog's file: reopen what was opened before.
+    /// Increases when a snapshot replaces the catalog file; existing connections must then be reopened.
     #[must_use]
     pub fn catalog_generation(&self) -> u64 {
         self.inner.shared.generation()
@@ -320,8 +319,8 @@ impl RaftStore {
         .boxed()
     }
 
-    /// Lets another voter lead, if this one does and there is another: before it ends, so that writes need not wait until
-    /// its silence is noticed. Whether that is so within `within`.
+    /// Transfers leadership to another voter, if there is one. Call before shutdown, so that writes need not wait for
+    /// an election timeout. Returns whether it finished in time or was unnecessary.
     pub fn hand_over(&self, within: Duration) -> BoxFuture<'_, bool> {
         async move { handover::hand_over(&self.inner, within).await }.boxed()
     }
@@ -334,7 +333,7 @@ impl RaftStore {
                 task.abort();
             }
             for task in tasks {
-                // Aborted: nothing to learn from its end.
+                // The task was aborted, so its result is irrelevant.
                 let _ = task.await;
             }
             match tokio::time::timeout(SHUTDOWN, self.inner.raft.shutdown()).await {
@@ -362,7 +361,7 @@ impl RaftStore {
         }
     }
 
-    /// Stale is not older than before a restart: waits until the log is applied as far as it may have been.
+    /// Waits for log replay, so that stale reads never go backwards across a restart.
     async fn recovered(&self) -> Result<(), StoreError> {
         let mut recovered = self.inner.recovered.subscribe();
         if *recovered.borrow() {
@@ -424,14 +423,14 @@ fn open_files(
     let can_be_made_again = snapshots.entries() >= log.cut_before();
     let (machine, shared) = StateMachine::open(dir, Arc::clone(&snapshots), Arc::clone(&health), can_be_made_again)?;
     if snapshots.remove_damaged().map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })? {
-        // The next request for one, after the first entry, is granted.
+        // Force the next snapshot request, which follows the first entry.
         snapshots.force();
     }
     let files = OpenFiles { log, catalog: machine.catalog(), health, _lock: lock };
     Ok(Opened { files, machine, shared, snapshots })
 }
 
-/// Ends Raft when the disk has failed: neither heartbeats nor votes come from here any more.
+/// Shuts Raft down after a disk failure, so that this node sends no more heartbeats or votes.
 async fn stop_when_failed(inner: Arc<Inner>) {
     let mut failures = inner.shared.health.failures();
     let Ok(failure) = failures.wait_for(Option::is_some).await.map(|failure| failure.clone()) else { return };
@@ -439,13 +438,13 @@ async fn stop_when_failed(inner: Arc<Inner>) {
         tracing::error!(reason = failure.reason, kind = ?failure.kind, "this node stops");
     }
     inner.leadership.send_modify(|leadership| *leadership = Leadership { leader: None, is_self: false, ..*leadership });
-    // It may wait for the disk; then it has to wait, and nothing is sent meanwhile.
+    // This may block on the disk; nothing is sent meanwhile.
     if inner.raft.shutdown().await.is_err() {
         tracing::error!("the node's core had panicked");
     }
 }
 
-/// Whether Raft has ended; if it did so by itself, that is noted.
+/// Whether Raft has stopped. An unexpected stop is recorded as a failure.
 fn has_ended(inner: &Inner) -> bool {
     let running = inner.raft.metrics().borrow_watched().running_state.clone();
     if let Err(fatal) = &running
@@ -482,7 +481,7 @@ async fn follow_recovery(inner: Arc<Inner>) {
     }
 }
 
-/// Keeps the history bounded: the leader asks for its oldest part to be forgotten, so that all replicas forget alike.
+/// Bounds the history. The leader proposes compactions, so that all replicas compact identically.
 async fn forget_history(inner: Arc<Inner>) {
     // Small steps: a hundredth of the history at a time keeps the deleting transaction short.
     let slack = (inner.history / 100).max(1);
@@ -511,7 +510,7 @@ impl Store for RaftStore {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         check_key(key)?;
         self.fresh(consistency).await?;
-        // A point read of a cached page takes microseconds, less than the way to another thread.
+        // A point read of a cached page takes microseconds, less than a thread hop.
         self.inner.shared.read(|db| query::get_now(db, key))
     }
 
@@ -520,7 +519,7 @@ impl Store for RaftStore {
         if let Some(revision) = request.revision
             && revision > self.revision()
         {
-            // This replica may only be behind.
+            // This replica may just be lagging.
             self.barrier().await?;
         }
         self.inner

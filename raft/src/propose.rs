@@ -1,10 +1,9 @@
-//! ② Getting a write into the log, wherever the leader is.
+//! ② Proposing writes, on the leader or through it.
 //!
-//! On the leader a proposal goes straight to Raft, which appends all that wait in one go. On a follower proposals are
-//! gathered and sent to the leader, many in one call.
+//! The leader passes proposals straight to Raft, which batches appends. A follower batches proposals and forwards them.
 //!
-//! Invariants: a proposal that was certainly not appended is tried again until its deadline and then reported as
-//! unavailable; one that may have been appended is never tried again and its outcome is reported as unknown.
+//! Invariants: a proposal that was certainly not appended is retried until its deadline, then reported as unavailable.
+//! One that may have been appended is never retried, and its outcome is reported as unknown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,7 @@ const CALLS: usize = 4;
 /// How long to wait when the leader is known but not ready, or changes.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// What became of one proposal.
+/// The outcome of one proposal.
 pub enum Fate {
     Applied(Applied),
     /// Certainly not appended.
@@ -48,7 +47,7 @@ pub struct Proposal {
     answer: oneshot::Sender<Result<Applied, StoreError>>,
 }
 
-/// Where proposals of a follower are put.
+/// A follower's queue of proposals to forward.
 pub type Proposals = mpsc::Sender<Proposal>;
 
 pub fn queue() -> (Proposals, mpsc::Receiver<Proposal>) {
@@ -169,7 +168,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Proposal>) {
     let calls = Arc::new(Semaphore::new(CALLS));
     let mut running = JoinSet::new();
     while let Some(first) = queue.recv().await {
-        // Waiting for a free call is what lets proposals gather.
+        // Proposals accumulate into a batch while we wait for a permit.
         let Ok(permit) = Arc::clone(&calls).acquire_owned().await else { return };
         let mut bytes = first.command.0.len();
         let mut batch = vec![first];
@@ -187,7 +186,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Proposal>) {
     }
 }
 
-/// Sends `batch` to the leader, again and again while it is certain that nothing was appended.
+/// Sends `batch` to the leader, retrying only while it is certain that nothing was appended.
 async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
     let Some(deadline) = batch.iter().map(|proposal| proposal.deadline).max() else { return };
     loop {
@@ -215,7 +214,7 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
                     continue;
                 }
             };
-            // A caller that no longer waits has lost interest, not the write.
+            // The write stands even if the caller has stopped waiting.
             let _ = proposal.answer.send(answer);
         }
         if again.is_empty() {

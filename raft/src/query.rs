@@ -14,12 +14,12 @@ use crate::store::{Listing, REMAINING_CAP, StoreError};
 /// History rows read at once for a watcher that fell behind. More than the 512 writes that one revision can have, so
 /// that a page always holds a whole revision.
 const HISTORY_PAGE: usize = 1024;
-/// As many changes are undone by reading all that happened since; of more those are looked for that the listed keys had.
+/// Up to this many changes are undone by scanning the history by revision; above it, history is looked up by key.
 const FEW_CHANGES: u64 = 10_000;
 /// The columns of a change.
 const EVENT: &str = "revision, key, deleted, previous, previous_create, previous_mod";
 
-/// What the database's error means to who reads.
+/// Converts a database error to a store error.
 pub fn failed(error: rusqlite::Error) -> StoreError {
     match error.sqlite_error_code() {
         Some(rusqlite::ErrorCode::DatabaseCorrupt | rusqlite::ErrorCode::NotADatabase) => {
@@ -91,7 +91,7 @@ pub fn list(
     Ok(Listing { items: rows, revision: Revision(at), more, remaining })
 }
 
-/// How much has happened since the revision that is listed.
+/// How many changes followed the listed revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Since {
     Nothing,
@@ -114,9 +114,9 @@ fn rows_sql(since: Since, from: &str, to: &str) -> String {
              WHERE key {from} ?1 AND {to} AND mod_revision <= ?3 ORDER BY key LIMIT ?4"
         );
     }
-    // Little is read by the index of revisions, which the sign leads to, and once; of much only what the keys had.
+    // Few changes: scan the revision index once (the unary plus steers SQLite to it). Many: look up each key's history.
     let (once, sign) = if since == Since::Little { ("MATERIALIZED", "+") } else { ("NOT MATERIALIZED", "") };
-    // The first change after ?3 is the one that replaced something not newer than ?3: it says what was there.
+    // The first change after ?3 replaced a value no newer than ?3, so it holds the value at ?3.
     format!(
         "WITH changed AS {once} (
            SELECT key, previous, previous_create, previous_mod FROM fv_history
@@ -164,10 +164,11 @@ pub fn oldest(db: &Connection) -> Result<Revision, StoreError> {
     read_state(db).map(|state| Revision(state.compacted)).map_err(failed)
 }
 
-/// Whole revisions of events under `prefix` after `after`, oldest first, and the revision up to which they are complete.
+/// Returns whole revisions of events under `prefix` after `after`, oldest first, and the revision they are complete up
+/// to.
 ///
-/// Ten thousand watchers may fall behind at once, each of which a few keys concern: what there is of few keys is found by the
-/// keys, and not among all that happened.
+/// Ten thousand watchers of a few keys each may fall behind at once, so small results are looked up by key instead of
+/// scanning the history.
 pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec<Arc<Event>>, Revision), StoreError> {
     let txn = db.transaction().map_err(failed)?;
     let state = read_state(&txn).map_err(failed)?;
@@ -181,7 +182,7 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
     let page = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
     let mut events = read_events(&txn, &sql, params![signed(after.0), page]).map_err(failed)?;
     let upto = match events.last() {
-        // The page is full: its last revision may be cut, so it waits for the next page.
+        // The page is full and its last revision may be incomplete, so leave that for the next page.
         Some(last) if events.len() >= HISTORY_PAGE => {
             let cut = last.revision;
             events.retain(|event| event.revision < cut);
@@ -236,7 +237,7 @@ fn read_events(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::R
         let value = if deleted {
             None
         } else {
-            // What was written is what the next change found, or what is there now.
+            // The written value is the next change's previous value, or else the current value.
             let pair = |row: &Row<'_>| -> rusqlite::Result<(Vec<u8>, i64)> { Ok((row.get(0)?, row.get(1)?)) };
             let written = match later.query_row(params![raw, revision], pair).optional()? {
                 Some(written) => written,
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_state_is_the_same_however_much_has_happened_since() {
+    fn old_revisions_list_the_same_after_few_or_many_changes() {
         let folder = tempfile::tempdir().unwrap();
         let db = crate::schema::open(&folder.path().join("catalog.db")).unwrap();
         history(&db);

@@ -1,9 +1,10 @@
-//! ② Linearizable reads: asking the leader how far the log was committed when the read began.
+//! ② Linearizable reads, using ReadIndex.
 //!
-//! The leader proves that it still leads by hearing from a majority (ReadIndex; never by its clock); the reader waits
-//! until it has applied that much and reads locally. All reads that wait while one proof is under way share the next.
+//! The leader confirms its leadership with a quorum, never with a clock-based lease, and returns its commit index. The
+//! reader waits until it has applied that index and reads locally. Reads that arrive during one confirmation share the
+//! next.
 //!
-//! Invariants: a proof begins after the last of the reads that share it has asked.
+//! Invariant: a confirmation starts after all the reads that share it have arrived.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,25 +21,25 @@ use crate::propose::leader;
 use crate::store::StoreError;
 use crate::types::{Raft, TypeConfig};
 
-/// Reads that wait for a proof; when it is full, callers wait. Four times the 1,024 readers of a large fleet.
+/// Capacity of the read queue: four times the 1,024 readers of a large fleet. Callers wait when it is full.
 const QUEUE: usize = 4096;
-/// How long to wait when the leader is known but could not prove it.
+/// The retry delay when the leader could not confirm its leadership.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// A read that waits for its proof.
+/// A read waiting for a read index.
 pub struct Waiting {
     deadline: Instant,
     answer: oneshot::Sender<Result<u64, StoreError>>,
 }
 
-/// Where reads wait.
+/// The queue of waiting reads.
 pub type Reads = mpsc::Sender<Waiting>;
 
 pub fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
     mpsc::channel(QUEUE)
 }
 
-/// Proves that this node leads and returns the log index that a reader must have applied; none if it does not lead.
+/// Confirms leadership and returns the read index; `None` if this node is not the leader.
 pub async fn confirm_here(raft: &Raft) -> Result<Option<u64>, String> {
     #[cfg(debug_assertions)]
     if known_bug!(ReadWithoutQuorum) {
@@ -86,7 +87,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
             match attempt(&inner, &waiting).await {
                 Ok(index) => {
                     for read in waiting.drain(..) {
-                        // A reader that gave up does not mind.
+                        // The reader may have stopped waiting.
                         let _ = read.answer.send(Ok(index));
                     }
                 }
@@ -96,7 +97,7 @@ pub async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
                         let _ = read.answer.send(Err(StoreError::unavailable(reason.clone())));
                     }
                     tokio::time::sleep(RETRY).await;
-                    // Those that came meanwhile may share the next attempt.
+                    // Reads that arrived meanwhile can share the next attempt.
                     while let Ok(read) = queue.try_recv() {
                         waiting.push(read);
                     }

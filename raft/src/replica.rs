@@ -1,13 +1,12 @@
-//! ② A catalog that follows a history kept elsewhere: what `fluvial-etcd` reads from.
+//! ② A catalog that follows an external history; `fluvial-etcd` reads from it.
 //!
-//! The tables, the projection, the history and the watchers are those of the state machine; what is missing is the
-//! log. Whoever owns the history gives it in order ([`Replica::apply`]), or, where it is no longer there, everything
-//! at one revision ([`Replica::fill`]).
+//! It has the state machine's tables, projection, history and watchers, but no log. The caller supplies changes in
+//! order ([`Replica::apply`]) or, if those were compacted, the full state at one revision ([`Replica::fill`]).
 //!
-//! Invariants: a batch of changes and the revision up to which the history is applied are one SQLite transaction, so a
-//! change that is given twice is applied once; a filling takes the catalog's place whole or not at all.
+//! Invariants: a batch and its applied revision are written in one SQLite transaction, so duplicates are applied once;
+//! a full resync replaces the catalog atomically.
 //!
-//! Deliberately absent: the sync of every commit, as in the state machine: what a power cut takes is given again.
+//! Deliberately absent: syncing each commit. Changes lost in a power failure are fetched again.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,11 +26,11 @@ use crate::store::{ListRequest, Listing, StoreError, Watch};
 use crate::trail;
 use crate::watch::{LocalWatch, Shared};
 
-/// How often the kept history is measured, in changes: a hundredth of what is kept by default.
+/// Changes between checks of the history's size: 1% of the default retention.
 const TRIM_EVERY: usize = 1000;
-/// Where a filling keeps the audit trail until all of it is there.
+/// Holds audit records during a resync until all have arrived.
 const TRAIL_TABLE: &str = "CREATE TABLE IF NOT EXISTS fv_filling (revision INTEGER PRIMARY KEY, entries BLOB NOT NULL)";
-/// How the names of catalogs begin that are being filled.
+/// The file name prefix of catalogs being resynced.
 const UNFINISHED: &str = "incoming-";
 
 /// The replica cannot be opened.
@@ -59,7 +58,7 @@ pub struct Change {
     pub value: Option<KeyValue>,
 }
 
-/// What the audit trail says of one transaction.
+/// The audit entries of one transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trail {
     pub revision: Revision,
@@ -68,7 +67,7 @@ pub struct Trail {
 
 struct Open {
     catalog: Catalog,
-    /// Whose history this is; empty until the first filling.
+    /// Identifies the upstream store; empty until the first sync.
     source: String,
     /// Changes since the history was last measured.
     untrimmed: usize,
@@ -93,10 +92,10 @@ pub struct Filling {
 }
 
 impl Replica {
-    /// Opens the catalog in `dir`, or an empty one, and keeps other processes away from it.
+    /// Opens or creates the catalog in `dir`, and locks the directory.
     ///
     /// # Errors
-    /// A directory that is in use or damaged, and what the disk says.
+    /// If the directory is in use or corrupt, or on an I/O error.
     pub fn open(dir: &Path, history: usize) -> Result<Self, ReplicaError> {
         std::fs::create_dir_all(dir).map_err(|source| ReplicaError::Dir { dir: dir.to_owned(), source })?;
         let lock = marker::lock(dir)?;
@@ -109,17 +108,17 @@ impl Replica {
         Ok(Self { dir: dir.into(), open: Arc::new(Mutex::new(Some(open))), shared, history })
     }
 
-    /// Whose history it follows; empty before the first filling.
+    /// Identifies the upstream store; empty until the first sync.
     #[must_use]
     pub fn source(&self) -> String {
         self.lock().as_ref().map(|open| open.source.clone()).unwrap_or_default()
     }
 
-    /// Applies `changes` and appends `trail`, each in order, and forgets the history before `forget`; afterwards everything up to
-    /// `upto` is applied. What was applied before is passed over.
+    /// Applies `changes` and appends `trail` in order, compacts the history before `forget`, and advances the revision
+    /// to `upto`. Skips anything already applied.
     ///
     /// # Errors
-    /// What the database says; nothing is applied then.
+    /// On a database error; nothing is applied then.
     pub async fn apply(
         &self,
         changes: Vec<Change>,
@@ -146,10 +145,10 @@ impl Replica {
         .await
     }
 
-    /// Begins a new catalog beside this one.
+    /// Starts a full resync into a new catalog file.
     ///
     /// # Errors
-    /// What the disk says.
+    /// On an I/O error.
     pub async fn fill(&self) -> Result<Filling, StoreError> {
         let dir = Arc::clone(&self.dir);
         blocking(move || {
@@ -161,11 +160,11 @@ impl Replica {
         .await
     }
 
-    /// Puts what was filled in the place of this catalog: the state of `source` at `revision`, without a history.
-    /// Watchers from before are told [`StoreError::Compacted`].
+    /// Replaces this catalog with the resynced state of `source` at `revision`, without history. Existing watchers get
+    /// [`StoreError::Compacted`].
     ///
     /// # Errors
-    /// What disk and database say; the catalog is then as before.
+    /// On an I/O or database error; the catalog is then unchanged.
     pub async fn install(&self, filling: Filling, source: &str, revision: Revision) -> Result<(), StoreError> {
         let (replica, source) = (self.clone(), source.to_owned());
         blocking(move || {
@@ -181,31 +180,30 @@ impl Replica {
         .await
     }
 
-    /// Why the catalog is written no more, to wait for.
+    /// Subscribes to the failure state.
     #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.shared.health.failures()
     }
 
-    /// Why the catalog is written no more, if it is not.
+    /// The failure that stopped writes to the catalog, if any.
     #[must_use]
     pub fn failure(&self) -> Option<Failure> {
         self.shared.health.failure()
     }
 
-    /// Ends following when the disk does not answer a write for `limit`.
+    /// Fails the replica if a disk write blocks for `limit`.
     pub async fn watch_stalls(&self, limit: Duration) {
         health::watch_stalls(Arc::clone(&self.shared.health), limit).await;
     }
 
-    /// Whether the disk has answered everything that was asked of it.
+    /// Whether no disk write is in progress.
     #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         self.shared.health.is_idle()
     }
 
-    /// Ends all writing; afterwards the directory can be opened again. One that was not closed begins empty: it is
-    /// filled anew.
+    /// Stops writing, so that the directory can be reopened. A catalog that was not closed is resynced from scratch.
     pub fn close(&self) {
         if let Some(mut open) = self.lock().take()
             && self.failure().is_none()
@@ -214,39 +212,39 @@ impl Replica {
         }
     }
 
-    /// What `key` holds here.
+    /// The local value of `key`.
     ///
     /// # Errors
-    /// What the database says.
+    /// On a database error.
     pub fn get(&self, key: &str) -> Result<Option<KeyValue>, StoreError> {
-        // A point read of a cached page takes microseconds, less than the way to another thread.
+        // A point read of a cached page takes microseconds, less than a thread hop.
         self.shared.read(|db| query::get_now(db, key))
     }
 
-    /// A page of what is here.
+    /// Lists one page from the local state.
     ///
     /// # Errors
-    /// A revision that is forgotten or has not happened here.
+    /// If the revision is compacted or not yet applied.
     pub async fn list(&self, request: ListRequest) -> Result<Listing, StoreError> {
         let ListRequest { prefix, after, limit, revision, .. } = request;
         self.shared.read_blocking(move |db| query::list(db, &prefix, after.as_deref(), limit, revision)).await
     }
 
-    /// Events under `prefix` with a revision greater than `after`, which must have happened here.
+    /// Watches `prefix` for events after the revision `after`, which must already be applied.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] if the history after it is forgotten.
+    /// [`StoreError::Compacted`] if that history is gone.
     pub async fn watch(&self, prefix: &str, after: Revision) -> Result<Watch, StoreError> {
         Ok(Watch::new(Box::new(LocalWatch::start(&self.shared, prefix, after).await?)))
     }
 
-    /// Everything up to here is applied.
+    /// The applied revision.
     #[must_use]
     pub fn revision(&self) -> Revision {
         self.shared.revision()
     }
 
-    /// The same, followed.
+    /// Subscribes to the applied revision.
     #[must_use]
     pub fn revisions(&self) -> watch::Receiver<Revision> {
         self.shared.revisions()
@@ -258,7 +256,7 @@ impl Replica {
         self.shared.path()
     }
 
-    /// Grows when a filling has replaced the catalog's file.
+    /// Increases when a resync replaces the catalog file.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.shared.generation()
@@ -315,7 +313,7 @@ impl Open {
     }
 }
 
-/// Removes what a process that was killed had begun to fill.
+/// Removes the files of an interrupted resync.
 fn remove_unfinished(dir: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
@@ -326,7 +324,7 @@ fn remove_unfinished(dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The revision up to which history may go, if there is more of it than `history` changes.
+/// The revision to compact to, if more than `history` changes are retained.
 fn oldest_kept(db: &Connection, history: usize) -> rusqlite::Result<Option<u64>> {
     let kept = i64::try_from(history).unwrap_or(i64::MAX);
     db.prepare_cached("SELECT revision FROM fv_history ORDER BY revision DESC LIMIT 1 OFFSET ?1")?
@@ -334,7 +332,7 @@ fn oldest_kept(db: &Connection, history: usize) -> rusqlite::Result<Option<u64>>
         .optional()
 }
 
-/// Whose history a catalog follows.
+/// The upstream store that a catalog follows.
 fn source_of(db: &Connection) -> rusqlite::Result<String> {
     db.execute_batch("CREATE TABLE IF NOT EXISTS fv_source (one INTEGER PRIMARY KEY CHECK (one = 1), source TEXT)")?;
     let source = db.query_row("SELECT source FROM fv_source", [], |row| row.get(0)).optional()?;
@@ -342,10 +340,10 @@ fn source_of(db: &Connection) -> rusqlite::Result<String> {
 }
 
 impl Filling {
-    /// Adds a page of the state, and gives the filling back for the next.
+    /// Adds a page of keys.
     ///
     /// # Errors
-    /// What the database says.
+    /// On a database error.
     pub async fn put(mut self, page: Vec<KeyValue>) -> Result<Self, StoreError> {
         blocking(move || {
             let txn = self.db.transaction().map_err(query::failed)?;
@@ -358,10 +356,10 @@ impl Filling {
         .await
     }
 
-    /// Adds a page of the audit trail, which comes in any order, and gives the filling back for the next.
+    /// Adds a page of audit records, in any order.
     ///
     /// # Errors
-    /// What the database says.
+    /// On a database error.
     pub async fn put_trail(mut self, page: Vec<(Revision, Vec<u8>)>) -> Result<Self, StoreError> {
         blocking(move || {
             let write = |db: &mut Connection| {
@@ -379,10 +377,10 @@ impl Filling {
         .await
     }
 
-    /// Appends what [`Filling::put_trail`] was given, in the order of revisions; `decode` reads the entries of one.
+    /// Appends the records from [`Filling::put_trail`] in revision order; `decode` parses one revision's entries.
     ///
     /// # Errors
-    /// What the database and `decode` say.
+    /// If the database or `decode` fails.
     pub async fn order_trail(
         mut self,
         decode: impl Fn(&[u8]) -> Result<Vec<audit::Entry>, StoreError> + Send + 'static,
@@ -407,7 +405,7 @@ impl Filling {
         .await
     }
 
-    /// Marks the state as whole and gives the file its name.
+    /// Marks the state as complete and renames the file into place.
     fn finish(self, source: &str, revision: Revision, dir: &Path, generation: u64) -> Result<(), StoreError> {
         source_of(&self.db).map_err(query::failed)?;
         let write = || {
@@ -416,7 +414,7 @@ impl Filling {
             write_state(&self.db, &row)
         };
         write().map_err(query::failed)?;
-        // Closing folds the write-ahead log into the file, which is moved alone.
+        // Closing checkpoints the write-ahead log, so only one file has to be moved.
         self.db.close().map_err(|(_, error)| query::failed(error))?;
         let path = dir.join(file_name(generation));
         std::fs::File::open(&self.file).and_then(|file| file.sync_all()).map_err(StoreError::storage)?;
@@ -457,7 +455,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_given_twice_is_applied_once_and_survives() {
+    async fn duplicate_changes_are_applied_once_and_persist() {
         let dir = tempfile::tempdir().unwrap();
         let replica = Replica::open(dir.path(), 1000).unwrap();
         let changes = vec![put("a", "1", 5, 5), put("b", "1", 5, 5), put("a", "2", 5, 9)];
@@ -483,7 +481,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_filling_takes_the_place_whole_and_ends_old_watches() {
+    async fn a_resync_replaces_the_catalog_atomically_and_ends_old_watches() {
         let dir = tempfile::tempdir().unwrap();
         let replica = Replica::open(dir.path(), 1000).unwrap();
         replica.apply(vec![put("old", "1", 5, 5)], vec![], Revision(5), None).await.unwrap();
@@ -499,7 +497,7 @@ mod tests {
         replica.close();
         let replica = Replica::open(dir.path(), 1000).unwrap();
         assert_eq!((replica.revision(), replica.source().as_str()), (Revision(31), "there"));
-        // A filling that never ended leaves nothing behind.
+        // An abandoned resync leaves nothing behind.
         std::mem::forget(replica.fill().await.unwrap());
         replica.close();
         Replica::open(dir.path(), 1000).unwrap();

@@ -1,11 +1,11 @@
-//! ② The catalog's database: objects, their history, and the tables that SQL sees.
+//! ② The catalog's schema: objects, their history and the tables for SQL queries.
 //!
-//! `fv_objects` is the current state; `fv_history` says, for each change, what the key held before, so that an older
-//! state is the current one with the later changes undone, and forgetting history is deleting its oldest rows.
-//! `fv_row_audit` is the audit trail ([`trail`]). Every other table of `model::catalog` is `fv_row_<name>` with the object's key beside the columns, and a view `<name>`.
+//! `fv_objects` is the current state. `fv_history` stores each change's previous value, so an older state is computed
+//! by undoing later changes, and compaction deletes the oldest rows. `fv_row_audit` is the audit log ([`trail`]). Every
+//! other table of `model::catalog` is stored as `fv_row_<name>`, with the object's key, behind a view `<name>`.
 //!
-//! Invariants: `fv_state` is written in the transaction of the data it speaks of; the projected rows are those of the
-//! current objects, and are rebuilt when what is projected has changed.
+//! Invariants: `fv_state` is written in the same transaction as the data it describes; projected rows match the current
+//! objects, and are rebuilt when the projection changes.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -27,7 +27,7 @@ const BUSY: std::time::Duration = std::time::Duration::from_secs(10);
 /// Opens the catalog for writing, creates what is missing and rebuilds the projection if it is outdated.
 pub fn open(path: &Path) -> rusqlite::Result<Connection> {
     let mut db = database::open(path, BUSY)?;
-    // The log is the truth, and a catalog that was not closed in order is made again (`seal`): a sync would protect nothing.
+    // No sync is needed: a catalog that was not closed cleanly is rebuilt from the log (`seal`).
     db.pragma_update(None, "synchronous", "OFF")?;
     db.pragma_update(None, "wal_autocheckpoint", 4000)?;
     // 16 MiB of pages: the upper levels of a catalog of a million objects.
@@ -83,7 +83,7 @@ pub fn open_reader(path: &Path) -> rusqlite::Result<Connection> {
     Ok(db)
 }
 
-/// Names what is projected and by which version of the code.
+/// A fingerprint of the table definitions and the crate version.
 fn projection() -> String {
     let digest = crc32c::crc32c(format!("{TABLES:?}").as_bytes());
     format!("{}-{}-{digest:08x}", env!("CARGO_PKG_VERSION"), TABLES.len())
@@ -99,7 +99,7 @@ fn row_table(name: &str) -> String {
 
 fn create_projection(db: &Connection) -> rusqlite::Result<()> {
     for table in TABLES {
-        // The trail has a table of its own, which is no projection.
+        // The audit log has its own table and is not projected.
         let mut sql = if *table == AUDIT { String::new() } else { table_sql(table) };
         let columns: Vec<String> = table.columns.iter().map(|column| quoted(column.name)).collect();
         let (view, columns, rows) = (quoted(table.name), columns.join(", "), row_table(table.name));
@@ -132,7 +132,7 @@ fn table_sql(table: &Table) -> String {
     sql
 }
 
-/// Drops every projected table and view and makes them anew from the objects.
+/// Drops all projected tables and views, and rebuilds them from the objects.
 fn rebuild(db: &mut Connection) -> rusqlite::Result<()> {
     let txn = db.transaction()?;
     let old: Vec<(String, String)> = txn
@@ -186,7 +186,7 @@ fn insert_rows(db: &Connection, key: &str, value: &[u8]) -> rusqlite::Result<()>
     Ok(())
 }
 
-/// Replaces the rows that `key` shows: those of `old` go, those of `new` come.
+/// Replaces the rows projected from the `old` value of `key` with those of `new`.
 pub fn replace_rows(db: &Connection, key: &str, old: Option<&[u8]>, new: Option<&[u8]>) -> rusqlite::Result<()> {
     if let Some(old) = old {
         let mut tables: Vec<&str> = project(key, old).iter().map(|row| row.table).collect();

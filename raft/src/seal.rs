@@ -1,10 +1,9 @@
-//! ② Whether the catalog's file is as it was left.
+//! ② The catalog's clean-shutdown checksum (its seal).
 //!
-//! SQLite has no checksums of its pages, so a catalog is used again only if it was closed in order and its bytes are those of
-//! then, as its seal says. Otherwise it is made again, from the snapshot and the log, which have checksums: it holds nothing
-//! that they do not.
+//! SQLite has no page checksums, so a catalog is reused only if it was closed cleanly and still matches its seal.
+//! Otherwise it is rebuilt from the snapshot and log, which are checksummed and contain all its data.
 //!
-//! Invariants: a seal is removed before its catalog is opened; a catalog without one is never read.
+//! Invariants: the seal is removed before its catalog is opened; a catalog without a seal is never read.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -29,7 +28,7 @@ fn measure(catalog: &Path) -> io::Result<Seal> {
     Ok(Seal { bytes, crc32c })
 }
 
-/// Seals a catalog that nobody writes to any more and that has no write-ahead log.
+/// Writes the checksum of a catalog that has no writers and no write-ahead log.
 pub fn seal(catalog: &Path) -> io::Result<()> {
     let seal = measure(catalog)?;
     let mut temp = tempfile::NamedTempFile::new_in(catalog.parent().unwrap_or(Path::new(".")))?;
@@ -39,7 +38,7 @@ pub fn seal(catalog: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the catalog is as it was sealed. The seal is gone afterwards.
+/// Returns whether the catalog matches its seal, and removes the seal.
 pub fn open(catalog: &Path) -> io::Result<bool> {
     let path = path_of(catalog);
     let text = match std::fs::read(&path) {
@@ -63,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seal_holds_once_and_for_these_bytes_alone() {
+    fn a_seal_is_valid_once_and_only_for_unchanged_bytes() {
         let dir = tempfile::tempdir().unwrap();
         let catalog = dir.path().join("catalog-1.db");
         std::fs::write(&catalog, b"some bytes").unwrap();

@@ -1,12 +1,12 @@
-//! ② The data directory of a cluster's first node that does not begin empty: what a restored hub starts from.
+//! ② Bootstraps a cluster's first node from existing data, for restoring a hub.
 //!
-//! The content is what a snapshot would be that this node took after its first log entry: the catalog, its copy as a
-//! snapshot, and a log that is cut up to there. Nodes that join later get the snapshot, because no log leads to it.
+//! The directory looks as if the node had taken a snapshot after its first log entry: a catalog, its snapshot and a
+//! purged log. Nodes that join later receive the snapshot.
 //!
-//! Invariants: all content is of one revision, and the history before it is forgotten, so that whoever watched before
-//! lists again; the directory is marked last, so that one without a mark is not whole.
+//! Invariants: all data has one revision and no earlier history, so old watchers must relist; the marker is written
+//! last, so an unmarked directory is incomplete.
 //!
-//! Deliberately absent: the meaning of the content, and where it comes from.
+//! Deliberately absent: the meaning and origin of the data.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,25 +27,25 @@ use crate::snapshot::{self, Snapshots};
 use crate::store::{StoreError, check_key};
 use crate::types::{LogId, StoredMembership, Vote};
 
-/// Where the content lies in the log: after the entry that made the node the only member.
+/// The log index of the seeded data: after the entry that made the node the only member.
 const INDEX: u64 = 1;
-/// Values of one transaction: large enough to make its share small, small enough for the write-ahead log.
+/// Rows per transaction: enough to amortise the commit while keeping the write-ahead log small.
 const ROWS_PER_TXN: u64 = 10_000;
-/// The name of the first catalog.
+/// The generation of the first catalog.
 const GENERATION: u64 = 1;
 
-/// A node that begins with content.
+/// Settings of a node that starts with existing data.
 #[derive(Debug, Clone)]
 pub struct Seed {
     /// Where the store will be: a directory that does not exist, or is empty.
     pub dir: PathBuf,
-    /// A number that no node ever had.
+    /// An id that was never used before.
     pub node_id: u64,
-    /// A new cluster's.
+    /// The id of the new cluster.
     pub cluster_id: String,
     /// Where others reach the node.
     pub address: String,
-    /// The revision at which all content is.
+    /// The revision given to all keys.
     pub revision: Revision,
 }
 
@@ -76,7 +76,7 @@ pub enum SeedError {
     Marker(#[from] MarkerError),
 }
 
-/// The directory while it is made. Dropped before [`Seeding::finish`], it leaves files that no node opens.
+/// A directory being seeded. If this is dropped before [`Seeding::finish`], no node will open its files.
 #[derive(Debug)]
 pub struct Seeding {
     seed: Seed,
@@ -86,10 +86,10 @@ pub struct Seeding {
 }
 
 impl Seeding {
-    /// Makes the directory and an empty catalog.
+    /// Creates the directory and an empty catalog.
     ///
     /// # Errors
-    /// A directory that holds something, and what the disk says.
+    /// If the directory is not empty, or on an I/O error.
     pub fn begin(seed: Seed) -> Result<Self, SeedError> {
         let failed = |source| SeedError::Io { path: seed.dir.clone(), source };
         std::fs::create_dir_all(&seed.dir).map_err(failed)?;
@@ -105,10 +105,10 @@ impl Seeding {
         Ok(Self { seed, db, path, open_rows: 0 })
     }
 
-    /// Adds a key, which must not be there yet.
+    /// Adds a new key.
     ///
     /// # Errors
-    /// A key that is too long or there already, and what the disk says.
+    /// If the key is too long or already exists, or on an I/O error.
     pub fn put(&mut self, key: &str, value: &[u8]) -> Result<(), SeedError> {
         check_key(key).map_err(SeedError::Key)?;
         self.insert(key, value).map_err(|source| SeedError::Catalog { path: self.path.clone(), source })
@@ -130,10 +130,10 @@ impl Seeding {
         Ok(())
     }
 
-    /// Makes the directory whole and durable. A store that is opened on it leads itself.
+    /// Completes and syncs the directory. A store opened on it becomes leader.
     ///
     /// # Errors
-    /// What the disk says.
+    /// On an I/O error.
     pub fn finish(self) -> Result<(), SeedError> {
         let Self { seed, db, path, .. } = self;
         let Seed { dir, node_id, cluster_id, address, revision } = seed;
@@ -150,7 +150,7 @@ impl Seeding {
         let catalog = |source| SeedError::Catalog { path: path.clone(), source };
         write_state(&db, &position.encode()).map_err(catalog)?;
         db.execute_batch("COMMIT").map_err(catalog)?;
-        // Into the one file that is synced.
+        // Checkpoint, because only the main file is synced.
         db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(())).map_err(catalog)?;
         sync(&path)?;
         let failed = |source| SeedError::Io { path: dir.clone(), source };

@@ -1,9 +1,9 @@
-//! ② Answering the other hubs: the server side of `PeerService`.
+//! ② The server side of `PeerService`.
 //!
-//! Invariants: a call that names another cluster, another node or another protocol is refused before anything is looked at.
+//! Invariant: a call for another cluster, node or protocol version is refused before it is processed.
 //!
-//! Deliberately absent: authorisation. The hub checks that the caller's certificate is that of the node named in
-//! [`PEER_METADATA_FROM`] before a call gets here.
+//! Deliberately absent: authorisation. The hub has already checked that the caller's certificate belongs to the node
+//! named in [`PEER_METADATA_FROM`].
 
 use std::io::Write as _;
 use std::pin::Pin;
@@ -108,7 +108,7 @@ impl PeerServer {
             .map_err(malformed)?;
         let meta = SnapshotMeta { last_log_id: header.last_log_id.map(log_id_in), last_membership: membership };
         let vote = vote_in(header.vote, "PeerSnapshotHeader").map_err(malformed)?;
-        // It is received, kept and installed: three files at a time.
+        // Three copies exist at once: received, retained and installed.
         if !self.inner.snapshots.has_room(header.bytes.saturating_mul(3)) {
             return Err(Status::resource_exhausted("this node's disk has no room for the snapshot"));
         }
@@ -129,7 +129,7 @@ impl PeerServer {
         if (bytes, crc32c) != (header.bytes, header.crc32c) {
             return Err(Status::data_loss("the snapshot was damaged on its way: its checksum does not fit"));
         }
-        // The name goes with the temporary file; the opened one lives until it is installed.
+        // The temporary file is unlinked on drop; this handle keeps the data until it is installed.
         let opened = file.reopen().map_err(disk)?;
         Ok((vote, Snapshot { meta, snapshot: SnapshotFile { file: opened, bytes, crc32c } }))
     }

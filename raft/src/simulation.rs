@@ -1,7 +1,7 @@
-//! What a simulation sees of the store, beside what it brings (`fluvial_seams::simulation`). Only in builds with
-//! debug assertions, which nothing that is shipped has.
+//! Hooks that let a simulation observe the store (see also `fluvial_seams::simulation`). Compiled only with debug
+//! assertions, so never in a release.
 //!
-//! A simulation runs on one thread: [`begin`] there, and everything that this crate does on that thread is shown.
+//! A simulation is single-threaded: after [`begin`], this crate reports everything it does on that thread.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use crate::node::RaftStore;
 use crate::store::Store as _;
 use crate::types::{Entry, LogId, Raft, Vote, entry_out};
 
-/// Who led when an entry was proposed, and where in the log it is.
+/// A log id: the leader that proposed an entry, and its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct At {
     pub term: u64,
@@ -54,11 +54,11 @@ pub enum Seen {
     Flushed { at: At },
     /// Raft was told that the vote is on disk.
     Voted { vote: Ballot },
-    /// The log was cut at its end: this index and all after it are gone.
+    /// The log was truncated from this index onwards.
     Truncated { from: u64 },
-    /// The log was cut at its beginning.
+    /// The log was purged up to this entry.
     Purged { upto: At },
-    /// An entry was applied; the digest is of what it came to.
+    /// An entry was applied; the digest covers its result.
     Applied { at: At, revision: u64, digest: u32 },
     /// A snapshot has replaced the catalog.
     Installed { at: Option<At>, revision: u64 },
@@ -66,9 +66,9 @@ pub enum Seen {
     Built { at: Option<At> },
 }
 
-/// Who looks.
+/// Receives the events of all nodes.
 pub trait Observer {
-    /// A node did this. Which one, the simulation knows: it runs them one after the other.
+    /// Reports an event of the node that the simulation is currently running.
     fn seen(&self, seen: Seen);
 }
 
@@ -76,7 +76,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Rc<dyn Observer>>> = const { RefCell::new(None) };
 }
 
-/// From now on this thread shows what it does.
+/// Installs the observer for this thread.
 pub fn begin(observer: Rc<dyn Observer>) {
     CURRENT.with(|current| *current.borrow_mut() = Some(observer));
 }
@@ -91,7 +91,7 @@ pub(crate) fn seen(what: impl FnOnce() -> Seen) {
     }
 }
 
-/// What a node that thinks that it leads would answer if it asked nobody.
+/// The read index that a presumed leader would return without confirming its leadership.
 pub(crate) fn believed_index(raft: &Raft) -> Option<u64> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -103,7 +103,7 @@ pub(crate) fn digest(entry: &Entry) -> u32 {
     crc32c::crc32c(&entry_out(entry).encode_to_vec())
 }
 
-/// A node from inside, as Raft reports itself.
+/// A node's internal Raft state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
     pub leads: bool,
@@ -141,10 +141,10 @@ impl RaftStore {
         }
     }
 
-    /// A digest of everything in the catalog but how it is laid out on disk, and the log index that it is of.
+    /// A digest of the catalog's logical contents, and the log index it corresponds to.
     ///
     /// # Errors
-    /// With what the database says.
+    /// On a database error.
     pub fn state_digest(&self) -> Result<(u64, u32), crate::StoreError> {
         self.inner.shared.read(|db| {
             let mut digest = 0;

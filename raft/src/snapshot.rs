@@ -1,10 +1,9 @@
-//! ② Snapshots: the catalog at one moment, as a file, so that the log can be cut and a new hub can catch up.
+//! ② Raft snapshots: copies of the catalog that allow log compaction and let new hubs catch up.
 //!
-//! A snapshot is a copy by SQLite's backup, made from one read transaction while writing goes on, synced, and named by
-//! what it holds and its checksum: one rename makes it current. What is sent and what is installed is checked against
-//! that checksum.
+//! SQLite's backup API copies one read transaction while writes continue. The file is synced, then renamed to a name
+//! that contains its position and checksum. The checksum is verified when it is sent or installed.
 //!
-//! Invariants: the log is cut only below a synced snapshot; at most one is kept.
+//! Invariants: the log is purged only below a synced snapshot; at most one snapshot is kept.
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -24,11 +23,10 @@ use crate::marker::sync_dir;
 use crate::schema::{open_reader, read_state};
 use crate::types::{LogId, Snapshot, SnapshotMeta, TypeConfig};
 
-/// Bytes of catalog per log entry that must have passed since the last snapshot: copying a large catalog then costs no
-/// more per entry than writing the entry did.
+/// A snapshot needs one new log entry per this many catalog bytes, so that its cost per entry stays below that of the
+/// write.
 const BYTES_PER_ENTRY: u64 = 2048;
-/// What must stay free on the disk beside a snapshot, for the log and the catalog: twice what the larger one of
-/// their write-ahead logs grows to.
+/// Free space to leave for the log and catalog: twice the maximum size of the larger write-ahead log.
 const SPARE_BYTES: u64 = 32 << 20;
 /// Nobody else has a new snapshot open.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(1);
@@ -43,7 +41,7 @@ pub struct SnapshotFile {
     pub crc32c: u32,
 }
 
-/// Copies `from` into `to` and checks that the bytes are the ones that were written.
+/// Copies `from` into `to` and verifies the checksum.
 pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {
     let mut source = &from.file;
     source.rewind()?;
@@ -54,7 +52,7 @@ pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies all bytes, or reads them only, and says how many there are and what their checksum is.
+/// Reads all bytes, copying them to `to` if given, and returns their count and checksum.
 pub fn copy(from: &mut impl io::Read, mut to: Option<&mut File>) -> io::Result<(u64, u32)> {
     let mut buffer = vec![0; CHUNK];
     let (mut bytes, mut crc32c) = (0, 0);
@@ -72,13 +70,13 @@ pub fn copy(from: &mut impl io::Read, mut to: Option<&mut File>) -> io::Result<(
     }
 }
 
-/// What can be written on the disk of `dir`, if it says so.
+/// The free space on the file system of `dir`, if known.
 pub fn free_bytes(dir: &Path) -> Option<u64> {
     let found = nix::sys::statvfs::statvfs(dir).ok()?;
     Some(found.blocks_available().saturating_mul(found.fragment_size()))
 }
 
-/// A kept snapshot: its name says what it holds.
+/// A retained snapshot, as described by its file name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Kept {
     entries: u64,
@@ -103,14 +101,14 @@ pub struct Snapshots {
     current: Mutex<Option<Kept>>,
     /// Someone asked for a snapshot now.
     forced: AtomicBool,
-    /// It was said that there is no room.
+    /// Whether the lack of space has been logged.
     told: AtomicBool,
-    /// Snapshots whose checksums do not fit their names.
+    /// Snapshots that do not match the checksum in their name.
     damaged: Vec<PathBuf>,
 }
 
 impl Snapshots {
-    /// Finds the newest whole snapshot in `dir` and removes what a crash left behind.
+    /// Finds the newest intact snapshot in `dir` and removes leftovers from crashes.
     pub fn open(dir: &Path, after: u64) -> io::Result<Self> {
         let mut kept: Vec<(Kept, PathBuf)> = Vec::new();
         for entry in std::fs::read_dir(dir)? {
@@ -144,12 +142,12 @@ impl Snapshots {
         })
     }
 
-    /// How many log entries the snapshot holds; none without one.
+    /// The number of log entries the snapshot covers; 0 if there is none.
     pub fn entries(&self) -> u64 {
         self.lock().as_ref().map_or(0, |kept| kept.entries)
     }
 
-    /// Removes damaged snapshots, once nothing needs them. Whether there were any.
+    /// Removes corrupt snapshots once they are no longer needed. Returns whether there were any.
     pub fn remove_damaged(&self) -> io::Result<bool> {
         for path in &self.damaged {
             std::fs::remove_file(path)?;
@@ -175,8 +173,7 @@ impl Snapshots {
         entries.saturating_sub(last) >= self.after.max(bytes / BYTES_PER_ENTRY)
     }
 
-    /// Whether the disk has room for `bytes` more, and for what is written meanwhile. Without it the log is not cut, and
-    /// goes on.
+    /// Whether the disk has space for `bytes` plus concurrent writes. If not, the log keeps growing without compaction.
     pub fn has_room(&self, bytes: u64) -> bool {
         let Some(free) = free_bytes(&self.dir) else { return true };
         let enough = free >= bytes.saturating_add(SPARE_BYTES);
@@ -193,12 +190,12 @@ impl Snapshots {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new file in the directory for bytes to come; it goes when dropped.
+    /// A temporary file for an incoming snapshot, deleted on drop.
     pub fn incoming(&self) -> io::Result<tempfile::NamedTempFile> {
         tempfile::Builder::new().prefix("incoming-").tempfile_in(&self.dir)
     }
 
-    /// Keeps a copy of `snapshot`, which holds what `meta` says, as the current one.
+    /// Saves a copy of `snapshot`, described by `meta`, as the current snapshot.
     pub fn keep(&self, meta: &SnapshotMeta, snapshot: &SnapshotFile) -> io::Result<()> {
         let kept = Kept { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c: snapshot.crc32c };
         if self.lock().as_ref() == Some(&kept) {
@@ -229,7 +226,7 @@ impl Snapshots {
 
     /// The current snapshot, opened.
     pub fn current(&self) -> io::Result<Option<Snapshot>> {
-        // The lock keeps the file from being replaced between its name and its opening.
+        // The lock prevents the file from being replaced before it is opened.
         let current = self.lock();
         let Some(kept) = current.as_ref() else { return Ok(None) };
         let path = self.dir.join(kept.name());
@@ -278,7 +275,7 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
         if step != StepResult::Done {
             return Err(io::Error::other("the catalog could not be copied: it stayed locked"));
         }
-        // A file without a write-ahead log can be opened for reading alone.
+        // Without a write-ahead log, the file can be opened read-only.
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(io::Error::other)?;
     }
     file.rewind()?;

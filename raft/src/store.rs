@@ -1,8 +1,8 @@
-//! ② What a store promises, whoever implements it.
+//! ② The store interface and its guarantees.
 //!
-//! - Every completed transaction is durable; a linearizable read never returns what is not.
-//! - One growing revision, +1 per transaction that changes something.
-//! - A watch is ordered, unique, without gaps inside the kept history, whole revisions at a time, and resumable.
+//! - Every completed transaction is durable, and linearizable reads return only durable data.
+//! - The revision increases with each transaction that changes something.
+//! - A watch delivers whole revisions in order, once, without gaps in the retained history, and can be resumed.
 //! - An unknown outcome is never reported as a failure: see [`StoreError::UnknownOutcome`].
 
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::health::Failure;
 
 /// Longest key, in bytes: a kind, a namespace and a name of 253 each leave room.
 pub const MAX_KEY_BYTES: usize = 1024;
-/// Most writes and, separately, most compares in one transaction.
+/// The maximum number of writes, and separately of comparisons, in one transaction.
 pub const MAX_TXN_OPS: usize = 512;
-/// What every store takes in one transaction, whatever it is: etcd's default, less one for what the audit trail says of
-/// it. What may be larger is cut where it can be.
+/// The transaction size that every store supports: etcd's default, minus one for the audit record. Larger changes are
+/// split where possible.
 pub const COMMON_TXN_OPS: usize = 127;
 /// Most bytes of keys and values in one transaction: etcd's 1.5 MiB request limit, with room for a large Secret beside.
 pub const MAX_TXN_BYTES: usize = 2 * 1024 * 1024;
@@ -40,7 +40,7 @@ pub struct ListRequest {
     pub prefix: String,
     /// Only keys after this one.
     pub after: Option<String>,
-    /// At most so many items.
+    /// The maximum number of items.
     pub limit: Option<usize>,
     /// The state at this revision; the newest if absent.
     pub revision: Option<Revision>,
@@ -59,10 +59,10 @@ pub struct Listing {
     pub remaining: u64,
 }
 
-/// Counting what is left over stops here, so that a page of a huge list costs no more than a page of a long one.
+/// The count of remaining items stops here, to bound the cost of a page.
 pub const REMAINING_CAP: u64 = 10_000;
 
-/// Who leads.
+/// The current leader and term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader's node id, if one is known.
@@ -77,7 +77,7 @@ pub struct Leadership {
 /// Why a store could not do what was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The history before `oldest` is forgotten: list again and watch from the listing's revision.
+    /// The history before `oldest` is compacted: list again and watch from the listing's revision.
     #[error("the revision is compacted: history begins at revision {oldest}")]
     Compacted { oldest: Revision },
     /// The revision has not happened yet.
@@ -92,7 +92,7 @@ pub enum StoreError {
     /// The request exceeds a limit; nothing happened.
     #[error("{what} is too large: {size}, the limit is {limit}")]
     TooLarge { what: &'static str, size: usize, limit: usize },
-    /// The request makes no sense; nothing happened.
+    /// The request is invalid; nothing happened.
     #[error("malformed request: {reason}")]
     Malformed { reason: String },
     /// Stored bytes are damaged; this replica must not be trusted.
@@ -107,7 +107,7 @@ pub enum StoreError {
 pub const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 impl StoreError {
-    /// Nothing happened, for this reason; worth another try.
+    /// A retryable error: nothing was applied.
     pub fn unavailable(reason: impl Into<String>) -> Self {
         Self::Unavailable { reason: reason.into(), retry_after: RETRY_AFTER }
     }
@@ -170,22 +170,22 @@ pub trait Store: Send + Sync + 'static {
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError>;
     /// Events under `prefix` with a revision greater than `after`.
     async fn watch(&self, prefix: &str, after: Revision) -> Result<Watch, StoreError>;
-    /// Forgets the history before `up_to`, which can itself still be listed and watched from.
+    /// Compacts the history before `up_to`, which can itself still be listed and watched from.
     async fn compact(&self, up_to: Revision) -> Result<(), StoreError>;
     /// The newest revision applied here.
     fn revision(&self) -> Revision;
-    /// Who leads, as this node knows it.
+    /// Subscribes to this node's view of the leadership.
     fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership>;
-    /// Why this node has stopped, if it has: then it answers nothing any more.
+    /// The failure that stopped this node, if any. A stopped node serves no requests.
     fn failure(&self) -> Option<Failure> {
         None
     }
 }
 
-/// Whether a transaction is within the limits and means something.
+/// Checks that a transaction is well-formed and within the limits.
 ///
 /// # Errors
-/// [`StoreError::TooLarge`] and [`StoreError::Malformed`]: nothing was tried.
+/// [`StoreError::TooLarge`] or [`StoreError::Malformed`].
 pub fn check_txn(txn: &Txn) -> Result<(), StoreError> {
     use fluvial_model::store::{Compare, Op};
     for (what, size) in [

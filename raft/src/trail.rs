@@ -1,7 +1,7 @@
-//! ② The audit trail in the catalog: appended by the transactions that it speaks of, chained, bounded.
+//! ② The audit log in the catalog: hash-chained, bounded, and appended by the transactions it describes.
 //!
-//! Invariants: which records there are depends on the log alone, so that every replica has the same chain; numbers have no
-//! gaps; records that are let go leave a checkpoint (see `fluvial_model::audit`).
+//! Invariants: records depend only on the Raft log, so all replicas have the same chain; sequence numbers have no gaps;
+//! pruning leaves a checkpoint (see `fluvial_model::audit`).
 
 use fluvial_model::audit::{Entry, Hash, Head, MAX_AGE_SECONDS, MAX_RECORDS, PRUNE_EVERY, Record};
 use fluvial_model::manifest::Digest;
@@ -10,7 +10,7 @@ use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
 use crate::schema::{signed, unsigned};
 
-/// The table behind the view `audit`. It is named as those that are projected, and is not one of them.
+/// The table behind the view `audit`. Despite its name, it is not a projection.
 pub const TABLE: &str = "fv_row_audit";
 
 /// Makes the table, if it is missing.
@@ -54,7 +54,7 @@ pub fn head(db: &Connection) -> rusqlite::Result<Head> {
     Ok(last.unwrap_or(Head::START))
 }
 
-/// Appends `entries`, which speak of `revision`, and lets the oldest records go when it is time.
+/// Appends the `entries` of `revision`, and periodically prunes the oldest records.
 pub fn append(db: &Connection, revision: u64, entries: Vec<Entry>) -> rusqlite::Result<()> {
     if entries.is_empty() {
         return Ok(());
@@ -74,7 +74,7 @@ pub fn append(db: &Connection, revision: u64, entries: Vec<Entry>) -> rusqlite::
 
 fn insert(db: &Connection, record: &Record) -> rusqlite::Result<Head> {
     let entry = &record.entry;
-    // Names of groups are visible ASCII: their JSON is one text for one list.
+    // Group names are printable ASCII, so their JSON encoding is canonical.
     let groups = serde_json::to_string(&entry.groups).unwrap_or_default();
     db.prepare_cached(
         "INSERT INTO fv_row_audit VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17)",
@@ -101,7 +101,7 @@ fn insert(db: &Connection, record: &Record) -> rusqlite::Result<Head> {
     Ok(record.head())
 }
 
-/// Lets go of what is too old or too much, at most twice [`PRUNE_EVERY`] records. Returns the last of them.
+/// Prunes up to twice [`PRUNE_EVERY`] records that exceed the age or count limit. Returns the last one pruned.
 fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Option<Head>> {
     let too_many = newest.saturating_sub(MAX_RECORDS);
     let oldest_kept = now.checked_sub(SignedDuration::from_secs(MAX_AGE_SECONDS)).unwrap_or(Timestamp::MIN);
@@ -114,7 +114,7 @@ fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Optio
             let (sequence, time): (i64, String) = (row.get(0)?, row.get(1)?);
             let sequence = unsigned(sequence);
             let is_old = time.parse::<Timestamp>().is_ok_and(|time| time < oldest_kept);
-            // The newest stays, whatever its age: the chain goes on from it.
+            // Always keep the newest record, from which the chain continues.
             if sequence == newest || !(is_old || sequence <= too_many) {
                 break;
             }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_appended_is_read_back_whole_and_a_change_of_the_file_is_found() {
+    fn records_round_trip_and_tampering_is_detected() {
         let db = catalog();
         for number in 0..10 {
             append(&db, number, vec![entry(1), entry(2)]).unwrap();
@@ -204,19 +204,19 @@ mod tests {
     }
 
     #[test]
-    fn old_records_go_and_the_chain_goes_on() {
+    fn pruning_keeps_the_chain_verifiable() {
         let db = catalog();
         let every = i64::try_from(PRUNE_EVERY).unwrap();
         append(&db, 1, (0..every / 2).map(entry).collect()).unwrap();
         let noted = head(&db).unwrap();
-        // Three months later the first half is too old, and only when enough have come.
+        // Three months later the first half has expired, but pruning waits for enough new records.
         append(&db, 2, (0..every / 2).map(|at| entry(MAX_AGE_SECONDS + every + at)).collect()).unwrap();
         let records = read(&db);
         assert_eq!(records.first().unwrap().sequence, PRUNE_EVERY / 2 + 1);
         let last = records.last().unwrap();
         assert_eq!((last.sequence, last.entry.verb.as_str()), (PRUNE_EVERY + 1, "checkpoint"));
         assert_eq!(verify(&db, Some(noted)), Ok(last.head()));
-        // Somebody who takes more than was let go is found.
+        // Deleting records beyond the checkpoint is detected.
         db.execute("DELETE FROM fv_row_audit WHERE sequence <= ?1", [signed(PRUNE_EVERY / 2 + 1)]).unwrap();
         assert_eq!(verify(&db, None), Err(Fault::NoCheckpoint { first: PRUNE_EVERY / 2 + 2 }));
     }

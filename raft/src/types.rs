@@ -1,4 +1,4 @@
-//! Raft's types for this store, and their shapes on the wire and on disk.
+//! This store's Raft types and their wire and disk encodings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,7 +26,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// What a log entry came to in the state machine.
+/// The result of applying a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Applied {
     Txn(TxnOutcome),
@@ -150,7 +150,7 @@ pub fn entry_in(entry: v1::RaftEntry) -> Result<Entry, ShapeError> {
 
 /// About how many bytes an entry takes, in memory and on the wire.
 pub fn entry_bytes(entry: &Entry) -> usize {
-    // 64: the identifiers and what surrounds them.
+    // 64 bytes for ids and framing.
     64 + match &entry.payload {
         EntryPayload::Normal(command) => command.0.len(),
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,

@@ -1,10 +1,10 @@
-//! ② Which watchers a commit concerns: those are woken, the others sleep on.
+//! ② Wakes only the watchers that a commit affects.
 //!
-//! A hub has ten thousand sessions, each with a watch of its own, and a commit mostly concerns one of them. Watchers are
-//! found by the folders of a changed key, so that a commit costs what it changes, however many watch.
+//! A hub can have ten thousand sessions with a watch each, and most commits affect one. Watchers are indexed by key
+//! prefix, so a commit's cost does not depend on their number.
 //!
-//! Invariant: a watcher is marked before the revision that concerns it is announced, and woken after. Who first reads the
-//! newest revision and then finds no mark beyond its own place has therefore missed nothing up to that revision.
+//! Invariant: a watcher is marked before the revision is published, and woken afterwards. A watcher that reads the
+//! latest revision first, and then finds no mark beyond its cursor, has missed nothing up to that revision.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use fluvial_model::store::{Event, Revision};
 use tokio::sync::Notify;
 
-/// What one watcher waits for.
+/// One watcher's wake-up state.
 #[derive(Debug)]
 pub struct Mark {
     prefix: String,
@@ -33,7 +33,7 @@ impl Mark {
         self.wake.notified().await;
     }
 
-    /// True if this is the first word of that revision.
+    /// Returns true if the watcher was not yet marked for this revision.
     fn raise(&self, revision: Revision) -> bool {
         self.due.fetch_max(revision.0, Ordering::AcqRel) < revision.0
     }
@@ -57,7 +57,7 @@ impl Watchers {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes up a watcher. The caller raises it to what happened before.
+    /// Registers a watcher. The caller must mark it for earlier revisions.
     pub fn enter(&self, prefix: &str) -> Arc<Mark> {
         let mark = Arc::new(Mark { prefix: prefix.to_owned(), due: AtomicU64::new(0), wake: Notify::new() });
         let mut table = self.table();
@@ -69,7 +69,7 @@ impl Watchers {
         mark
     }
 
-    /// Lets one go.
+    /// Unregisters a watcher.
     pub fn leave(&self, mark: &Arc<Mark>) {
         let mut table = self.table();
         let remove = |marks: &mut Vec<Arc<Mark>>| {
@@ -88,7 +88,7 @@ impl Watchers {
         }
     }
 
-    /// Marks those whom the events concern; they are to be woken once the events can be read.
+    /// Marks and returns the affected watchers. Wake them once the events are readable.
     pub fn mark(&self, events: &[Arc<Event>]) -> Vec<Arc<Mark>> {
         let table = self.table();
         let mut marked = Vec::new();
@@ -110,19 +110,19 @@ impl Watchers {
         marked
     }
 
-    /// Marks everybody, as after a snapshot took the place of events.
+    /// Marks all watchers, for example after a snapshot is installed.
     pub fn mark_all(&self, revision: Revision) -> Vec<Arc<Mark>> {
         let table = self.table();
         let all = table.folders.values().flatten().chain(&table.others);
         all.filter(|mark| mark.raise(revision)).cloned().collect()
     }
 
-    /// Marks one, before it first looks.
+    /// Marks a new watcher before its first read.
     pub fn begin(mark: &Mark, revision: Revision) {
         mark.raise(revision);
     }
 
-    /// Wakes those.
+    /// Wakes the marked watchers.
     pub fn wake(marked: &[Arc<Mark>]) {
         for mark in marked {
             mark.wake.notify_one();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_marks_those_above_it_and_nobody_else() {
+    fn a_change_marks_only_watchers_with_a_matching_prefix() {
         let watchers = Watchers::default();
         let [all, folder, sibling, name, longer] =
             ["/", "/a/b/", "/a/bc/", "/a/b", "/a/b/c/d/"].map(|prefix| watchers.enter(prefix));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn two_watchers_of_one_prefix_leave_by_themselves() {
+    fn watchers_of_one_prefix_unregister_independently() {
         let watchers = Watchers::default();
         let (one, other) = (watchers.enter("/a/"), watchers.enter("/a/"));
         watchers.leave(&one);

@@ -1,13 +1,12 @@
-//! ② Watching: what was applied here, pulled by each watcher at its own pace.
+//! ② Watches: each watcher pulls applied events at its own pace.
 //!
-//! The newest events are in one ring that all watchers share; who falls behind it reads the kept history from the
-//! catalog; who falls behind that is told [`StoreError::Compacted`]. A watcher has no buffer of its own, so a thousand
-//! slow ones cost a thousand numbers.
+//! Recent events are in a shared ring buffer. A watcher that falls behind it reads the catalog's history, and one that
+//! falls behind that gets [`StoreError::Compacted`]. Watchers have no buffers, so a slow one costs only its cursor.
 //!
-//! A watcher sleeps until something under its prefix changed ([`crate::wake`]).
+//! A watcher sleeps until a key under its prefix changes ([`crate::wake`]).
 //!
-//! Invariants: the ring holds whole revisions without gaps above its floor; the revision is announced after its
-//! events are in the ring and its rows in the catalog.
+//! Invariants: the ring holds whole revisions without gaps above its floor; a revision is published after its events
+//! are in the ring and its rows in the catalog.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -31,11 +30,11 @@ const RING_EVENTS: usize = 8192;
 const RING_BYTES: usize = 8 << 20;
 /// Events that a watcher gets at once, so that one far behind does not hold all of them in memory.
 const BATCH: usize = 1024;
-/// Reading connections at a time, which stay open: more threads than that wait for each other's cores, and opening one costs
-/// more than most readings.
+/// The size of the read connection pool. More readers would only compete for CPUs, and opening a connection costs more
+/// than most reads.
 const READERS: usize = 16;
 
-/// In a simulation there is less to watch, and watchers must fall behind all the same.
+/// Simulations have fewer events, so they use a smaller ring to make watchers fall behind.
 fn ring_events() -> usize {
     #[cfg(debug_assertions)]
     if fluvial_seams::simulation::running() {
@@ -174,7 +173,7 @@ impl Shared {
         result
     }
 
-    /// The same on a thread where blocking is fine.
+    /// Runs `read` on the blocking pool.
     pub async fn read_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
@@ -183,7 +182,7 @@ impl Shared {
         let shared = Arc::clone(self);
         let work = move || {
             let result = shared.read(read);
-            // Not when the caller hears of it: on a busy hub that is much later.
+            // Release the permit now; on a busy hub the caller resumes much later.
             drop(turn);
             result
         };
@@ -235,7 +234,7 @@ impl LocalWatch {
             return Err(StoreError::Compacted { oldest });
         }
         let mark = shared.watchers.enter(prefix);
-        // What happened before nobody marked for it.
+        // Revisions from before the registration did not mark this watcher.
         Watchers::begin(&mark, shared.revision());
         let failures = shared.health.failures();
         Ok(Self { shared: Arc::clone(shared), at: after, prefix: prefix.to_owned(), mark, failures })
@@ -279,7 +278,7 @@ impl WatchSource for LocalWatch {
             let closed = || StoreError::unavailable("the store is closed");
             tokio::select! {
                 () = self.mark.woken() => {}
-                // Whoever watches must go to another node: nothing will happen here any more.
+                // This node has stopped, so the watcher must move to another.
                 failed = self.failures.wait_for(Option::is_some) => {
                     let failed = failed.map_err(|_| closed())?;
                     return Err(failed.as_ref().map_or_else(closed, StoreError::stopped));

@@ -146,7 +146,7 @@ async fn a_new_node_gets_a_snapshot_while_writes_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_come_and_go() {
+async fn members_can_be_added_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster(1, dir.path(), |_| {}).await;
     for id in 2..=3 {
@@ -176,7 +176,7 @@ async fn members_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_nothing_is_promised() {
+async fn nothing_is_acknowledged_without_a_majority() {
     let dir = tempfile::tempdir().unwrap();
     let quick = |config: &mut Config| config.timings.request = Duration::from_secs(2);
     let mut nodes = cluster(3, dir.path(), quick).await;
@@ -197,7 +197,7 @@ async fn without_a_majority_nothing_is_promised() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_history_is_forgotten_by_itself() {
+async fn old_history_is_compacted_automatically() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(3, dir.path(), |config| config.history = 100).await;
     let store = nodes[0].store.clone();
@@ -233,7 +233,7 @@ async fn another_nodes_directory_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
     let dir = tempfile::tempdir().unwrap();
-    // Elections take long here: only a lead that is handed over comes in time.
+    // With long election timeouts, only a leadership transfer can finish in time.
     let nodes = cluster(3, dir.path(), |config| {
         (config.timings.election_min, config.timings.election_max) = (Duration::from_secs(20), Duration::from_secs(25));
         config.timings.request = Duration::from_secs(15);
@@ -249,7 +249,7 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
                 while !done.load(Ordering::Relaxed) {
                     match commit(&store, put(format!("w/{id}/{written}"), "1")).await {
                         Ok(_) => written += 1,
-                        // It was on its way when the lead went: its writer looks, and writes again.
+                        // The write was in flight during the transfer; its writer has to check and retry.
                         Err(StoreError::UnknownOutcome { .. }) => unknown += 1,
                         Err(error) => panic!("a write was refused: {error}"),
                     }
@@ -267,7 +267,7 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
         let at = old.store.revision();
         within("some writes after", || async { (old.store.revision().0 > at.0 + 20).then_some(()) }).await;
         assert_ne!(leader_of(&old.store).await, leader);
-        // Who does not lead has nothing to hand over.
+        // On a follower, the transfer is a no-op.
         assert!(old.store.hand_over(Duration::ZERO).await);
     }
     done.store(true, Ordering::Relaxed);
@@ -286,7 +286,7 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_of_another_protocol_is_told_so_and_has_no_say() {
+async fn a_peer_with_another_protocol_version_is_refused() {
     use fluvial_proto::v1;
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(1, dir.path(), |_| {}).await;
@@ -310,7 +310,7 @@ async fn a_peer_of_another_protocol_is_told_so_and_has_no_say() {
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
     assert!(refused.message().contains("node 2 protocol 2"), "{refused}");
     assert!(nodes[0].store.leadership().borrow().term < 1_000_000);
-    // A hub from before protocols were numbered speaks the first.
+    // A hub that sends no protocol version uses the first one.
     ask(None).await.unwrap();
 }
 

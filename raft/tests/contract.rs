@@ -5,7 +5,7 @@ mod common;
 use common::{cluster, leader_of};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_keeps_the_contract() {
+async fn a_single_node_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(1, dir.path(), |_| {}).await;
     fluvial_raft::contract::run(&nodes[0].store).await;
@@ -15,7 +15,7 @@ async fn a_single_node_keeps_the_contract() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_leader_of_three_keeps_the_contract() {
+async fn the_leader_of_three_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(3, dir.path(), |_| {}).await;
     let leader = leader_of(&nodes[0].store).await;
@@ -27,7 +27,7 @@ async fn the_leader_of_three_keeps_the_contract() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_of_three_keeps_the_contract() {
+async fn a_follower_of_three_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(3, dir.path(), |_| {}).await;
     let leader = leader_of(&nodes[0].store).await;

@@ -1,4 +1,4 @@
-//! Data directories that were damaged while the node was away: what is damaged is noticed, or does no harm.
+//! Corrupts the data directory of a stopped node: the damage must be detected or harmless.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -11,7 +11,7 @@ use common::{Node, cluster, commit, leader_of, put, within};
 use fluvial_model::store::Revision;
 use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Store};
 
-/// Writes until the log has surely been cut: that takes 256 entries more than are kept.
+/// Enough writes to purge the log, which takes 256 entries more than are retained.
 const KEYS: usize = 500;
 
 fn quick(config: &mut Config) {
@@ -41,7 +41,7 @@ async fn all(store: &RaftStore) -> Vec<String> {
     all
 }
 
-/// Knuth's generator, as in the tests of the whole.
+/// Knuth's generator, as in the system tests.
 struct Random(u64);
 
 impl Random {
@@ -91,7 +91,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_damaged_is_noticed_or_does_no_harm() {
+async fn corruption_is_detected_or_harmless() {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_nanos();
     let seed = number("FLUVIAL_SEED").unwrap_or_else(|| clock.into());
     println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-raft --test damage");
@@ -107,7 +107,7 @@ async fn what_is_damaged_is_noticed_or_does_no_harm() {
         commit(&store, put(format!("key/{number}"), format!("after the snapshot {number}"))).await.unwrap();
     }
     let expected = all(&store).await;
-    // One as a kill leaves it, while nothing is written, and one that was closed in order.
+    // One image of an idle node that was killed, and one after a clean shutdown.
     let images = [dir.path().join("killed"), dir.path().join("stopped")];
     copy(&nodes[0].config.data_dir, &images[0]);
     drop(store);
@@ -154,7 +154,7 @@ async fn what_is_damaged_is_noticed_or_does_no_harm() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_catalog_that_was_not_closed_is_made_again_from_the_log_alone() {
+async fn an_unclosed_catalog_is_rebuilt_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster(1, dir.path(), |_| {}).await;
     for number in 0..30 {
@@ -168,7 +168,7 @@ async fn a_catalog_that_was_not_closed_is_made_again_from_the_log_alone() {
     assert_eq!(node.store.catalog_generation(), 2);
     assert_eq!(all(&node.store).await, expected);
     node.stop().await;
-    // One that was closed in order is the same one.
+    // A cleanly closed catalog is reused.
     let node = Node::restart(config).await;
     assert_eq!(node.store.catalog_generation(), 1);
     assert_eq!(all(&node.store).await, expected);

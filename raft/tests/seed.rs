@@ -1,4 +1,4 @@
-//! A node that begins with given content: it leads itself, goes on from its revision, and others can join it.
+//! A seeded node becomes leader, continues from its revision and can be joined by others.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -25,12 +25,12 @@ async fn all(store: &RaftStore, consistency: Consistency) -> BTreeMap<String, Ve
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_seeded_node_leads_with_its_content_and_others_get_it_when_they_join() {
+async fn a_seeded_node_leads_and_replicates_its_data_to_new_members() {
     let dir = tempfile::tempdir().unwrap();
     // More than one transaction of rows.
     let content: BTreeMap<String, Vec<u8>> =
         (0..12_000).map(|number| (format!("/k/{number:05}"), format!("value {number}").into_bytes())).collect();
-    // The address that the node has is known once it listens; nobody looks at it before there are others.
+    // The address is known once the node listens, and unused until other nodes join.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -48,7 +48,7 @@ async fn a_seeded_node_leads_with_its_content_and_others_get_it_when_they_join()
     assert_eq!(node.store.revision(), AT);
     let one = node.store.get("/k/00007", Consistency::Linearizable).await.unwrap().unwrap();
     assert_eq!((one.create_revision, one.mod_revision), (AT, AT));
-    // Whoever knew an earlier revision lists again.
+    // Clients at an earlier revision must relist.
     for before in [Revision(1), Revision(AT.0 - 1)] {
         let refused = node.store.watch("/", before).await.err();
         assert!(matches!(refused, Some(StoreError::Compacted { oldest: AT })), "{refused:?}");
@@ -59,7 +59,7 @@ async fn a_seeded_node_leads_with_its_content_and_others_get_it_when_they_join()
     assert_eq!(commit(&node.store, put("/k/00007", "new")).await.unwrap(), Revision(AT.0 + 1));
     assert_eq!(watch.next().await.unwrap()[0].revision, Revision(AT.0 + 1));
 
-    // No log leads to the content: who joins gets it as a snapshot.
+    // The data is not in the log, so a new member gets a snapshot.
     let other = Node::new(NODE + 1, dir.path(), |_| {}).await;
     node.store.add_member(NODE + 1, &other.config.address).await.unwrap();
     let mut expected = content;
@@ -80,7 +80,7 @@ async fn a_seeded_node_leads_with_its_content_and_others_get_it_when_they_join()
 }
 
 #[test]
-fn a_directory_that_holds_something_is_left_alone() {
+fn a_non_empty_directory_is_not_seeded() {
     let dir = tempfile::tempdir().unwrap();
     let seed = seed(dir.path());
     std::fs::create_dir(&seed.dir).unwrap();

@@ -1,11 +1,11 @@
-//! Where work that blocks is done: on a thread where that is fine or, in a simulation, in place and in virtual time.
+//! Runs blocking work on the blocking pool or, in a simulation, inline in virtual time.
 
 use tokio::task::JoinError;
 
-/// Does `work` on a thread where blocking is fine. Once begun it is done, whether or not anyone still waits.
+/// Runs `work` on the blocking pool. Once started, it completes even if the caller stops waiting.
 ///
 /// # Errors
-/// If the work panicked, or the runtime ends.
+/// If the work panics or the runtime shuts down.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     #[cfg(debug_assertions)]
     if crate::simulation::running() {

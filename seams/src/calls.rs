@@ -1,12 +1,12 @@
-//! Calls on their way to a service. In a simulation they overtake each other, and they or their answers are lost.
+//! Fault injection for RPCs: a simulation reorders and drops requests and responses.
 
-/// What `answer` comes to; in a simulation late, or never.
+/// Returns `answer` unchanged; this build has no simulation.
 #[cfg(not(debug_assertions))]
 pub const fn carried<F: Future>(answer: F) -> F {
     answer
 }
 
-/// What `answer` comes to; in a simulation late, or never.
+/// Awaits `answer`. A simulation may delay or drop it.
 #[cfg(debug_assertions)]
 pub async fn carried<F: Future>(answer: F) -> F::Output {
     use crate::simulation::{Fate, Lost, with};

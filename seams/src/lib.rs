@@ -1,11 +1,11 @@
-//! Where the code meets its machine: work that blocks ([`blocking()`]), connections ([`connect`], [`Listener`]) and the calls
-//! on them ([`carried`]).
+//! The runtime abstraction: blocking work ([`blocking()`]), connections ([`connect`], [`Listener`]) and RPCs
+//! ([`carried`]).
 //!
-//! In what is shipped these are threads and TCP, as they are. With debug assertions a thread may bring a machine of
-//! its own (`simulation`): then work is done in place and bytes go where the simulation says. Such builds also have known
-//! bugs to switch on ([`known_bug`]), to prove that they would be found.
+//! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
+//! blocking work inline and routes connections itself. It can also enable known bugs ([`known_bug`]) to prove that they
+//! are detected.
 //!
-//! Deliberately absent: time and randomness, which tokio and the C library give, and disks: a simulation comes below both.
+//! Deliberately absent: time, randomness and disks, which are simulated at the level of tokio and the C library.
 
 mod blocking;
 mod calls;
@@ -41,7 +41,7 @@ pub const fn none_is_shipped() -> bool {
     false
 }
 
-/// Shows a simulation that a hub heard from the agent of `cluster` that it has this assignment. Else nothing.
+/// Tells the simulation, if any, that the agent of `cluster` has acknowledged this assignment to a hub.
 #[cfg_attr(not(debug_assertions), allow(unused_variables, reason = "nobody looks"))]
 pub fn acknowledged(cluster: &str, id: &str, generation: u64) {
     #[cfg(debug_assertions)]

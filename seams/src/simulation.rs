@@ -1,7 +1,7 @@
-//! What a simulation brings in place of the machine, and the known bugs that it can switch on. Only in builds with
-//! debug assertions, which nothing that is shipped has.
+//! The interface that a simulation implements, and the bugs it can inject. Compiled only with debug assertions, so
+//! never in a release.
 //!
-//! A simulation runs on one thread: [`begin`] there, and everything that runs on that thread is part of it.
+//! A simulation is single-threaded: after [`begin`], everything on that thread is part of it.
 
 use std::cell::RefCell;
 use std::io;
@@ -16,38 +16,38 @@ use tokio::net::TcpStream;
 
 use crate::Stream;
 
-/// Mistakes that others have made, or that we could.
+/// Realistic bugs that a simulation can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// Raft is told that entries are on disk before they are.
     ReplyBeforeSync,
-    /// Raft is told that a vote is on disk, and it is in memory.
+    /// A vote is reported as synced while it is only in memory.
     VoteNotSynced,
-    /// How far is applied is committed apart from what was applied, and a catalog is trusted that was not closed in order.
+    /// The applied index is committed separately from the data, and a catalog is trusted after an unclean shutdown.
     AppliedApart,
-    /// Who thinks that it leads answers reads without asking a majority.
+    /// A presumed leader serves reads without confirming its leadership.
     ReadWithoutQuorum,
     /// A linearizable read does not wait until the replica has caught up.
     ReadWithoutWaiting,
-    /// A watcher that fell behind goes on with what is new.
+    /// A lagging watcher skips to the newest events.
     WatchDropsOnLag,
-    /// A watcher gets the first change of several and goes on after the last.
+    /// A watcher gets only the first event of a batch.
     WatchCutsBatch,
     /// A write with an unknown outcome is tried again.
     RetryUnknown,
-    /// The log is cut below a snapshot that is not on disk.
+    /// The log is purged below a snapshot that is not synced.
     SnapshotNotSynced,
-    /// The end of the log is cut in memory only.
+    /// The log is truncated only in memory.
     TruncateInMemory,
     /// The condition of a write is not checked again when it is applied.
     CompareSkipped,
-    /// An installed snapshot leaves readers and watchers with the catalog before it.
+    /// Readers and watchers keep using the old catalog after a snapshot is installed.
     InstallUnannounced,
-    /// An agent says that it has an assignment before its ledger does.
+    /// An agent acknowledges an assignment before it is in the ledger.
     AcknowledgeBeforeLedger,
     /// An agent is told that a report is stored when the store did not answer.
     ReportTakenForStored,
-    /// An agent that comes back is told what changes from then on.
+    /// A reconnecting agent misses the changes made while it was offline.
     FeedSkipsAbsence,
 }
 
@@ -71,18 +71,18 @@ impl Bug {
     ];
 }
 
-/// What carries a connection's bytes.
+/// A connection's byte stream.
 pub trait Bytes: AsyncRead + AsyncWrite + Send + Sync + Unpin {
-    /// Who is at the other end.
+    /// The remote address.
     ///
     /// # Errors
-    /// What the system says.
+    /// On a socket error.
     fn peer_addr(&self) -> io::Result<SocketAddr>;
 
-    /// Whether small messages leave at once.
+    /// Sets `TCP_NODELAY`.
     ///
     /// # Errors
-    /// What the system says.
+    /// On a socket error.
     fn set_nodelay(&self, at_once: bool) -> io::Result<()>;
 }
 
@@ -96,7 +96,7 @@ impl Bytes for TcpStream {
     }
 }
 
-/// Connections that come to one address.
+/// A simulated listener.
 pub trait Incoming: Send + Sync {
     fn address(&self) -> SocketAddr;
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>>;
@@ -105,17 +105,17 @@ pub trait Incoming: Send + Sync {
 /// A connection that is being made.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
 
-/// How a call fares on its way.
+/// The delays and loss injected into one RPC.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Fate {
-    /// How late it comes to its service.
+    /// The request's delay.
     pub before: Duration,
-    /// How late the answer leaves.
+    /// The response's delay.
     pub after: Duration,
     pub lost: Lost,
 }
 
-/// What is lost of a call; who calls waits in vain.
+/// Which part of an RPC is dropped, leaving the caller without a response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Lost {
     #[default]
@@ -124,17 +124,17 @@ pub enum Lost {
     Answer,
 }
 
-/// What a simulation brings for the machine that runs now: it runs one after the other, and knows which.
+/// The simulated environment. Each call applies to the machine that is currently running.
 pub trait Simulation {
-    /// How long the next work that blocks takes.
+    /// The duration of the next blocking operation.
     fn disk_time(&self) -> Duration;
-    /// Connects it to an address.
+    /// Connects this machine to an address.
     fn connect(&self, address: &str) -> Connecting;
-    /// How a call to it fares.
+    /// The faults for the next incoming RPC.
     fn fate(&self) -> Fate;
-    /// The mistake that is switched on.
+    /// The injected bug, if any.
     fn bug(&self) -> Option<Bug>;
-    /// A hub heard from the agent of `cluster` that it has this assignment.
+    /// The agent of `cluster` has acknowledged this assignment to a hub.
     fn acknowledged(&self, cluster: &str, id: &str, generation: u64);
 }
 
@@ -142,7 +142,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Rc<dyn Simulation>>> = const { RefCell::new(None) };
 }
 
-/// From now on this thread simulates.
+/// Installs the simulation for this thread.
 pub fn begin(simulation: Rc<dyn Simulation>) {
     CURRENT.with(|current| *current.borrow_mut() = Some(simulation));
 }
@@ -153,13 +153,13 @@ pub fn with<T>(ask: impl FnOnce(&dyn Simulation) -> T) -> Option<T> {
     simulation.map(|simulation| ask(&*simulation))
 }
 
-/// Whether this thread simulates.
+/// Whether this thread runs a simulation.
 #[must_use]
 pub fn running() -> bool {
     with(|_| ()).is_some()
 }
 
-/// Waits for as long as the disk takes.
+/// Sleeps for the simulated disk latency.
 pub async fn disk_time() {
     let time = with(|simulation| simulation.disk_time()).unwrap_or_default();
     if !time.is_zero() {
@@ -167,7 +167,7 @@ pub async fn disk_time() {
     }
 }
 
-/// Whether this mistake is switched on.
+/// Whether this bug is injected.
 #[must_use]
 pub fn bug(bug: Bug) -> bool {
     with(|simulation| simulation.bug() == Some(bug)).unwrap_or(false)

@@ -1,6 +1,6 @@
-//! Connections: TCP or, in a simulation, what it carries bytes with.
+//! Connections: TCP, or simulated streams.
 //!
-//! What is shipped has no box and no choice: [`Stream`] is the TCP stream itself.
+//! In release builds [`Stream`] is the TCP stream itself, without boxing or dispatch.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ fn stream(tcp: TcpStream) -> Stream {
 /// Connects to `address` (`HOST:PORT`).
 ///
 /// # Errors
-/// What the network says.
+/// On a network error.
 pub async fn connect(address: &str) -> io::Result<Stream> {
     #[cfg(debug_assertions)]
     if let Some(connecting) = crate::simulation::with(|simulation| simulation.connect(address)) {
@@ -35,7 +35,7 @@ pub async fn connect(address: &str) -> io::Result<Stream> {
     TcpStream::connect(address).await.map(stream)
 }
 
-/// Where connections come in.
+/// A TCP or simulated listener.
 pub enum Listener {
     Tcp(TcpListener),
     #[cfg(debug_assertions)]
@@ -49,10 +49,10 @@ impl From<TcpListener> for Listener {
 }
 
 impl Listener {
-    /// Where it listens.
+    /// The listening address.
     ///
     /// # Errors
-    /// What the system says.
+    /// On a socket error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(listener) => listener.local_addr(),
@@ -61,10 +61,10 @@ impl Listener {
         }
     }
 
-    /// The next connection, and who it is from.
+    /// Accepts a connection and returns it with the remote address.
     ///
     /// # Errors
-    /// What the system says; the next one may be well.
+    /// On a socket error; the next call may succeed.
     pub async fn accept(&mut self) -> io::Result<(Stream, SocketAddr)> {
         match self {
             Self::Tcp(listener) => {

@@ -26,7 +26,7 @@ pub fn settings(etcd: &Etcd) -> Settings {
     }
 }
 
-/// Hub `id` of the fleet, which the first one begins.
+/// The configuration of hub `id`. The first hub creates the fleet.
 pub fn config(settings: Settings, id: u64, dir: &Path) -> Config {
     Config {
         settings,

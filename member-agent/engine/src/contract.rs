@@ -1,7 +1,6 @@
-//! What every engine must do, as one suite: call [`suite`] with a way to open the engine.
+//! The contract test suite for engines: call [`suite`] with a function that opens the engine.
 //!
-//! Everything is real: files in a directory, their manifests, the engine on a directory of its own. Each promise is a
-//! function of its own, named by the promise; a promise that is broken panics with what was seen.
+//! It uses real files, manifests and directories. Each check is a function that panics on failure.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -19,14 +18,14 @@ use tokio::sync::watch;
 
 use crate::engine::{CacheRequest, Contents, Engine, EngineError, Loaded, OpenFile, WarmRequest};
 
-/// Opens the engine under test on a directory with room for so many bytes; opening again continues.
+/// Opens the engine under test on a directory, with a quota. Reopening a directory must keep its state.
 pub type Open = fn(directory: &Path, blocks: &BlockStore, quota_bytes: u64) -> Arc<dyn Engine>;
 
 const WORKS: &str = "the bed's own files can be written";
 /// More than any case needs.
 const AMPLE: u64 = 1 << 30;
 
-/// A source directory, blocks, and a place for the engine.
+/// A test fixture: a source directory, a block store and a directory for the engine.
 pub struct Bed {
     directory: TempDir,
     /// Blocks of the versions.
@@ -35,7 +34,7 @@ pub struct Bed {
 }
 
 impl Bed {
-    /// A fresh one.
+    /// Creates an empty fixture.
     #[must_use]
     pub fn new(open: Open) -> Self {
         let directory = tempfile::tempdir().expect(WORKS);
@@ -115,7 +114,7 @@ async fn fill(engine: &Arc<dyn Engine>, request: &CacheRequest) -> Result<Loaded
     engine.load(request).await
 }
 
-/// What is held: phase, bytes and files of total, bytes in all media.
+/// The cache status: phase, cached and total bytes and files, and bytes across all media.
 async fn held(engine: &Arc<dyn Engine>, name: &str) -> Option<(String, [u64; 5])> {
     let report: CacheReport = engine.status(&format!("uid-{name}")).await.expect("the engine can look")?;
     let media = report.nodes.iter().flat_map(|node| &node.media).map(|medium| medium.cached_bytes).sum();
@@ -136,34 +135,34 @@ fn ready(bytes: u64, files: u64) -> Option<(String, [u64; 5])> {
     Some(("Ready".to_owned(), [bytes, bytes, files, files, bytes]))
 }
 
-/// Every promise.
+/// Runs every check.
 ///
 /// # Panics
-/// When one is broken.
+/// If one fails.
 pub async fn suite(open: Open) {
-    a_dataset_is_held_and_reported_to_the_byte(open).await;
+    a_dataset_is_cached_and_reported_exactly(open).await;
     a_restart_keeps_everything(open).await;
     a_new_version_keeps_what_did_not_change(open).await;
-    only_the_wanted_paths_are_held(open).await;
-    what_does_not_fit_makes_the_dataset_partial(open).await;
-    shared_contents_are_held_once_and_as_long_as_anyone_uses_them(open).await;
-    contents_with_another_digest_are_refused(open).await;
+    only_the_requested_paths_are_cached(open).await;
+    a_dataset_that_does_not_fit_is_partial(open).await;
+    shared_contents_are_stored_once_until_unreferenced(open).await;
+    a_digest_mismatch_is_refused(open).await;
     a_source_that_changed_since_its_listing_is_refused(open).await;
     an_engine_does_nothing_before_it_is_prepared_and_after_it_is_stopped(open).await;
-    a_file_is_opened_and_comes_as_it_is_read(open).await;
-    many_readers_of_a_file_that_fills_see_the_right_bytes(open).await;
-    files_that_nobody_wants_beforehand_make_room_unless_they_are_open(open).await;
-    what_was_read_is_trimmed_unless_it_is_open_or_another_dataset_has_it(open).await;
-    a_file_without_room_is_read_through(open).await;
+    an_opened_file_is_fetched_on_demand(open).await;
+    concurrent_readers_of_a_partial_file_see_the_right_bytes(open).await;
+    on_demand_files_are_evicted_unless_open(open).await;
+    trim_keeps_open_and_shared_files(open).await;
+    a_file_that_does_not_fit_is_read_uncached(open).await;
     wrong_contents_are_never_complete(open).await;
     only_the_prepared_version_is_opened(open).await;
-    what_was_fetched_of_a_file_survives_a_restart(open).await;
-    a_new_version_gives_up_what_was_fetched_of_files_that_changed(open).await;
-    what_is_complete_is_opened_and_nothing_is_fetched_for_it(open).await;
-    a_load_brings_what_it_names_and_keeps_it_while_it_runs(open).await;
+    a_partial_download_survives_a_restart(open).await;
+    a_new_version_discards_partial_downloads_of_changed_files(open).await;
+    open_complete_never_fetches(open).await;
+    a_load_fetches_its_files_and_protects_them_while_it_runs(open).await;
 }
 
-async fn a_dataset_is_held_and_reported_to_the_byte(open: Open) {
+async fn a_dataset_is_cached_and_reported_exactly(open: Open) {
     for digested in [false, true] {
         let bed = Bed::new(open);
         bed.write("a", b"12345", 1);
@@ -192,7 +191,7 @@ async fn a_restart_keeps_everything(open: Open) {
     complete(fill(&engine, &request).await, "first load");
     engine.stop().await;
     drop(engine);
-    // Nothing is left to read: what is there now was there before.
+    // Remove the source, so that the data can only come from the cache.
     bed.remove("a");
     let engine = bed.engine(AMPLE);
     assert_eq!((held(&engine, "set").await, used(&engine).await), (ready(5, 1), 5));
@@ -211,14 +210,14 @@ async fn a_new_version_keeps_what_did_not_change(open: Open) {
         bed.write("changed", b"newer", 2);
         bed.write("new", b"1234567", 2);
         let second = bed.request("set", bed.version(&["changed", "kept", "new"], digested));
-        // The kept file cannot be read any more: it has to be the one that is there.
+        // Remove the unchanged file from the source, so that it must be reused from the cache.
         bed.remove("kept");
         complete(fill(&engine, &second).await, "second version");
         assert_eq!((held(&engine, "set").await, used(&engine).await), (ready(5 + 5 + 7, 3), 17));
     }
 }
 
-async fn only_the_wanted_paths_are_held(open: Open) {
+async fn only_the_requested_paths_are_cached(open: Open) {
     let bed = Bed::new(open);
     bed.write("dir/a", b"12345", 1);
     bed.write("directory", b"other", 1);
@@ -230,7 +229,7 @@ async fn only_the_wanted_paths_are_held(open: Open) {
     assert_eq!((held(&engine, "set").await, used(&engine).await), (ready(5, 1), 5));
 }
 
-async fn what_does_not_fit_makes_the_dataset_partial(open: Open) {
+async fn a_dataset_that_does_not_fit_is_partial(open: Open) {
     let bed = Bed::new(open);
     bed.write("a", &[1; 60], 1);
     bed.write("b", &[2; 60], 1);
@@ -243,14 +242,14 @@ async fn what_does_not_fit_makes_the_dataset_partial(open: Open) {
     assert_eq!((phase.as_str(), total, all), ("Partial", 160, 3));
     assert!(cached <= 100 && cached == media && files < all, "{cached} bytes, {media} on media, {files} files");
     assert_eq!(used(&engine).await, cached);
-    // With room again the rest follows.
+    // Once there is space, the rest is fetched.
     bed.write("small", b"1", 1);
     let smaller = bed.request("set", bed.version(&["c", "small"], false));
     complete(fill(&engine, &smaller).await, "a version that fits");
     assert_eq!(held(&engine, "set").await, ready(41, 2));
 }
 
-async fn shared_contents_are_held_once_and_as_long_as_anyone_uses_them(open: Open) {
+async fn shared_contents_are_stored_once_until_unreferenced(open: Open) {
     let bed = Bed::new(open);
     bed.write("a", b"shared", 1);
     bed.write("b", b"own", 1);
@@ -270,7 +269,7 @@ async fn shared_contents_are_held_once_and_as_long_as_anyone_uses_them(open: Ope
     assert_eq!(used(&engine).await, 0);
 }
 
-async fn contents_with_another_digest_are_refused(open: Open) {
+async fn a_digest_mismatch_is_refused(open: Open) {
     let bed = Bed::new(open);
     bed.write("bad", b"12345", 1);
     bed.write("good", b"123", 1);
@@ -295,7 +294,7 @@ async fn a_source_that_changed_since_its_listing_is_refused(open: Open) {
     assert_eq!(used(&engine).await, 0);
 }
 
-async fn what_is_complete_is_opened_and_nothing_is_fetched_for_it(open: Open) {
+async fn open_complete_never_fetches(open: Open) {
     let bed = Bed::new(open);
     bed.write("a", b"12345", 1);
     let engine = bed.engine(AMPLE);
@@ -325,7 +324,7 @@ async fn an_engine_does_nothing_before_it_is_prepared_and_after_it_is_stopped(op
     assert!(matches!(loaded, Err(EngineError::Stopped { .. })), "{loaded:?}");
 }
 
-/// Reads a range of an open file, whatever it takes.
+/// Reads a range from any kind of open file.
 async fn read(file: &OpenFile, offset: u64, length: usize) -> Result<Vec<u8>, EngineError> {
     let length = length.min(usize::try_from(file.size.saturating_sub(offset)).unwrap_or(usize::MAX));
     let from = |held: &fs::File| {
@@ -340,7 +339,7 @@ async fn read(file: &OpenFile, offset: u64, length: usize) -> Result<Vec<u8>, En
     }
 }
 
-/// Bytes that tell where they are from.
+/// Test data that depends on its offset.
 fn pattern(length: usize) -> Vec<u8> {
     (0..length).map(|at| u8::try_from((at / 4096 * 31 + at) % 251).expect("less than 251")).collect()
 }
@@ -349,7 +348,7 @@ fn on_demand(request: CacheRequest) -> CacheRequest {
     CacheRequest { on_demand: true, ..request }
 }
 
-async fn a_file_is_opened_and_comes_as_it_is_read(open: Open) {
+async fn an_opened_file_is_fetched_on_demand(open: Open) {
     for digested in [false, true] {
         let bed = Bed::new(open);
         let contents = pattern((11 << 20) + 77);
@@ -376,7 +375,7 @@ async fn a_file_is_opened_and_comes_as_it_is_read(open: Open) {
         let (phase, [cached, _, files, ..]) = held(&engine, "set").await.expect("it is held");
         assert_eq!((phase.as_str(), cached, files), ("OnDemand", contents.len() as u64, 2));
 
-        // Complete now, also for an engine that begins anew and has no source left.
+        // The file is still complete after a restart without the source.
         bed.remove("dir/large");
         engine.stop().await;
         drop(engine);
@@ -387,7 +386,7 @@ async fn a_file_is_opened_and_comes_as_it_is_read(open: Open) {
     }
 }
 
-async fn many_readers_of_a_file_that_fills_see_the_right_bytes(open: Open) {
+async fn concurrent_readers_of_a_partial_file_see_the_right_bytes(open: Open) {
     let bed = Bed::new(open);
     let contents = Arc::new(pattern(20 << 20));
     bed.write("large", &contents, 1);
@@ -413,7 +412,7 @@ async fn many_readers_of_a_file_that_fills_see_the_right_bytes(open: Open) {
     assert_eq!(used(&engine).await, contents.len() as u64);
 }
 
-async fn files_that_nobody_wants_beforehand_make_room_unless_they_are_open(open: Open) {
+async fn on_demand_files_are_evicted_unless_open(open: Open) {
     let bed = Bed::new(open);
     let names = ["a", "b", "c", "d"];
     for name in names {
@@ -435,7 +434,7 @@ async fn files_that_nobody_wants_beforehand_make_room_unless_they_are_open(open:
     };
     let first = open_one("a").await;
     drop(open_one("b").await);
-    // 90 of 100 bytes are used: one has to go, and it is not the one that is open, nor the one that is wanted.
+    // 90 of 100 bytes are used. One file must be evicted, but neither the open one nor the placed one.
     drop(open_one("c").await);
     assert!(used(&engine).await <= 100);
     assert_eq!(held(&engine, "wanted").await, ready(30, 1));
@@ -450,7 +449,7 @@ async fn files_that_nobody_wants_beforehand_make_room_unless_they_are_open(open:
     assert_eq!(held(&engine, "wanted").await, ready(30, 1));
 }
 
-async fn what_was_read_is_trimmed_unless_it_is_open_or_another_dataset_has_it(open: Open) {
+async fn trim_keeps_open_and_shared_files(open: Open) {
     let bed = Bed::new(open);
     for (name, byte) in [("a", 1), ("b", 2), ("open", 3), ("both", 4)] {
         bed.write(name, &[byte; 30], 1);
@@ -486,7 +485,7 @@ async fn what_was_read_is_trimmed_unless_it_is_open_or_another_dataset_has_it(op
     assert_eq!(read(&open_one("a").await, 0, 30).await.expect("it comes again"), [1; 30]);
 }
 
-async fn a_file_without_room_is_read_through(open: Open) {
+async fn a_file_that_does_not_fit_is_read_uncached(open: Open) {
     let bed = Bed::new(open);
     let contents = pattern(3 << 20);
     bed.write("large", &contents, 1);
@@ -547,7 +546,7 @@ async fn only_the_prepared_version_is_opened(open: Open) {
     assert_eq!(read(&old, 0, 5).await.expect("it is open"), b"12345", "who has it open keeps it");
 }
 
-async fn what_was_fetched_of_a_file_survives_a_restart(open: Open) {
+async fn a_partial_download_survives_a_restart(open: Open) {
     const MIB: usize = 1 << 20;
     for digested in [false, true] {
         let bed = Bed::new(open);
@@ -568,7 +567,7 @@ async fn what_was_fetched_of_a_file_survives_a_restart(open: Open) {
         let engine = bed.engine(AMPLE);
         assert_eq!((held(&engine, "set").await, used(&engine).await), (half, 3 << 20), "after a restart");
         if digested {
-            // Whoever fetched these again would be found out.
+            // Change the source, so that fetching these bytes again would be detected.
             let mut other = contents.clone();
             other[2 * MIB..5 * MIB].fill(0);
             bed.write("large", &other, 1);
@@ -581,7 +580,7 @@ async fn what_was_fetched_of_a_file_survives_a_restart(open: Open) {
     }
 }
 
-async fn a_new_version_gives_up_what_was_fetched_of_files_that_changed(open: Open) {
+async fn a_new_version_discards_partial_downloads_of_changed_files(open: Open) {
     let bed = Bed::new(open);
     bed.write("large", &pattern(5 << 20), 1);
     let engine = bed.engine(AMPLE);
@@ -600,7 +599,7 @@ async fn a_new_version_gives_up_what_was_fetched_of_files_that_changed(open: Ope
     assert!(read(&file, 0, changed.len()).await.expect("the source is there") == changed);
 }
 
-async fn a_load_brings_what_it_names_and_keeps_it_while_it_runs(open: Open) {
+async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let bed = Bed::new(open);
     bed.write("dir/a", &[1; 30], 1);
     bed.write("dir/b", &pattern(2 << 20), 1);
@@ -637,7 +636,7 @@ async fn a_load_brings_what_it_names_and_keeps_it_while_it_runs(open: Open) {
     let late = engine.warm(&warm(request.root, &[]), &progress).await;
     assert!(matches!(late, Err(EngineError::Superseded { .. })), "{late:?}");
 
-    // Others may push it out afterwards, but it does not push itself out.
+    // A load's files can be evicted afterwards, but not by the load itself.
     let bed = Bed::new(open);
     for name in ["a", "b", "c", "d"] {
         bed.write(name, &[3; 30], 1);

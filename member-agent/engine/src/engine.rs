@@ -1,8 +1,8 @@
-//! The seam: something that holds versions of datasets.
+//! The cache engine interface.
 //!
-//! Life of a dataset in an engine: [`Engine::prepare`] says which version to hold (again at every change),
-//! [`Engine::load`] fetches what is missing, [`Engine::open`] hands out one file, [`Engine::evict`] gives it all up. All
-//! may be repeated, and a future that is dropped leaves a state from which the same call goes on.
+//! [`Engine::prepare`] selects the version to cache and is called on every change. [`Engine::load`] fetches missing
+//! files, [`Engine::open`] opens one, and [`Engine::evict`] removes the dataset. All calls are idempotent and
+//! cancel-safe: after a future is dropped, the same call resumes.
 
 use std::any::Any;
 use std::fs::File;
@@ -24,19 +24,19 @@ use tokio::sync::watch;
 pub struct CacheRequest {
     /// The dataset; its uid is its name in the engine.
     pub dataset: DatasetKey,
-    /// The version. Its blocks must be at hand.
+    /// The version. Its manifest blocks must be available locally.
     pub root: Root,
     /// Where the bytes are.
     pub sources: Vec<OpenMount>,
     /// Files and directories to hold; everything if empty.
     pub paths: Vec<RelativePath>,
-    /// Never to be given up for others.
+    /// Never evict it.
     pub pinned: bool,
-    /// Nothing is fetched by [`Engine::load`]: files come as they are opened and read, and go when room is needed.
+    /// [`Engine::load`] fetches nothing. Files are fetched when read, and evicted when space is needed.
     pub on_demand: bool,
 }
 
-/// Which files of a prepared version are to be brought near their readers now.
+/// Which files of a prepared version to prefetch.
 #[derive(Debug, Clone)]
 pub struct WarmRequest {
     /// The dataset, by uid.
@@ -47,67 +47,66 @@ pub struct WarmRequest {
     pub paths: Vec<RelativePath>,
     /// Into the page cache, too.
     pub page_cache: bool,
-    /// Most bytes of files, if there is a limit: for the others there is no room.
+    /// An optional limit on the total size; files beyond it count as not fitting.
     pub most_bytes: Option<u64>,
 }
 
-/// What came of a load so far, or at its end.
+/// The progress or result of a prefetch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Warmed {
-    /// Files that are there.
+    /// Files that are cached.
     pub files_done: u64,
     /// Files that were asked for.
     pub files_total: u64,
-    /// Bytes of the files that are there, and of parts of others.
+    /// Bytes that are cached, including partial files.
     pub bytes_done: u64,
     /// Bytes that were asked for.
     pub bytes_total: u64,
     /// Bytes that are in the page cache, too.
     pub page_cache_bytes: u64,
-    /// Bytes that should be there and had no room.
+    /// Bytes that did not fit in the page cache.
     pub page_cache_left_out: u64,
-    /// Bytes that there was room for in the page cache.
+    /// The page cache budget, in bytes.
     pub page_cache_room: u64,
-    /// Files that had no room in the tiers, in words for people.
+    /// A message about files that did not fit in the tiers.
     pub without_room: Option<String>,
 }
 
-/// A file of a version, open for reading. While it lives, the file is not given up for others.
+/// A file open for reading. It is not evicted while this value lives.
 pub struct OpenFile {
     /// Bytes of the whole file.
     pub size: u64,
     /// Where its contents are.
     pub contents: Contents,
-    /// What keeps it from being given up; dropped with it.
+    /// Protects the file from eviction until dropped.
     pub lease: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 /// Where the contents of an open file are.
 #[derive(Clone)]
 pub enum Contents {
-    /// All of them, verified, in this file.
+    /// A complete, verified local file.
     Complete(Arc<File>),
-    /// In this file once they were asked for; what was not is a hole.
+    /// A sparse local file; ranges are holes until they are requested.
     Filling(Arc<File>, Arc<dyn Filling>),
-    /// Nowhere: there is no room. Every read goes to the source.
+    /// Not cached, for lack of space. Reads go to the source.
     Through(Arc<dyn Through>),
 }
 
-/// A file that fills.
+/// A partially cached file that is fetched on demand.
 #[async_trait]
 pub trait Filling: Send + Sync {
-    /// Returns when `length` bytes from `offset` are in the file. Many may ask for the same bytes: they are fetched once.
-    /// A future that is dropped leaves the rest to the next.
+    /// Waits until `length` bytes from `offset` are in the file. Concurrent requests share one fetch. Cancel-safe.
     ///
     /// # Errors
-    /// When they cannot be fetched, or the finished file turns out not to be the version's. After
-    /// [`EngineError::TierFailed`] this file never fills: whoever reads opens it again, and is given another.
+    /// If the fetch fails, or the finished file does not match the version. After [`EngineError::TierFailed`] this
+    /// handle is unusable, and the reader must reopen the file.
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError>;
 
     /// Whether the whole file is there and verified.
     fn is_complete(&self) -> bool;
 
-    /// For the engine that made it.
+    /// Lets the engine downcast to its own type.
     fn as_any(&self) -> &dyn Any;
 }
 
@@ -124,13 +123,13 @@ pub trait Through: Send + Sync {
 /// How a load ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loaded {
-    /// Everything that is wanted is held.
+    /// All requested files are cached.
     Complete,
-    /// The rest does not fit; why, in words for people.
+    /// Some files do not fit; the message explains why.
     Partial(String),
 }
 
-/// Why an engine could not do what it was told.
+/// An engine error.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// The version's tree cannot be read; a block may have to be fetched first.
@@ -140,7 +139,7 @@ pub enum EngineError {
         dataset: String,
         /// The version.
         root: Root,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<ReadError>,
     },
@@ -149,7 +148,7 @@ pub enum EngineError {
     Source {
         /// The dataset.
         dataset: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: Box<TransferError>,
     },
@@ -169,14 +168,14 @@ pub enum EngineError {
         /// The path.
         path: String,
     },
-    /// A file is another one than the version's.
+    /// The file at the source no longer matches the version.
     #[error("load {dataset}: {path:?} is not the file of the version any more: {why}")]
     SourceDiffers {
         /// The dataset.
         dataset: String,
         /// The path.
         path: String,
-        /// In which way.
+        /// How it differs.
         why: &'static str,
     },
     /// The dataset holds another version now.
@@ -208,19 +207,19 @@ pub enum EngineError {
         op: &'static str,
         /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The file system of a tier refuses what is written to it: it is full, read-only or broken. The tier is left alone for
-    /// a while; readers are served from another one or from the source.
+    /// A tier's file system is full, read-only or broken. The tier is skipped for a while, and reads use another tier
+    /// or the source.
     #[error("{op}: the cache in {tier} cannot be written ({why})")]
     TierFailed {
         /// What was being done.
         op: &'static str,
         /// The tier's directory.
         tier: String,
-        /// What its file system says.
+        /// The file system's error.
         why: String,
     },
     /// The index cannot be used.
@@ -228,7 +227,7 @@ pub enum EngineError {
     Index {
         /// What was being done.
         op: &'static str,
-        /// Why.
+        /// The cause.
         #[source]
         source: rusqlite::Error,
     },
@@ -241,7 +240,7 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    /// Whether the same call may succeed later without anybody changing anything.
+    /// Whether a retry may succeed without intervention.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
@@ -259,10 +258,10 @@ impl EngineError {
         }
     }
 
-    /// Whether a disk has no room left.
+    /// Whether the cause is a full disk.
     pub(crate) fn is_full(&self) -> bool {
         match self {
-            // The second one: no room for what SQLite shares between those who have the index open.
+            // `SQLITE_IOERR_SHMSIZE` means there is no space for the shared-memory WAL index.
             Self::Index { source, .. } => source.sqlite_error().is_some_and(|error| {
                 error.code == rusqlite::ErrorCode::DiskFull
                     || error.extended_code == rusqlite::ffi::SQLITE_IOERR_SHMSIZE
@@ -273,81 +272,78 @@ impl EngineError {
     }
 }
 
-/// Something that holds versions of datasets. The suite in `contract` says what each call promises.
+/// A cache of dataset versions. The `contract` suite specifies each method's behaviour.
 #[async_trait]
 pub trait Engine: Send + Sync + 'static {
-    /// The name by which reports call it.
+    /// The engine's name in reports.
     fn name(&self) -> &'static str;
 
-    /// Makes `request` what is to be held of its dataset: keeps what both versions share, drops what the new one does not
-    /// need. Durable when it returns. Reads no source.
+    /// Makes `request` the dataset's desired state, keeping files shared with the previous version and dropping the
+    /// rest. Durable on return. Does not read the source.
     ///
     /// # Errors
-    /// When the version's blocks are not at hand, or nothing can be written.
+    /// If the version's manifest blocks are missing, or a write fails.
     async fn prepare(&self, request: &CacheRequest) -> Result<(), EngineError>;
 
-    /// Fetches what is missing of a prepared dataset. A permanent fault of one file does not keep the others from being
-    /// fetched; it is returned at the end. A transient one ends the call.
+    /// Fetches the missing files of a prepared dataset. A permanent error for one file is returned after the others are
+    /// fetched; a transient error ends the call.
     ///
     /// # Errors
-    /// The first fault; [`EngineError::is_transient`] says whether to call again.
+    /// The first error; [`EngineError::is_transient`] says whether to retry.
     async fn load(&self, request: &CacheRequest) -> Result<Loaded, EngineError>;
 
-    /// Fetches files of a prepared version now, whether they are wanted beforehand or not, and tells how far it is. They are held
-    /// like files that were opened; as long as this runs, they are not given up. Called again, it goes on.
+    /// Prefetches files of a prepared version, placed or not, and reports progress. They are protected from eviction
+    /// while this runs, and then treated like opened files. Calling it again resumes.
     ///
     /// # Errors
-    /// [`EngineError::Superseded`] when another version is prepared, [`EngineError::NotPrepared`], and as
+    /// [`EngineError::Superseded`] if another version is prepared, [`EngineError::NotPrepared`], and as
     /// [`Engine::load`].
     async fn warm(&self, request: &WarmRequest, progress: &watch::Sender<Warmed>) -> Result<Warmed, EngineError>;
 
-    /// Opens one file of the version `root` of a prepared dataset (by uid); its contents are there, or come as they are
-    /// asked for.
+    /// Opens a file of version `root` of a prepared dataset. Uncached contents are fetched on demand.
     ///
     /// # Errors
-    /// [`EngineError::Superseded`] when another version was prepared, [`EngineError::NotFound`], and as
-    /// [`Engine::load`].
+    /// [`EngineError::Superseded`] if another version is prepared, [`EngineError::NotFound`], and as [`Engine::load`].
     async fn open(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError>;
 
-    /// Opens a file of the version that is prepared if all of it is there; nothing is fetched.
+    /// Opens a file of the prepared version if it is fully cached. Fetches nothing.
     ///
     /// # Errors
     /// As [`Engine::open`].
     async fn open_complete(&self, uid: &str, root: Root, path: &RelativePath) -> Result<Option<OpenFile>, EngineError>;
 
-    /// Fetches a file that will be opened soon, if there is room for it. Nobody waits for it.
+    /// Prefetches a file that is likely to be opened soon, if there is space.
     ///
     /// # Errors
     /// As [`Engine::open`].
     async fn ahead(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError>;
 
-    /// What is held of a dataset (by uid); `None` if it was not prepared. The phase is `Ready`, `Partial`, `Filling` or
-    /// `OnDemand`, and no problem is told: both of that is for who calls [`Engine::load`].
+    /// A dataset's cache status; `None` if it is not prepared. The phase is `Ready`, `Partial`, `Filling` or
+    /// `OnDemand`. Reporting failures is up to the caller of [`Engine::load`].
     ///
     /// # Errors
-    /// When the engine cannot look.
+    /// If the engine cannot read its state.
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError>;
 
-    /// Room and what is used of it, of all datasets together.
+    /// Capacity and usage across all datasets.
     ///
     /// # Errors
-    /// When the engine cannot look.
+    /// If the engine cannot read its state.
     async fn usage(&self) -> Result<Vec<NodeUsage>, EngineError>;
 
-    /// Gives up files of a dataset (by uid) that came as they were read, the longest unopened first, until it holds at most so many
-    /// bytes. Those that are open or that another dataset has stay. All of them come again when they are read. It is no error when
-    /// the dataset is not there.
+    /// Evicts a dataset's on-demand files, least recently opened first, until it uses at most `most_bytes`. Keeps files
+    /// that are open or shared with another dataset. An unknown dataset is not an error.
     ///
     /// # Errors
-    /// When something cannot be removed.
+    /// If a file cannot be removed.
     async fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError>;
 
-    /// Gives up a dataset (by uid) and everything that no other needs. It is no error when it is not there.
+    /// Removes a dataset and the files that no other dataset uses. An unknown dataset is not an error.
     ///
     /// # Errors
-    /// When something cannot be removed.
+    /// If a file cannot be removed.
     async fn evict(&self, uid: &str) -> Result<(), EngineError>;
 
-    /// Ends every call that is under way and refuses new loads; what is held stays.
+    /// Cancels running calls and refuses new loads. Cached data is kept.
     async fn stop(&self);
 }

@@ -1,13 +1,14 @@
-//! ⑤ Cache engines: they hold versions of datasets near those who read them.
+//! ⑤ Cache engines, which keep dataset versions near their readers.
 //!
-//! | module | what it holds |
+//! | module | contents |
 //! |---|---|
-//! | [`engine`] | the [`Engine`] trait, what it is asked for, its errors |
-//! | [`nodecache`] | the native engine: content-addressed files in tiers of this machine |
-//! | `contract` | what every engine must do, as a suite (only in builds with debug assertions) |
+//! | [`engine`] | the [`Engine`] trait, its requests and errors |
+//! | [`nodecache`] | the native engine: content-addressed files in local tiers |
+//! | `contract` | the contract test suite (only with debug assertions) |
 //!
-//! Invariants: an engine does what it is told and decides nothing; what it calls complete was verified.
-//! Deliberately absent: retries and schedules (the reconciler), mounts, talking to the hub.
+//! Invariants: an engine makes no placement decisions; a file reported as complete has been verified.
+//!
+//! Deliberately absent: retries and scheduling (see the reconciler), mounts, talking to the hub.
 
 #[cfg(debug_assertions)]
 pub mod contract;

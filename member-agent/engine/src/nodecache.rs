@@ -1,26 +1,23 @@
-//! ⑤ The native cache engine: whole files of dataset versions, kept by content in tiers of this machine.
+//! ⑤ The native cache engine: whole files, content-addressed, in local tiers.
 //!
 //! ```text
-//! TIER/objects/ab/abcd…      a complete, verified file; its name is its BLAKE3 if the version gives one, else the hash
-//!                            of dataset uid, root and path
-//! TIER/unfinished/RUN-N      a file that is being fetched
-//! INDEX                      which objects are complete, which parts of unfinished files are on the disk, and which path of
-//!                            which dataset uses which (SQLite)
+//! TIER/objects/ab/abcd…   a complete, verified file (an object), named by its BLAKE3 digest if the version has
+//!                         one, or else by the hash of dataset uid, root and path
+//! TIER/unfinished/RUN-N   a partial file
+//! INDEX                   SQLite: complete objects, synced parts of partial files, and each path's object
 //! ```
-//! A file goes to the first tier with room for all of it; files that nobody wants beforehand make room, the longest
-//! unopened first, from a tier's high mark down to its low one, behind the readers' backs. Ranges of at most [`RANGE_BYTES`]
-//! are fetched, 64 parts ([`InFlight`]) at a time by all datasets and readers together: 64 MiB of contents are in memory, as
-//! much again of files that have no room and are read ahead of their readers, and as much again where other nodes are asked;
-//! who serves them bounds what it holds for that.
+//! A file goes to the first tier where it fits. Above a tier's high watermark, on-demand files are evicted in the
+//! background, least recently opened first, down to the low watermark. Fetches are at most [`RANGE_BYTES`] long. By
+//! default ([`InFlight`]) the engine buffers 64 MiB of source fetches, 64 MiB of readahead for uncached files and 64
+//! MiB of peer fetches. Memory for serving peers is bounded by the caller.
 //!
-//! Invariants: an object is complete and was verified (by digest if the version gives one, else every range was read
-//! from exactly the version of the file that was listed with the manifest's size and time); no tier exceeds its quota,
-//! files being fetched counted in; an object stays as long as any dataset uses it and no longer; a restart keeps every
-//! complete file, and of others what was on the disk.
+//! Invariants: every object is complete and verified, by its digest or else by reading all ranges from the one source
+//! version that has the manifest's size and time; no tier exceeds its quota, including partial files; an object is
+//! removed when no dataset uses it; a restart keeps complete files and the synced parts of others.
 //!
-//! Deliberately absent: making room by giving up other datasets. Everything that was placed is protected, pinned or not:
-//! a dataset that does not fit is `Partial`, and the planner, which knows the whole fleet, decides what to take away.
-//! Absent too: mounts, retries, and which node owns what ([`share`] asks, and serves).
+//! Deliberately absent: evicting placed datasets, pinned or not. One that does not fit is `Partial`, and the planner,
+//! which sees the whole fleet, decides what to remove. Also absent: mounts, retries and choosing a range's owner
+//! ([`share`] only requests and serves ranges).
 
 mod fill;
 mod index;
@@ -59,21 +56,21 @@ use upkeep::Upkeep;
 pub const PARALLEL_FILES: usize = 8;
 /// Ranges of one file that are fetched at a time.
 pub const PARALLEL_RANGES: usize = 8;
-/// Most bytes of one fetch.
+/// The maximum size of one fetch.
 pub const RANGE_BYTES: u64 = 8 << 20;
-/// The bytes that are fetched for one byte: what is there is noted in parts of this size.
+/// The smallest unit that is fetched and tracked.
 pub const PART_BYTES: u64 = 1 << 20;
-/// Bytes of a piece of a file that has no room, read ahead into memory.
+/// The size of one readahead buffer for an uncached file.
 pub const PIECE_BYTES: u64 = through::PIECE;
 
-/// How much is in memory at a time.
+/// Limits on data buffered in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InFlight {
-    /// Parts that are fetched from sources, by all datasets and readers together; no fewer than a range has.
+    /// Parts being fetched from sources, across all datasets and readers; at least one range's worth.
     pub parts: u32,
-    /// Ranges that are asked of other nodes.
+    /// Ranges being fetched from peers.
     pub asked: usize,
-    /// Pieces of files that have no room.
+    /// Readahead buffers for uncached files.
     pub pieces: usize,
 }
 
@@ -89,21 +86,21 @@ impl Default for InFlight {
 pub struct Tier {
     /// `MEM`, `SSD` or `HDD`.
     pub medium: String,
-    /// The directory, this engine's alone.
+    /// The directory, used only by this engine.
     pub dir: PathBuf,
-    /// Most bytes of contents in it.
+    /// The maximum total size of its files.
     pub quota_bytes: u64,
-    /// When files are given up beforehand.
+    /// Watermarks for background eviction.
     pub marks: Marks,
 }
 
-/// Marks of a tier, in hundredths of its quota: above `high`, files that nobody wants beforehand are given up until no more
-/// than `low` is used.
+/// A tier's watermarks, in percent of its quota. Above `high`, on-demand files are evicted until usage is at most
+/// `low`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marks {
-    /// More than this begins it.
+    /// Eviction starts above this.
     pub high: u8,
-    /// No more than this ends it.
+    /// Eviction stops at this.
     pub low: u8,
 }
 
@@ -123,7 +120,7 @@ impl Tier {
     }
 }
 
-/// What a node cache is made of.
+/// The node cache's configuration.
 #[derive(Clone)]
 pub struct NodeCacheConfig {
     /// The file of the index.
@@ -136,11 +133,11 @@ pub struct NodeCacheConfig {
     pub blocks: BlockStore,
     /// The other nodes of the cluster, if caches are shared.
     pub peers: Option<Arc<dyn Peers>>,
-    /// How much is in memory at a time.
+    /// Limits on data buffered in memory.
     pub in_flight: InFlight,
 }
 
-/// The engine. Clones are one engine.
+/// The node cache; clones share it.
 #[derive(Clone)]
 pub struct NodeCache {
     shared: Arc<Shared>,
@@ -150,14 +147,14 @@ struct Shared {
     node: NodeUsage,
     blocks: BlockStore,
     store: Arc<Store>,
-    /// Parts that may be in memory, and how many these are.
+    /// Permits for parts in memory, and their total.
     ranges: Arc<Semaphore>,
     parts: u32,
     peers: Option<Arc<dyn Peers>>,
-    /// Ranges that are asked of other nodes at a time: what waits for them must not keep others from the source.
+    /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     asked: Arc<Semaphore>,
     proofs: Proofs,
-    /// Pieces of files without room.
+    /// Permits for readahead buffers of uncached files.
     pieces: Arc<Semaphore>,
     partials: Partials,
     /// The sources of what was prepared since the start, by uid.
@@ -165,19 +162,18 @@ struct Shared {
     stopped: watch::Sender<bool>,
     upkeep: Upkeep,
     orders: replay::Orders,
-    /// Parts that replays may have in flight, and how many these are.
+    /// Permits for access-pattern prefetch, and their total.
     replays: Semaphore,
     replayed: u32,
-    /// Files that were opened and that nobody had begun to fetch.
+    /// Cache misses: opens of files whose fetch had not started.
     misses: AtomicU64,
 }
 
 impl NodeCache {
-    /// Opens the cache: keeps every complete file, removes what is neither complete nor known. Blocks the thread for a
-    /// look at every file.
+    /// Opens the cache, keeping complete files and removing orphaned ones. Blocks while it checks every file.
     ///
     /// # Errors
-    /// When a directory or the index cannot be used.
+    /// If a directory or the index is unusable.
     pub fn open(config: NodeCacheConfig) -> Result<Self, EngineError> {
         let NodeCacheConfig { index, tiers, node, blocks, peers, in_flight } = config;
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
@@ -205,16 +201,16 @@ impl NodeCache {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// A range for another node, from the cache or from the source; at most [`RANGE_BYTES`], from the first byte of a
-    /// part.
+    /// Serves a range to a peer, from the cache or the source. It must start on a part boundary and be at most
+    /// [`RANGE_BYTES`] long.
     ///
     /// # Errors
-    /// As [`Engine::open`] and [`crate::Filling::fill`]; also when what is cached is not what was fetched.
+    /// As [`Engine::open`] and [`crate::Filling::fill`], or if the cached data is corrupt.
     pub async fn serve(&self, asked: SharedRange) -> Result<Bytes, EngineError> {
         self.unless_stopped("share", share::serve(&self.shared, asked)).await
     }
 
-    /// How many files were opened, since the start, that nobody had begun to fetch.
+    /// Cache misses since startup: opens of files whose fetch had not started.
     #[must_use]
     pub fn misses(&self) -> u64 {
         self.shared.misses.load(Ordering::Relaxed)

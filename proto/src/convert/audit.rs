@@ -1,4 +1,4 @@
-//! ② The audit trail's words between `fluvial-model` and `log.proto`. Neither way can fail.
+//! ② Infallible conversions of audit types between `fluvial-model` and `log.proto`.
 
 use fluvial_model::audit::Entry;
 use jiff::Timestamp;
@@ -22,7 +22,7 @@ impl From<Entry> for v1::AuditEntry {
             count,
             message,
         } = entry;
-        // Until the year 2262.
+        // Fits until the year 2262.
         let time_ns = i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX);
         Self {
             time_ns,
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_survives_the_wire() {
+    fn audit_entry_round_trips() {
         let entry = Entry {
             time: Timestamp::from_nanosecond(1_800_000_000_000_000_001).unwrap(),
             user: "user/ann".into(),

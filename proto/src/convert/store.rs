@@ -1,6 +1,6 @@
-//! ② The store's words between `fluvial-model` and `log.proto`.
+//! ② Conversions of store types between `fluvial-model` and `log.proto`.
 //!
-//! Encoding cannot fail. Decoding fails only where a message lacks what it must have.
+//! Encoding cannot fail. Decoding fails only if a required field is missing.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use fluvial_model::store::{Compare, KeyValue, Op, Revision, Txn, TxnOutcome};
 
 use crate::v1;
 
-/// A message without a field that it must have.
+/// A message lacks a required field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MissingField {
     /// The message's name.
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_survives_the_wire() {
+    fn transaction_round_trips() {
         let txn = Txn {
             compares: vec![
                 Compare::Absent { key: "new".into() },
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn both_outcomes_survive_the_wire() {
+    fn both_outcomes_round_trip() {
         for outcome in [
             TxnOutcome::Committed { revision: Revision(12) },
             TxnOutcome::Conflict { key: "a/b".into(), current: Some(kv()) },

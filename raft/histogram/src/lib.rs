@@ -1,22 +1,22 @@
-//! ② What openraft counts with: how many values of which size there were.
+//! ② A minimal histogram for openraft's statistics.
 //!
-//! Stands in for the crate of this name, which makes tables of 27 MiB for scales that nobody uses: more than half of what an
-//! idle hub may take ([0023](../../../docs/decisions/0023-openraft-statistics.md)). It has what openraft calls, no more.
+//! Replaces the upstream crate of the same name, whose 27 MiB of lookup tables are over half of an idle hub's memory
+//! budget ([0023](../../../docs/decisions/0023-openraft-statistics.md)). Implements only what openraft calls.
 //!
-//! Invariant: 252 counters, whatever is recorded; a value is told from another one of a quarter of its size apart.
+//! Invariant: always 252 buckets, with a relative precision of 25%.
 //!
 //! Deliberately absent: periods, rescaling, merging.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Bits below the highest that tell values of one power of two apart.
+/// Bits after the leading one that select a bucket within a power of two.
 const FINE_BITS: u32 = 2;
 const FINE: usize = 1 << FINE_BITS;
-/// Values below are counted one by one; above, each power of two has as many counters.
+/// One bucket per value below `FINE`, then `FINE` buckets per power of two.
 const BUCKETS: usize = FINE + (u64::BITS - FINE_BITS) as usize * FINE;
 
-/// Counts of values by size. `T` is what the crate of this name keeps with each period.
+/// A log-scale histogram. `T` is the upstream crate's per-period metadata.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Box<[u64; BUCKETS]>,
@@ -33,7 +33,7 @@ fn bucket(value: u64) -> usize {
     FINE + power as usize * FINE + fine
 }
 
-/// The least value of a bucket.
+/// The lower bound of a bucket.
 fn least(bucket: usize) -> u64 {
     if bucket < FINE {
         return bucket as u64;
@@ -43,7 +43,7 @@ fn least(bucket: usize) -> u64 {
 }
 
 impl<T> Histogram<T> {
-    /// Nothing counted.
+    /// An empty histogram.
     #[must_use]
     pub fn new() -> Self {
         Self { counts: Box::new([0; BUCKETS]), of: PhantomData }
@@ -54,19 +54,19 @@ impl<T> Histogram<T> {
         self.record_n(value, 1);
     }
 
-    /// Counts a value so many times.
+    /// Records `times` occurrences of a value.
     pub fn record_n(&mut self, value: u64, times: u64) {
         let count = &mut self.counts[bucket(value)];
         *count = count.saturating_add(times);
     }
 
-    /// How many were counted.
+    /// The number of recorded values.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The least value of the bucket that this part of all, from 0 to 1, does not pass; 0 if none was counted.
+    /// The lower bound of the bucket containing the quantile `part` (0 to 1); 0 if empty.
     #[must_use]
     #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a figure")]
     pub fn percentile(&self, part: f64) -> u64 {
@@ -79,7 +79,7 @@ impl<T> Histogram<T> {
         found.map_or(0, least)
     }
 
-    /// The usual parts of all.
+    /// The common percentiles.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
@@ -108,7 +108,7 @@ impl<T> fmt::Debug for Histogram<T> {
     }
 }
 
-/// Values that parts of all do not pass.
+/// Values at common percentiles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PercentileStats {
     pub samples: u64,
@@ -136,13 +136,13 @@ pub struct AsciiChart {
 }
 
 impl AsciiChart {
-    /// None yet.
+    /// An empty chart.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One more.
+    /// Adds a named histogram.
     #[must_use]
     #[allow(clippy::should_implement_trait, reason = "the name that openraft calls")]
     pub fn add(mut self, name: impl Into<String>, histogram: Histogram) -> Self {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_all_are_found() {
+    fn percentiles_are_computed() {
         let mut counted = Histogram::<()>::new();
         assert_eq!(counted.percentile_stats().p99, 0);
         for value in 1..=100 {

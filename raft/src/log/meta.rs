@@ -1,4 +1,4 @@
-//! What the log keeps beside its records: a few named values, each with a checksum, and how far it has come.
+//! Log metadata: a few named, checksummed values, including the log's extent.
 
 use bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension as _, params};
@@ -47,7 +47,7 @@ pub(super) const COMMITTED: &str = "committed";
 pub(super) const PURGED: &str = "purged";
 pub(super) const EXTENT: &str = "extent";
 
-/// How far the log has come: written with every commit, so that what is missing is missed.
+/// The log's commit count and end, written with every commit so that missing records are detected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Extent {
     pub(super) commits: u64,
@@ -63,7 +63,7 @@ impl Extent {
         value
     }
 
-    /// The one that was written last; none in a log of an older version, and in a new one.
+    /// The stored extent; `None` for a new log or one written by an older version.
     pub(super) fn read(db: &Connection) -> Result<Option<Self>, LogError> {
         let Some(value) = read_value(db, EXTENT)? else { return Ok(None) };
         let number = |at: usize| value.get(at..at + 8).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
@@ -73,7 +73,7 @@ impl Extent {
         }
     }
 
-    /// What it is after `job`.
+    /// The next index after `job` is applied.
     pub(super) fn after(self, job: &Job) -> u64 {
         match job {
             Job::Append { entries, .. } => entries.last().map_or(self.next, |last| last.log_id.index + 1),

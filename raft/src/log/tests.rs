@@ -1,4 +1,4 @@
-//! What the log keeps, and what it refuses.
+//! Tests of log durability and corruption detection.
 
 use openraft::testing::common::{blank_ent, log_id};
 
@@ -21,7 +21,7 @@ async fn append(log: &mut LogStore, entries: Vec<Entry>) -> io::Result<()> {
 }
 
 #[tokio::test]
-async fn what_was_flushed_is_there_after_a_restart() {
+async fn flushed_entries_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.db");
     let entries: Vec<Entry> = (1..=9).map(|index| command(index, "value")).collect();
@@ -44,7 +44,7 @@ async fn what_was_flushed_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn what_is_committed_is_never_told_beyond_what_is_on_the_disk() {
+async fn the_stored_commit_index_never_exceeds_the_synced_log() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.db");
     let stored = |path: &Path| {
@@ -54,14 +54,14 @@ async fn what_is_committed_is_never_told_beyond_what_is_on_the_disk() {
     for (committed, expected) in [(4, Some(4)), (9, Some(4))] {
         {
             let mut log = open(&path).unwrap();
-            // A leader may say so of entries that are still on their way to the disk.
+            // A leader may commit entries that this node has not synced yet.
             log.save_committed(Some(log_id::<TypeConfig>(1, 1, committed))).await.unwrap();
             let next = log.get_log_state().await.unwrap().last_log_id.map_or(1, |last| last.index + 1);
             append(&mut log, (next..next + 4).map(|index| command(index, "value")).collect()).await.unwrap();
         }
         assert_eq!(stored(&path), expected, "{committed}");
     }
-    // What an earlier version left behind is not believed.
+    // An excessive commit index stored by an earlier version is ignored.
     Connection::open(&path)
         .and_then(|db| write_meta(&db, COMMITTED, &log_id_out(&log_id::<TypeConfig>(1, 1, 12))))
         .unwrap();
@@ -69,7 +69,7 @@ async fn what_is_committed_is_never_told_beyond_what_is_on_the_disk() {
 }
 
 #[tokio::test]
-async fn entries_that_left_the_memory_are_read_from_disk() {
+async fn entries_evicted_from_the_cache_are_read_from_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(&dir.path().join("log.db")).unwrap();
     let large = Bytes::from(vec![7; 1 << 20]);
@@ -113,7 +113,7 @@ async fn a_flipped_byte_in_the_vote_is_refused() {
     assert!(matches!(open(&path), Err(LogError::DamagedMeta { name: "vote" })));
 }
 
-/// The log's files as a process that is killed now leaves them.
+/// The log's files as a kill at this moment would leave them.
 fn image(path: &Path) -> Vec<(&'static str, Vec<u8>)> {
     ["db", "db-wal", "mark"].map(|end| (end, std::fs::read(path.with_extension(end)).unwrap())).into()
 }
@@ -128,7 +128,7 @@ fn opened(files: &[(&str, Vec<u8>)]) -> Result<Vec<Entry>, LogError> {
 }
 
 #[tokio::test]
-async fn a_torn_write_is_dropped_if_it_was_never_acknowledged_and_missed_if_it_was() {
+async fn a_torn_write_is_dropped_if_unacknowledged_and_detected_if_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.db");
     let mut log = open(&path).unwrap();
@@ -144,7 +144,7 @@ async fn a_torn_write_is_dropped_if_it_was_never_acknowledged_and_missed_if_it_w
         opened(&[after[0].clone(), log, mark.clone()])
     };
     for length in (start..end).step_by(61).chain([end - 1]) {
-        // The mark follows the sync: the power went before, or the process was killed.
+        // The commit counter is written after the sync; here the crash came first.
         assert_eq!(torn(length, &before[2]).unwrap(), entries[..3], "cut at {length}");
         assert!(matches!(torn(length, &after[2]), Err(LogError::Lost { .. })), "cut at {length}");
     }
@@ -153,7 +153,7 @@ async fn a_torn_write_is_dropped_if_it_was_never_acknowledged_and_missed_if_it_w
 }
 
 #[tokio::test]
-async fn a_log_that_is_empty_or_gone_is_no_new_log() {
+async fn an_emptied_or_missing_log_is_not_treated_as_new() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log.db");
     let mut log = open(&path).unwrap();

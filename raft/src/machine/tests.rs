@@ -1,4 +1,4 @@
-//! The state machine against the consensus library's own suite, and against a map of every state there ever was.
+//! Tests the state machine with openraft's storage suite and against a reference model.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Bui
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_storage_suite_of_the_consensus_library_passes() {
+async fn the_openraft_storage_suite_passes() {
     Suite::test_all(Builder).await.unwrap();
 }
 
@@ -34,7 +34,7 @@ fn entry(index: u64, kind: v1::command::Kind) -> Entry {
     Entry { log_id: log_id::<TypeConfig>(1, 1, index), payload: EntryPayload::Normal(Command(command.into())) }
 }
 
-/// A step of the random test, over few keys so that they meet.
+/// A step of the property test. There are few keys, so that steps collide.
 #[derive(Debug, Clone)]
 enum Step {
     Txn(Vec<(u8, bool)>, Vec<(u8, Option<u8>)>),
@@ -52,7 +52,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The simplest store there is: every state that ever was.
+/// The reference model, which keeps every past state.
 #[derive(Default)]
 struct Oracle {
     states: Vec<BTreeMap<String, KeyValue>>,
@@ -107,7 +107,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_catalog_agrees_with_a_map_of_every_state(steps in prop::collection::vec(step(), 1..60)) {
+    fn the_catalog_matches_the_reference_model(steps in prop::collection::vec(step(), 1..60)) {
         let dir = tempfile::tempdir().unwrap();
         let mut catalog = Catalog::open(dir.path(), true).unwrap();
         let mut oracle = Oracle { states: vec![BTreeMap::new()], compacted: 0 };
@@ -135,7 +135,7 @@ proptest! {
                         audit: vec![fluvial_model::audit::Entry::default()],
                     };
                     let expected = oracle.apply(&txn);
-                    // Recorded if it happened, and only then.
+                    // Only committed transactions are audited.
                     recorded += u64::from(matches!(expected, TxnOutcome::Committed { .. }));
                     let (results, events) =
                         catalog.apply(&[entry(index as u64, v1::command::Kind::Txn(txn.into()))]).unwrap();
@@ -170,7 +170,7 @@ proptest! {
                 continue;
             }
             prop_assert_eq!(&listed.unwrap().items, &state.values().cloned().collect::<Vec<_>>());
-            // All of them, those of a folder, and those of one key.
+            // All keys, a prefix, and a single key.
             for prefix in ["", "key/", "key/1"] {
                 let (events, upto) = query::events(&mut catalog.db, prefix, Revision(revision)).unwrap();
                 let later = (revision + 1..oracle.states.len() as u64).flat_map(|later| oracle.events(later));

@@ -1,4 +1,4 @@
-//! Hubs' stores in one process, over real connections on loopback.
+//! Test helpers: store nodes in one process, connected over loopback.
 #![allow(dead_code, clippy::unwrap_used, clippy::panic)]
 
 use std::collections::BTreeMap;
@@ -15,10 +15,10 @@ use tokio::task::JoinHandle;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Server};
 
-/// No condition is waited for longer: a loaded machine with two cores needs a few seconds at most.
+/// The timeout for any condition. A loaded two-core machine needs a few seconds at most.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-/// Plain TCP, as no user ever runs it.
+/// Plain TCP, for tests only.
 pub struct Plain;
 
 #[async_trait]
@@ -90,7 +90,7 @@ impl Node {
     }
 }
 
-/// Asks until there is an answer.
+/// Polls until `ask` returns a value.
 pub async fn within<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
     let wait = async {
         loop {

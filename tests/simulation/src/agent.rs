@@ -1,5 +1,5 @@
-//! An agent on a simulated machine: the real uplink and the real ledger, and in place of the reconciler a worker that reports
-//! on what is assigned, forgets what was taken back, and looks whether every promise is kept.
+//! An agent on a simulated machine, with the real uplink and ledger. A simple worker replaces the reconciler: it
+//! reports on assignments, cleans up removed ones and checks the session invariants.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -25,10 +25,10 @@ use crate::promises::Promises;
 use crate::stage::Stage;
 use crate::stored::number;
 
-/// What became of the start of an agent.
+/// The result of starting an agent.
 type Started = Arc<Mutex<Option<Result<Ledger, String>>>>;
 
-/// The agent of one cluster, with power or without.
+/// One cluster's agent, running or stopped.
 pub struct Agent {
     pub promises: Arc<Mutex<Promises>>,
     started: Started,
@@ -44,7 +44,7 @@ impl Agent {
         self.promises.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts it as the process `process` on what `dir` holds.
+    /// Starts the agent as instance `process` on the data in `dir`.
     pub fn start(&mut self, dir: &Path, process: &str, runtime: &Handle, stage: &Arc<Stage>) {
         self.started = Started::default();
         let (started, promises, stage) = (Arc::clone(&self.started), Arc::clone(&self.promises), Arc::clone(stage));
@@ -64,7 +64,7 @@ impl Agent {
         });
     }
 
-    /// Forgets the process whose machine has ended.
+    /// Drops the process state after its machine has stopped.
     pub fn stop(&mut self) {
         self.started = Started::default();
     }
@@ -83,7 +83,7 @@ struct Opened {
     profile: watch::Sender<AgentReport>,
 }
 
-/// Opens what an agent has on its disk, as far as sessions need it.
+/// Opens the parts of the agent's data directory that sessions need.
 fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
     let home = DataDir::open(dir)?;
     let agent = home.agent()?.ok_or_else(|| anyhow::anyhow!("agent.json is gone"))?;
@@ -119,7 +119,7 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
     Ok(Opened { uplink, ledger, state, profile })
 }
 
-/// Notes how the agent stands with the hubs.
+/// Records changes of the uplink's state.
 async fn tell(mut state: watch::Receiver<UplinkState>, stage: Arc<Stage>, cluster: String) {
     while state.changed().await.is_ok() {
         let now = state.borrow_and_update().clone();
@@ -143,7 +143,7 @@ struct Worker {
 impl Worker {
     async fn run(self) {
         loop {
-            // What the disk refuses is done later.
+            // After a disk error, the next round retries.
             if let Err(error) = self.once().await {
                 self.stage.trace.say(format_args!("a ledger refuses: {:#}", anyhow::Error::from(error)));
             }
@@ -152,7 +152,7 @@ impl Worker {
     }
 
     async fn once(&self) -> Result<(), Error> {
-        // In one go: nothing comes between what the ledger has and what is known of it.
+        // No await here, so that the ledger and the expectations are read atomically.
         let entries = self.ledger.changed_since(0).entries;
         let assignments: Vec<Assignment> = entries.iter().map(|entry| Assignment::clone(&entry.assignment)).collect();
         let cursor = self.ledger.position().cursor;
@@ -172,14 +172,14 @@ impl Worker {
         Ok(())
     }
 
-    /// Notes which reports the agent was told to be stored.
+    /// Records which reports a hub has confirmed as stored.
     fn note_stored(&self, entries: &[Entry]) {
         let unsent = self.ledger.unsent(usize::MAX, &HashSet::new());
         for Entry { assignment, said, .. } in entries {
             let Some(last) = said.as_ref().filter(|_| !unsent.iter().any(|unsent| unsent.id == assignment.id)) else {
                 continue;
             };
-            // It holds also when the agent has more to say.
+            // This holds even if the agent has a newer report.
             let mut promises = self.promises.lock().unwrap_or_else(PoisonError::into_inner);
             let newest = promises.stored.entry(assignment.id.clone()).or_default();
             *newest = number(last).max(*newest);
@@ -188,7 +188,7 @@ impl Worker {
 
     async fn work(&self, Assignment { id, generation, withdrawn, .. }: Assignment) -> Result<(), Error> {
         if withdrawn {
-            // Cleaning up takes its time.
+            // Simulate a slow cleanup.
             if self.stage.below(4) == 0 {
                 {
                     let mut promises = self.promises.lock().unwrap_or_else(PoisonError::into_inner);
@@ -199,7 +199,7 @@ impl Worker {
             return Ok(());
         }
         let last = self.ledger.last_report(&id).filter(|last| last.generation == generation);
-        // Nothing follows the last word: one that is lost stays lost.
+        // No report follows the final one, so its loss cannot be masked.
         let over =
             last.as_ref().is_some_and(|last| matches!(&last.report, Report::Cache(said) if said.phase == "Ready"));
         if last.is_none() || !(over || self.stage.stopping()) {

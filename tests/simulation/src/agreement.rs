@@ -1,5 +1,5 @@
-//! What sessions promise for the end: once nothing is disturbed and nobody wishes for more, an agent has exactly what is
-//! assigned to its cluster, with its secrets, and the store has exactly what the agent reported last.
+//! The final convergence check. Once faults and changes stop, each agent has exactly its cluster's assignments and
+//! their secrets, and the store has exactly the agent's last reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

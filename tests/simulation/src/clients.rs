@@ -1,7 +1,7 @@
-//! The clients: they write, swap and read registers, list pairs that are written together, and watch, at any node, and
-//! keep what they were answered.
+//! Simulated clients. They write, compare-and-swap, read, list and watch registers on any node, and record the
+//! responses.
 //!
-//! A request runs where the node runs, and dies with it: then its outcome is unknown, as over a network.
+//! A request runs on the node's runtime. If the node dies its outcome is unknown, as it would be over a network.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -19,7 +19,7 @@ const REGISTERS: u64 = 3;
 /// The two keys that are always written together, as one register.
 const PAIR: [&str; 2] = ["r/pair-a", "r/pair-b"];
 const PAIR_NAME: &str = "r/pair";
-/// A client waits no longer for an answer.
+/// The request timeout.
 const PATIENCE: Duration = Duration::from_secs(6);
 
 /// Runs `request` at the node; none if it died with the node, or took too long.
@@ -50,7 +50,7 @@ impl Client {
         Self { stage, me, known: BTreeMap::new() }
     }
 
-    /// Asks until the stage is cleared.
+    /// Sends requests until the run ends.
     pub async fn run(mut self) {
         let slowest = 10 + self.stage.below(80);
         while !self.stage.stopping() {
@@ -86,7 +86,7 @@ impl Client {
         self.stage.records().operations.entry(key.to_owned()).or_default().push(operation);
     }
 
-    /// What a write came to: an outcome, or none if it is unknown; an error if it certainly did not happen.
+    /// Classifies a write's result: its outcome, `None` if unknown, or an error if it certainly did not happen.
     fn outcome(&self, value: u64, answer: Option<Result<TxnOutcome, StoreError>>) -> Result<Option<TxnOutcome>, ()> {
         match answer {
             Some(Ok(outcome)) => Ok(Some(outcome)),
@@ -210,7 +210,7 @@ impl Client {
         true
     }
 
-    /// Lists what the node has, as old as it may be, but not older than what the node has shown.
+    /// Makes a stale list, and checks that the node's revision has not gone backwards.
     async fn look(&mut self, seat: &Seat) {
         let shown = self.stage.records().shown.get(&seat.node).copied().unwrap_or(0);
         let store = seat.store.clone();
@@ -241,13 +241,13 @@ pub async fn watch(stage: Arc<Stage>) {
             records.watched.len() - 1
         };
         let (telling, store) = (Arc::clone(&stage), seat.store.clone());
-        // It dies with the node, or is given up to go on elsewhere.
+        // The watch ends when its node dies, or after a random time, and resumes elsewhere.
         let limit = Duration::from_millis(200 + stage.below(8000));
         let running = seat.runtime.spawn(tokio::time::timeout(limit, follow(telling, store, watched)));
         let end = running.await;
         at = stage.records().watched[watched].upto;
         if let Ok(Ok(Some(oldest))) = end {
-            // What was before is forgotten: what is there now is listed, and watched from there.
+            // The history was compacted: relist and watch from there.
             stage.figures.count("watches compacted");
             let store = seat.store.clone();
             let Some(Ok(listing)) = ask(&seat, async move { store.list(ListRequest::default()).await }).await else {
@@ -261,7 +261,7 @@ pub async fn watch(stage: Arc<Stage>) {
     }
 }
 
-/// Keeps what a watch tells until it ends; returns where history begins if it no longer goes back far enough.
+/// Records a watch's events until it ends. Returns the oldest available revision if it ended by compaction.
 async fn follow(stage: Arc<Stage>, store: fluvial_raft::RaftStore, watched: usize) -> Option<Revision> {
     let from = stage.records().watched[watched].from;
     let mut watch = match store.watch("r/", Revision(from)).await {

@@ -1,8 +1,8 @@
-//! `simulate [SEED]...`: hubs and agents in a simulation that seeds decide (see the crate).
+//! `simulate [SEED]...`: the simulation's command line.
 //!
-//! Seeds that are given are run; with `--minutes`, fresh ones until then. A seed that fails is printed with what went
-//! wrong and the end of what happened; `simulate SEED --trace` prints all of it, the same every time. `simulate bugs`
-//! switches each known bug on and proves that it is found. Figures come at the end.
+//! Runs the given seeds or, with `--minutes`, fresh ones for that long. A failing seed is printed with its error and
+//! the end of its trace; `simulate SEED --trace` prints the whole, reproducible trace. `simulate bugs` injects each
+//! known bug and checks that it is detected. Statistics are printed last.
 #![allow(clippy::print_stdout, reason = "the figures are what this program is for")]
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use fluvial_seams::simulation::Bug;
 use crate::runner::{self, Report, Runner};
 use crate::world::Options;
 
-/// How much of a failed seed's story is shown.
+/// Trace lines shown for a failed seed.
 const TAIL: usize = 60;
 
 #[derive(Debug, Parser)]
@@ -32,7 +32,7 @@ struct Arguments {
 struct Seeds {
     /// The seeds to run.
     seeds: Vec<u64>,
-    /// Run fresh seeds for so long.
+    /// Run fresh seeds for this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
     /// About how many virtual seconds faults last in each.
@@ -50,16 +50,16 @@ struct Seeds {
 enum Command {
     /// Switch each known bug on, and prove that it is found.
     Bugs {
-        /// How many seeds may be needed for one.
+        /// The maximum number of seeds to try per bug.
         #[arg(long, default_value_t = 60)]
         seeds: u64,
         #[arg(long, default_value_t = 30)]
         seconds: u64,
-        /// Only these.
+        /// Inject only these bugs.
         #[arg(value_parser = runner::bug)]
         bugs: Vec<Bug>,
     },
-    /// The process of one seed.
+    /// Run one seed in this process.
     #[command(hide = true)]
     One {
         seed: u64,
@@ -74,7 +74,7 @@ enum Command {
     },
 }
 
-/// Runs what the arguments say.
+/// Runs the command line.
 #[must_use]
 pub fn main() -> ExitCode {
     let Arguments { command, seeds } = Arguments::parse();
@@ -101,7 +101,7 @@ fn simulate(runner: &Runner, arguments: &Seeds) -> bool {
     let end = arguments.minutes.map(|minutes| began + Duration::from_secs_f64(minutes * 60.0));
     let mut given = arguments.seeds.iter().copied();
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    // Seeds of two runs do not meet within a million of them a second.
+    // Two runs get distinct seeds unless they use over a million per second.
     let mut fresh = clock * 1_000_000;
     if end.is_some() {
         println!("fresh seeds from {fresh}");

@@ -1,5 +1,4 @@
-//! The simulated disk, from the side of the simulation: `preload.c` keeps what was synced apart from what was only
-//! written, and takes its orders here.
+//! Controls the simulated disk. `preload.c` implements it, tracking synced and unsynced data separately.
 
 use std::fs;
 use std::io::Write as _;
@@ -10,12 +9,12 @@ pub struct Disk {
     root: PathBuf,
 }
 
-/// What a power cut took.
+/// What a power failure lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lost {
     /// Writes, whole or in part.
     pub writes: u64,
-    /// Names of a directory.
+    /// Directory entries.
     pub names: u64,
 }
 
@@ -25,7 +24,7 @@ pub const BROKEN: i32 = 5;
 pub const WELL: i32 = 0;
 
 impl Disk {
-    /// The disk below `root`, which the preloaded library was told at the start of this process.
+    /// The disk below `root`, which must be the directory given to the preloaded library.
     #[must_use]
     pub fn new(root: &Path) -> Self {
         Self { root: root.to_owned() }
@@ -50,7 +49,7 @@ impl Disk {
         self.ask(&format!("arm {} {operations}", dir.display()));
     }
 
-    /// From now on writes and syncs below `dir` fail with these errors. Returns how many failed under the last order.
+    /// Makes writes and syncs below `dir` fail with these errors. Returns how many failed under the previous setting.
     pub fn fail(&self, dir: &Path, write: i32, sync: i32) -> u64 {
         self.ask(&format!("fail {} {write} {sync}", dir.display())).first().copied().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! What happened in a run, counted.
+//! Event counters of a run.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,6 +1,7 @@
-//! What hubs and agents have before a run begins: one authority, certificates, data directories.
+//! Initial state of hubs and agents: one CA, certificates and data directories.
 //!
-//! Deliberately absent: joining by a token. Hubs become members by the store's own calls, agents are given certificates.
+//! Deliberately absent: join tokens. Hubs are added through the store's membership calls, and agents are given
+//! certificates.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -21,13 +22,13 @@ const DOMAIN: &str = "simulated";
 pub struct Fleet {
     authority: Authority,
     data_key: DataKey,
-    /// What opens Secrets.
+    /// Encrypts and decrypts Secrets.
     pub vault: Arc<Vault>,
     root: PathBuf,
 }
 
 impl Fleet {
-    /// A new fleet whose hubs are at home below `root`.
+    /// A new fleet with its hubs' data directories below `root`.
     #[must_use]
     pub fn new(root: &Path) -> Self {
         let domain = TrustDomain::new(DOMAIN).expect("a trust domain");

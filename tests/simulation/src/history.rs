@@ -1,10 +1,9 @@
-//! What the clients of one register saw, and whether a register could have answered so.
+//! Client histories of one register, and their checkers.
 //!
-//! Two judges that do not know of each other: [`linear`] searches for an order of the operations in which one register
-//! gives these answers, and never looks at a revision; [`revisions`] takes the order that the hub itself claims, its
-//! revisions, and holds it against the clock. [`watches`] compares what a watcher was told with what was acknowledged.
+//! Two checkers are independent: [`linear`] searches for a linearization without trusting revisions, and [`revisions`]
+//! checks the hub's revision order against real time. [`watches`] compares watch events with acknowledged writes.
 //!
-//! Every value is written once in a run, so that a value says which write it is of.
+//! Each value is written only once per run, so it identifies its write.
 
 pub mod linear;
 pub mod revisions;
@@ -13,14 +12,14 @@ pub mod watches;
 use std::fmt;
 use std::time::Duration;
 
-/// What a client asked of the register, and was answered.
+/// A request and its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The value becomes this one, whatever it was.
+    /// An unconditional write.
     Write { value: u64 },
     /// The value becomes `value` if it is `expected`. `done`: whether it did, if that is known.
     Swap { expected: u64, value: u64, done: Option<bool> },
-    /// The value was this one.
+    /// A read that returned this value.
     Read { value: u64 },
 }
 
@@ -31,8 +30,8 @@ pub struct Operation {
     pub kind: Kind,
     /// Since the beginning of the run.
     pub called: Duration,
-    /// `None` if no answer came, or one that leaves it open whether the operation took effect: from its call on it may,
-    /// at any time. A read without an answer is no operation.
+    /// `None` if the outcome is unknown; the operation may then take effect at any time after its call. Unanswered
+    /// reads are not recorded.
     pub answered: Option<Duration>,
     /// The revision that the answer gave to the value, if it gave one.
     pub revision: Option<u64>,

@@ -1,4 +1,4 @@
-//! A hub on a simulated machine: all of it, as it is shipped, but the planner, which would undo what the clients wish.
+//! A complete hub on a simulated machine, except for the planner, which would undo the clients' assignments.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -10,10 +10,10 @@ use tokio::runtime::Handle;
 
 use crate::network::Network;
 
-/// What became of the start of a hub.
+/// The result of starting a hub.
 type Started = Arc<Mutex<Option<Result<Arc<RunningHub>, String>>>>;
 
-/// A hub that has power.
+/// A simulated hub.
 #[derive(Default)]
 pub struct Host {
     started: Started,
@@ -37,7 +37,7 @@ impl Host {
         });
     }
 
-    /// Forgets the hub whose machine has ended.
+    /// Drops the hub after its machine has stopped.
     pub fn stop(&mut self) {
         self.started = Started::default();
     }

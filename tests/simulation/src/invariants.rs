@@ -1,18 +1,18 @@
-//! What must hold at every step, whatever happens: looked at as the nodes do things, not afterwards.
+//! Raft invariants, checked on every event as it happens:
 //!
-//! - an entry at a place of the log (who led, index) is one entry, and follows one entry (log matching);
-//! - what Raft was told to be on disk, entries and votes, is there after any restart;
-//! - what was applied at an index is what every replica applies there, with the same outcome, the same revision and,
-//!   when the catalog is opened or installed, the same position (committed never changes; replicas agree);
-//! - who leads has every entry that was committed before (leader completeness);
-//! - a node applies one entry after the other; votes, revisions and what is applied never go back while it runs;
-//! - cut ≤ snapshot ≤ applied ≤ committed.
+//! - a log id identifies one entry and one predecessor (log matching);
+//! - entries and votes reported as synced survive any restart;
+//! - all replicas apply the same entry at an index, with the same outcome and revision, and an opened or installed
+//!   catalog matches that position (state machine safety);
+//! - a leader has every previously committed entry (leader completeness);
+//! - entries are applied in order; votes, revisions and the applied index never decrease while a node runs;
+//! - purged ≤ snapshot ≤ applied ≤ committed.
 
 use std::collections::BTreeMap;
 
 use fluvial_raft::simulation::{At, Ballot, Probe, Seen};
 
-/// What is known of an entry, whoever has it.
+/// What is known about an entry across all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Known {
     before: Option<At>,
@@ -24,7 +24,7 @@ struct Outcome {
     at: At,
     revision: u64,
     digest: u32,
-    /// The highest vote of the node that applied it first: who committed it has no higher one.
+    /// The highest vote of the first node to apply it: an upper bound on the committing leader's vote.
     under: (u64, u64),
 }
 
@@ -37,11 +37,11 @@ struct Log {
     applied: Option<u64>,
     revision: u64,
     led: Option<(u64, u64)>,
-    /// As Raft reported it last, since the start.
+    /// Raft's latest state since the node started.
     reported: Option<Probe>,
 }
 
-/// The judge of each step.
+/// The invariant checker.
 #[derive(Debug, Default)]
 pub struct Invariants {
     known: BTreeMap<At, Known>,
@@ -53,10 +53,10 @@ pub struct Invariants {
 type Verdict = Result<(), String>;
 
 impl Invariants {
-    /// Node `node` did something.
+    /// Checks an event of `node`.
     ///
     /// # Errors
-    /// With the invariant that does not hold.
+    /// With the violated invariant.
     pub fn seen(&mut self, node: u64, seen: &Seen) -> Verdict {
         let log = self.logs.entry(node).or_default();
         match seen {
@@ -69,7 +69,7 @@ impl Invariants {
                 log.entries.insert(at.index, *at);
                 return self.same(node, *at, known);
             }
-            // What was cut meanwhile may be gone.
+            // The entry may have been removed meanwhile.
             Seen::Flushed { at } if log.entries.get(&at.index) != Some(at) => {}
             Seen::Flushed { at } => log.flushed = Some(*at),
             Seen::Voted { vote } => {
@@ -135,7 +135,7 @@ impl Invariants {
         log.entries = entries.iter().map(|(at, _)| (at.index, *at)).collect();
         let mut before = purged;
         for (at, digest) in entries {
-            // What stands before the first one is known only if the log was cut right there.
+            // The first entry's predecessor is known only if the log was purged up to exactly there.
             let known = self.known.get(at).copied();
             let here = Known { before: before.or(known.and_then(|known| known.before)), digest: *digest };
             self.same(node, *at, here)?;
@@ -162,10 +162,10 @@ impl Invariants {
         }
     }
 
-    /// Raft reports of node `node`.
+    /// Checks the Raft state of `node`.
     ///
     /// # Errors
-    /// With the invariant that does not hold.
+    /// With the violated invariant.
     pub fn probed(&mut self, node: u64, probe: &Probe) -> Verdict {
         let log = self.logs.entry(node).or_default();
         let index = |at: Option<At>| at.map(|at| at.index);
@@ -200,7 +200,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// The node is off: what Raft reported of it counts no more.
+    /// Discards the Raft state of a stopped node.
     pub fn stopped(&mut self, node: u64) {
         if let Some(log) = self.logs.get_mut(&node) {
             log.reported = None;

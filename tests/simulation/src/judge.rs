@@ -1,4 +1,4 @@
-//! The judgement at the end: whether what the clients and watchers were told can be the truth.
+//! End-of-run consistency checks on what clients and watchers observed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use crate::history::watches::Told;
 use crate::history::{Kind, linear, revisions, watches};
 use crate::stage::Records;
 
-/// All of it.
+/// Runs all checks.
 ///
 /// # Errors
-/// With the first promise that was not kept.
+/// With the first violation.
 pub fn judge(records: &Records) -> Result<(), String> {
     if let Some(violation) = &records.violation {
         return Err(violation.clone());
@@ -25,7 +25,7 @@ pub fn judge(records: &Records) -> Result<(), String> {
     Ok(())
 }
 
-/// What certainly did not happen was never seen.
+/// No write reported as failed was ever observed.
 fn refused(records: &Records) -> Result<(), String> {
     let told = records.watched.iter().flat_map(|watched| &watched.told);
     if let Some(told) = told.clone().find(|(_, _, value)| records.refused.contains(value)) {
@@ -39,7 +39,7 @@ fn refused(records: &Records) -> Result<(), String> {
     read.map_or(Ok(()), |read| Err(format!("a write of which it was said that it did not happen was read: {read}")))
 }
 
-/// Every watcher was told the same, in order, once and without gaps.
+/// All watchers received the same events, in order, once and without gaps.
 fn watched(records: &Records) -> Result<(), String> {
     let all: BTreeSet<&(u64, String, u64)> = records.watched.iter().flat_map(|watched| &watched.told).collect();
     let mut revisions: BTreeMap<(&str, u64), u64> = BTreeMap::new();

@@ -1,16 +1,16 @@
-//! Hubs and agents in a simulation that a seed decides: the real crates on simulated machines, with a network, disks and
-//! clocks that fail as real ones do, in virtual time.
+//! Deterministic simulation of hubs and agents: the real crates in virtual time, with faulty networks, disks and
+//! clocks.
 //!
-//! What is real: whole hubs but their planner, with openraft, TLS, gRPC over HTTP/2, and SQLite on files; of agents the
-//! uplink and the ledger. What is simulated: the byte streams between machines ([`network`]), what a disk keeps without
-//! power ([`disk`]), time, randomness, and threads: everything runs on one. `docs/decisions/0015-simulation.md` says why so.
+//! Real: hubs without their planner (openraft, TLS, gRPC over HTTP/2, SQLite files), and each agent's uplink and
+//! ledger. Simulated: byte streams ([`network`]), durability across power failures ([`disk`]), time, randomness and
+//! scheduling on one thread. See `docs/decisions/0015-simulation.md`.
 //!
-//! All of it is there only in builds with debug assertions, as its hooks in the other crates are: nothing that is shipped has
-//! them. The judges of what clients saw ([`history`]) are always there, for tests and benchmarks of real hubs.
+//! Like its hooks in other crates, the simulation is compiled only with debug assertions. The [`history`] checkers are
+//! always available, for tests and benchmarks of real hubs.
 //!
-//! [`world`] runs one seed, in a process of its own that [`runner`] starts. [`invariants`] judges each step of the store,
-//! [`judge`] the history of its clients; [`promises`] and [`agreement`] judge sessions, for which [`wishes`] stands in
-//! for the planner and [`agent`] for the reconciler.
+//! [`runner`] starts one process per seed, which runs a [`world`]. [`invariants`] checks each step of the store,
+//! [`judge`] the client histories, and [`promises`] and [`agreement`] the sessions. [`wishes`] replaces the planner and
+//! [`agent`] the reconciler.
 #![allow(clippy::expect_used, clippy::panic, reason = "a simulation that cannot go on ends with its reason")]
 
 #[cfg(debug_assertions)]

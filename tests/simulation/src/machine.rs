@@ -1,27 +1,27 @@
-//! A simulated machine: one runtime on which one process runs, a disk, a clock; it ends without notice.
+//! A simulated machine: one process on its own runtime, a disk and a clock. It can crash at any time.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Who was owed more time than this has slept; a fast clock owes less.
+/// A machine more than this many ticks behind was paused; a fast clock accounts for less.
 const AWAKE: u64 = 10;
 
-/// A machine, with power or without.
+/// A machine, running or stopped.
 pub struct Machine {
     pub id: u64,
-    /// What its disk holds.
+    /// The directory with its disk contents.
     pub dir: PathBuf,
     boots: u64,
     runtime: Option<Runtime>,
     /// It sleeps until this tick.
     pub asleep_until: u64,
-    /// Time that has passed and that it has not lived through, in thousandths of a tick.
+    /// Elapsed time that it has not yet simulated, in thousandths of a tick.
     owed: u64,
     /// How fast its clock runs, in thousandths.
     clock: u64,
-    /// Its disk was made to fail since its start: whatever it says now is no surprise.
+    /// A disk fault was injected since it started, so failures are expected.
     pub hurt: bool,
 }
 
@@ -33,14 +33,14 @@ impl Machine {
         Self { id, dir, boots: 0, runtime: None, asleep_until: 0, owed: 0, clock, hurt: false }
     }
 
-    /// The directory that what is left of the current one goes to.
+    /// The directory for the disk contents that survive the next crash.
     #[must_use]
     pub fn next_dir(&mut self, root: &Path) -> PathBuf {
         self.boots += 1;
         root.join(format!("{}-{}", self.id, self.boots))
     }
 
-    /// Tells one start from another.
+    /// Identifies the current boot.
     #[must_use]
     pub fn boot(&self) -> String {
         format!("{}-{}", self.id, self.boots)
@@ -51,7 +51,7 @@ impl Machine {
         self.runtime.is_some()
     }
 
-    /// Gives it power; what it does is spawned on the runtime.
+    /// Boots the machine and returns its runtime.
     pub fn start(&mut self) -> Handle {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
         let handle = runtime.handle().clone();
@@ -59,7 +59,7 @@ impl Machine {
         handle
     }
 
-    /// Everything that it did ends, in the middle of it. `left` is what its disk holds from now on.
+    /// Aborts all its tasks. `left` has the surviving disk contents.
     pub fn stop(&mut self, left: PathBuf) {
         self.runtime = None;
         let _ = std::fs::remove_dir_all(&self.dir);
@@ -71,7 +71,7 @@ impl Machine {
         self.runtime.as_ref().map(|runtime| runtime.handle().clone())
     }
 
-    /// Lets it live through one more tick, and through those that it slept.
+    /// Runs one tick, plus any that it missed while paused.
     pub fn live(&mut self, now: u64) {
         self.owed += self.clock;
         let Some(runtime) = &self.runtime else {
@@ -84,7 +84,7 @@ impl Machine {
         let whole = self.owed / 1000;
         self.owed %= 1000;
         runtime.block_on(async {
-            // Who slept wakes up in another time, at once.
+            // After a pause, its clock jumps forward.
             if whole > AWAKE {
                 tokio::time::advance(Duration::from_millis(whole - 1)).await;
                 tokio::time::sleep(Duration::from_millis(1)).await;

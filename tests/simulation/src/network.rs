@@ -1,12 +1,10 @@
-//! The simulated network: byte streams between machines, which carry the real TLS and gRPC of hubs and agents.
+//! The simulated network: byte streams that carry the real TLS and gRPC traffic.
 //!
-//! A stream behaves as TCP does. Bytes arrive in order and once or not at all: on a blocked way they wait, as they would
-//! be sent again; a stream that is reset ends with an error on both sides; a machine without power answers nothing, and
-//! after its start knows no stream from before: the other side hears of that when it next sends something. Above the
-//! streams, single calls are held up on their way to a service, so that they overtake each other, and calls or their
-//! answers are lost.
+//! Streams behave like TCP. Bytes arrive in order and at most once; during a partition they wait, as if retransmitted.
+//! A reset is an error on both sides. A powered-off machine is silent, and after a reboot resets old streams when the
+//! peer next sends. In addition, individual RPCs are delayed and reordered, and requests or responses are dropped.
 //!
-//! Everything moves when [`Network::deliver`] is called, in one order, so that a seed decides all of it.
+//! Data moves only in [`Network::deliver`], in a deterministic order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -31,7 +29,7 @@ const PORT: u16 = 7443;
 /// One direction of a stream.
 #[derive(Default)]
 struct Way {
-    /// What is under way, with the tick at which it is due, in order.
+    /// Data in flight, in order, with its delivery tick.
     flying: VecDeque<(u64, Vec<u8>)>,
     arrived: VecDeque<u8>,
     bytes: usize,
@@ -43,12 +41,12 @@ struct Way {
 }
 
 struct Stream {
-    /// Who opened it, and to whom.
+    /// The client and the server.
     ends: [u64; 2],
     /// What each end writes.
     ways: [Way; 2],
     reset: bool,
-    /// One end has started anew since, and answers whatever comes with a reset.
+    /// One end has rebooted, and answers any data with a reset.
     forgotten: bool,
     open_ends: usize,
 }
@@ -72,7 +70,7 @@ struct Listener {
     waker: Option<Waker>,
 }
 
-/// How unkind the network is to single calls, in a thousand.
+/// RPC fault rates, per thousand.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Calls {
     pub late: u64,
@@ -82,7 +80,7 @@ pub struct Calls {
 struct Inner {
     now: u64,
     random: Random,
-    /// The slowest that a byte usually is, in ticks.
+    /// The maximum normal latency, in ticks.
     slowest: u64,
     blocked: BTreeSet<(u64, u64)>,
     silent: BTreeSet<u64>,
@@ -111,7 +109,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Where a machine is reached, by name.
+/// A machine's address by host name.
 #[must_use]
 pub fn name(node: u64) -> String {
     format!("node-{node}:{PORT}")
@@ -122,7 +120,7 @@ fn named(address: &str) -> Option<u64> {
     address.strip_prefix("node-")?.strip_suffix(&format!(":{PORT}"))?.parse().ok()
 }
 
-/// Where a machine is reached, by number.
+/// A machine's socket address.
 #[must_use]
 pub fn address(node: u64) -> SocketAddr {
     (Ipv4Addr::from_bits(10 << 24 | u32::try_from(node).unwrap_or(0)), PORT).into()
@@ -144,12 +142,12 @@ impl Network {
         })))
     }
 
-    /// Nothing goes from one node to the other any more.
+    /// Blocks traffic in one direction.
     pub fn block(&self, from: u64, to: u64) {
         lock(&self.0).blocked.insert((from, to));
     }
 
-    /// Everything flows again.
+    /// Removes all partitions.
     pub fn heal(&self) {
         lock(&self.0).blocked.clear();
     }
@@ -198,7 +196,7 @@ impl Network {
         }
     }
 
-    /// The time is `now`: what is due arrives.
+    /// Delivers everything that is due at `now`.
     pub fn deliver(&self, now: u64) {
         let mut inner = lock(&self.0);
         let inner = &mut *inner;
@@ -240,7 +238,7 @@ impl Network {
         inner.streams.retain(|stream| lock(stream).open_ends > 0);
     }
 
-    /// What is opened to `node`, from now on.
+    /// Starts listening on `node`.
     #[must_use]
     pub fn accept(&self, node: u64) -> Incoming {
         Incoming { network: self.clone(), node }
@@ -372,7 +370,7 @@ impl Drop for Socket {
     }
 }
 
-/// What is opened to a machine, as it comes.
+/// A machine's incoming connections.
 pub struct Incoming {
     network: Network,
     node: u64,
@@ -385,7 +383,7 @@ impl fluvial_seams::simulation::Incoming for Incoming {
 
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Carried, SocketAddr)>> {
         let mut inner = lock(&self.network.0);
-        // Without a listener the machine is off, and this is about to end with it.
+        // No listener means the machine is off, and this task is about to be dropped.
         let Some(listener) = inner.listeners.get_mut(&self.node) else { return Poll::Pending };
         match listener.waiting.pop_front() {
             Some(socket) => {
@@ -401,7 +399,7 @@ impl fluvial_seams::simulation::Incoming for Incoming {
 }
 
 impl Network {
-    /// How the next call fares.
+    /// Chooses the faults for the next RPC.
     #[must_use]
     pub fn fate(&self) -> Fate {
         let mut inner = lock(&self.0);

@@ -1,4 +1,4 @@
-//! What a seed decides before anything runs: how many nodes, how they are set, which weather awaits them.
+//! The parameters that a seed selects before a run: cluster size, settings and fault types.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use fluvial_hub::run::{HubConfig, LogLimits};
 
 use crate::random::Random;
 
-/// What can go wrong. Which of them do in a run is decided by its seed: a run without pauses finds what pauses hide.
+/// Fault types. Each seed enables a subset, because one fault can mask bugs that another would expose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// A node loses its power, and what it had not synced.
@@ -16,23 +16,23 @@ pub enum Fault {
     PowerCutOfAll,
     /// A process is killed; what it had written stays.
     Kill,
-    /// The nodes are cut into two parts.
+    /// The nodes are partitioned into two groups.
     Partition,
-    /// Nothing goes from one node to another one, but everything back.
+    /// Traffic between two nodes is blocked in one direction.
     OneWay,
     /// The leader is cut off, in one direction or both.
     LeaderCutOff,
-    /// The leader comes back, with a log that nobody has, to others who have gone on.
+    /// An isolated leader returns with unreplicated entries after the others have moved on.
     LeaderDeposed,
-    /// A process sleeps, and does not know it.
+    /// A process is suspended.
     Pause,
-    /// A disk takes its time.
+    /// A disk has high latency.
     SlowDisk,
     /// A disk refuses syncs, or is full.
     FailingDisk,
     /// Streams between two nodes break.
     Reset,
-    /// Calls are late and overtake each other, or are lost, or their answers are.
+    /// RPCs are delayed or reordered, or their requests or responses are dropped.
     UnkindCalls,
     /// A node joins, or leaves.
     Membership,
@@ -72,7 +72,7 @@ pub struct Plan {
     /// The mean time between two faults.
     pub pause: u64,
     pub faults: Vec<Fault>,
-    /// The slowest that the network usually is, in milliseconds.
+    /// The maximum normal network latency, in milliseconds.
     pub slowest: u64,
     /// How fast the clocks of machines run, in thousandths, by id.
     pub clocks: [u64; 16],

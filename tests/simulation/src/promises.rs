@@ -1,27 +1,26 @@
-//! What sessions promise of one cluster, looked at in its agent's ledger again and again, also after every power cut:
+//! Session invariants of one cluster, checked against its agent's ledger periodically and after every power failure:
 //!
-//! - a generation never goes back, and what was taken back and cleaned up is not taken up again;
-//! - what a hub heard to be acknowledged is on the agent's disk;
-//! - nothing is taken back unless somebody asked for that, however far behind or away a hub was;
-//! - an agent that notes that it knows everything up to a revision does;
-//! - an agent holds nothing that is for another cluster.
+//! - generations never decrease, and a removed and cleaned-up assignment does not return;
+//! - every assignment acknowledged to a hub is on the agent's disk;
+//! - nothing is unassigned without a request, however stale a hub is;
+//! - the agent has every change up to its cursor;
+//! - the agent has no assignment of another cluster.
 //!
-//! That a report of which an agent was told that it is stored is stored, is asked of the store: [`crate::stored`]. That the
-//! latest wish and the last report arrive is for the end of a run: [`crate::agreement`].
+//! [`crate::stored`] checks confirmed reports, and [`crate::agreement`] checks convergence at the end of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_member_agent::ledger::Assignment;
 use fluvial_model::desired::Work;
 
-/// What a revision did to an assignment: this version of it came, or went.
+/// A revision's effect on an assignment: a version was written or removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     Assigned(u64),
     Removed(u64),
 }
 
-/// What is known of one cluster, whoever knows it.
+/// The expected state of one cluster.
 #[derive(Debug, Default)]
 pub struct Promises {
     pub cluster: String,
@@ -29,19 +28,19 @@ pub struct Promises {
     pub written: BTreeSet<u64>,
     /// The newest version of each assignment that somebody asked to remove.
     pub removing: BTreeMap<String, u64>,
-    /// What is known to have become of each assignment, by revision.
+    /// Known changes to each assignment, by revision.
     pub changes: BTreeMap<String, BTreeMap<u64, Change>>,
-    /// Generations that a hub heard to be acknowledged. Those of removals are among them, and mean nothing here.
+    /// Generations acknowledged to a hub. Acknowledged removals are included but ignored.
     pub acknowledged: BTreeMap<String, BTreeSet<u64>>,
     /// The newest generation of each assignment that the agent was to forget.
     pub forgotten: BTreeMap<String, u64>,
-    /// The newest report on each assignment of which the agent was told that it is stored: see [`crate::stored`].
+    /// The latest report on each assignment that was confirmed as stored: see [`crate::stored`].
     pub stored: BTreeMap<String, (u64, u64)>,
-    /// Generations at the last look.
+    /// Generations at the last check.
     held: BTreeMap<String, u64>,
 }
 
-/// The version that the clients have given a piece of work: it grows with each wish for it.
+/// The version that clients gave this work; it increases with each update.
 #[must_use]
 pub fn version(work: &Work) -> u64 {
     match work {
@@ -56,10 +55,10 @@ impl Promises {
         Self { cluster: cluster.to_owned(), ..Self::default() }
     }
 
-    /// Looks at all that the ledger has, and at the revision up to which it knows everything.
+    /// Checks the ledger's assignments and cursor.
     ///
     /// # Errors
-    /// With the promise that is broken.
+    /// With the violated invariant.
     pub fn look(&mut self, ledger: &[Assignment], cursor: u64) -> Result<(), String> {
         let cluster = &self.cluster;
         let upto = |known: &BTreeMap<String, u64>, id: &str| known.get(id).copied().unwrap_or(0);
@@ -104,7 +103,7 @@ impl Promises {
             let missed = match change {
                 Change::Assigned(version) => {
                     let gone = self.forgotten.get(id).copied().unwrap_or(0);
-                    // Somebody may have removed it meanwhile and not know.
+                    // A removal with an unknown outcome may have succeeded meanwhile.
                     held.map_or(0, |held| held.generation).max(gone) < revision
                         && self.removing.get(id).is_none_or(|removing| *removing < version)
                 }
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn every_broken_promise_is_noticed() {
+    fn every_violation_is_detected() {
         assert!(broken(|_, _| {}, &[held("b", 6, false)]).contains("not for it"));
         assert!(broken(|_, _| {}, &[held("a", 4, false)]).contains("went back"));
         assert!(broken(|_, _| {}, &[held("a", 5, true)]).contains("nobody asked"));
@@ -165,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_is_well() {
+    fn requested_changes_are_not_violations() {
         let mut promises = Promises::new("a");
         let first = held("a", 5, false);
         promises.removing.insert(first.id.clone(), 5);

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
-/// A number of the environment.
+/// Reads a number from an environment variable.
 pub fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
@@ -26,7 +26,7 @@ impl Random {
         Self(seed)
     }
 
-    /// The generator of a run: seeds that are next to each other have nothing in common (`splitmix64`'s last steps).
+    /// A run's generator. The `splitmix64` finalizer decorrelates adjacent seeds.
     #[must_use]
     pub fn of_run(seed: u64) -> Self {
         let seed = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);

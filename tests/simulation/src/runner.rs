@@ -1,5 +1,5 @@
-//! Runs seeds, each in a process of its own: what a run before it left behind in a process cannot change it, a hang or
-//! an abort ends one seed and not all, and as many run at once as there are cores.
+//! Runs each seed in its own process, one per core. Runs cannot affect each other, and a hang or abort fails only one
+//! seed.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -15,19 +15,19 @@ use serde::{Deserialize, Serialize};
 use crate::disk::Disk;
 use crate::world::{self, Options};
 
-/// A seed that has not ended by then is undecided, which is a failure: one takes up to a minute of a core.
+/// A seed fails after this timeout. A normal one takes up to a minute of CPU time.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// What came of one seed.
+/// The result of one seed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Report {
     pub seed: u64,
-    /// The promise that was broken, or why the seed was not decided.
+    /// The violation, or why the run reached no verdict.
     pub fault: Option<String>,
-    /// Why nothing was tested: no promise is broken, and the seed has failed all the same.
+    /// Why the run tested nothing. This is a failure even without a violation.
     pub idle: Option<String>,
     pub figures: BTreeMap<String, u64>,
-    /// Everything that happened, if that was asked for.
+    /// The full trace, if requested.
     #[serde(skip)]
     pub trace: String,
 }
@@ -51,7 +51,7 @@ impl Runner {
     #[must_use]
     pub fn new(program: &Path) -> Self {
         let memory = Path::new("/dev/shm");
-        // A file system in memory: what a disk really does with a sync is not the question here.
+        // Prefer an in-memory file system: durability is simulated anyway.
         let scratch = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
         let scratch = scratch.expect("a directory for the simulated disks");
         let source = scratch.path().join("preload.c");
@@ -156,7 +156,7 @@ impl Runner {
     }
 }
 
-/// The process of one seed: simulates and prints what came of it, the trace first if it is asked for.
+/// The child process: runs one seed and prints the trace, if requested, and the result.
 #[allow(clippy::print_stdout, reason = "the output is what this process is for")]
 pub fn serve(options: Options, disk: &Path, trace: bool) {
     let outcome = world::run(options, Disk::new(disk));
@@ -168,10 +168,10 @@ pub fn serve(options: Options, disk: &Path, trace: bool) {
     println!("{}", serde_json::to_string(&report).expect("a report is JSON"));
 }
 
-/// The known bug of this name.
+/// Parses the name of a known bug.
 ///
 /// # Errors
-/// With the names that there are.
+/// With the list of valid names.
 pub fn bug(name: &str) -> Result<Bug, String> {
     let found = Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name);
     found.ok_or_else(|| format!("known bugs are {:?}", Bug::ALL))

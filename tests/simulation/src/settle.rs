@@ -1,4 +1,4 @@
-//! The end of a run: the faults stop, and within a limit everything must be well again.
+//! The end of a run: faults stop, and the system must recover within a deadline.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,13 +13,13 @@ use crate::network::Calls;
 use crate::stage::Seat;
 use crate::world::World;
 
-/// After the last fault the store must be well again within this time.
+/// The store's recovery deadline after the last fault.
 const SETTLED: u64 = 40_000;
-/// And from then on within this time agents must have what they should: one that was unlucky waits for half a minute.
+/// The additional deadline for agents to converge. An agent can be in a 30 s back-off.
 const AGREED: u64 = 60_000;
 
 impl World {
-    /// The weather ends. Everything must be well, soon: one leader, every member serves, all have the same state.
+    /// Stops all faults and waits for recovery: one leader, and all members serving the same state.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         self.stage.trace.say(format_args!("the faults end"));
         self.later.clear();
@@ -74,7 +74,7 @@ impl World {
         self.agree(began)
     }
 
-    /// Every agent comes to have what it should, and the store what the agents said.
+    /// Waits until agents have their assignments and the store has their reports.
     fn agree(&mut self, began: u64) -> Result<(), String> {
         let deadline = self.now + AGREED;
         for id in self.agents.keys().copied().collect::<Vec<_>>() {

@@ -1,4 +1,4 @@
-//! What the world and its clients share: which nodes can be asked, the time, the history of what was asked and answered.
+//! State shared by the world and its clients: available nodes, the time and the request history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -35,7 +35,7 @@ impl Trace {
     }
 }
 
-/// A node that can be asked.
+/// A node that accepts requests.
 #[derive(Clone)]
 pub struct Seat {
     pub node: u64,
@@ -44,10 +44,10 @@ pub struct Seat {
     pub objects: Objects,
 }
 
-/// What one watcher was told between two breaks.
+/// The events of one uninterrupted watch.
 #[derive(Debug, Clone, Default)]
 pub struct Watched {
-    /// Watched for what is after this revision.
+    /// The watch started after this revision.
     pub from: u64,
     /// Complete up to here, as the watch says.
     pub upto: u64,
@@ -61,11 +61,11 @@ pub struct Records {
     /// By register.
     pub operations: BTreeMap<String, Vec<Operation>>,
     pub watched: Vec<Watched>,
-    /// Values of writes of which it was said that they certainly did not happen.
+    /// Values of writes that were reported as definitely failed.
     pub refused: BTreeSet<u64>,
     /// The newest revision that each node has shown.
     pub shown: BTreeMap<u64, u64>,
-    /// The first thing that must not be.
+    /// The first violation.
     pub violation: Option<String>,
 }
 
@@ -115,7 +115,7 @@ impl Stage {
         self.trace.at(tick);
     }
 
-    /// The time, growing with every look at it: on one thread the order of calls and answers is known exactly.
+    /// A strictly increasing timestamp. On one thread, it gives the exact order of calls and responses.
     pub fn moment(&self) -> Duration {
         let now = (self.tick.load(Ordering::Relaxed) * 1_000_000).max(self.moment.load(Ordering::Relaxed) + 1);
         self.moment.store(now, Ordering::Relaxed);
@@ -127,7 +127,7 @@ impl Stage {
         self.values.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Any node that can be asked.
+    /// A random available node.
     pub fn seat(&self) -> Option<Seat> {
         let seats = self.seats();
         let skip = usize::try_from(self.below((seats.len() as u64).max(1))).unwrap_or(0);
@@ -138,7 +138,7 @@ impl Stage {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    /// Something happened that must not.
+    /// Records a violation.
     pub fn violated(&self, what: String) {
         self.trace.say(format_args!("VIOLATED {what}"));
         self.records().violation.get_or_insert(what);

@@ -1,6 +1,6 @@
-//! Whether reports of which an agent was told that they are stored are in the store, and stay: asked again and again.
+//! Periodically checks that reports confirmed to an agent are still in the store.
 //!
-//! Reports have numbers that grow, in place of bytes that a cache holds: the last one counts.
+//! Reports carry an increasing sequence number in place of the cached byte count.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,7 @@ pub fn number(report: &StoredReport) -> (u64, u64) {
     }
 }
 
-/// Asks until the stage is cleared.
+/// Checks until the run ends.
 pub async fn watch(stage: Arc<Stage>, promises: Arc<Mutex<Promises>>) {
     while !stage.stopping() {
         tokio::time::sleep(Duration::from_millis(100 + stage.below(600))).await;
@@ -42,7 +42,7 @@ pub async fn watch(stage: Arc<Stage>, promises: Arc<Mutex<Promises>>) {
     }
 }
 
-/// The first of the reports that were `said` to be stored and that are not.
+/// The first confirmed report in `said` that is not in the store.
 async fn missing(
     store: RaftStore,
     cluster: String,
@@ -50,7 +50,7 @@ async fn missing(
 ) -> Result<Option<String>, StoreError> {
     for (id, said) in said {
         let report = store.get(&report_key(&cluster, &id), Consistency::Linearizable).await?;
-        // Read after it: an assignment that is the same still was there all the time, and its report with it.
+        // Read this second: if the assignment is unchanged, it existed throughout, so its report must have too.
         let assigned = store.get(&assignment_key(&cluster, &id), Consistency::Linearizable).await?;
         let found = report.as_ref().and_then(read).map(|report| number(&report));
         let concerned = assigned.is_some_and(|kv| kv.create_revision.0 <= said.0);

@@ -1,4 +1,4 @@
-//! The weather: faults begin, and end.
+//! Fault injection: starting and ending faults.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::plan::Fault;
 use crate::world::{Change, Later, World};
 
 impl World {
-    /// One fault of this run's weather begins.
+    /// Injects one of the faults enabled for this run.
     pub(crate) fn fault(&mut self) {
         let kind = self.plan.faults[usize::try_from(self.random.below(self.plan.faults.len() as u64)).unwrap_or(0)];
         let Some(node) = self.any_up() else { return };
@@ -51,7 +51,7 @@ impl World {
             }
             Fault::LeaderDeposed => self.depose(),
             Fault::Pause => {
-                // Whoever leads is the one whose sleep is dangerous.
+                // Prefer the leader, whose pauses are the most dangerous.
                 let node = self.leader().filter(|_| self.random.below(2) == 0).unwrap_or(node);
                 if let Some(machine) = self.machines.get_mut(&node) {
                     machine.asleep_until = self.now + long;
@@ -102,8 +102,8 @@ impl World {
         }
     }
 
-    /// Who leads takes writes that nobody else gets, comes back when others have gone on without them, and may end while its
-    /// log becomes theirs.
+    /// Isolates the leader while it accepts writes, reconnects it after the others have moved on, and may crash it
+    /// while its log is being repaired.
     fn depose(&mut self) {
         let Some(seat) = self.leader().and_then(|leader| self.stage.seats().get(&leader).cloned()) else { return };
         self.cut_off(seat.node, true, true);
@@ -123,7 +123,7 @@ impl World {
         }
     }
 
-    /// The power goes in the middle of whatever the disk does next.
+    /// Cuts the power in the middle of upcoming disk operations.
     fn cut_power(&mut self, node: u64, long: u64) {
         let Some(machine) = self.machines.get_mut(&node) else { return };
         machine.hurt = true;
@@ -189,7 +189,7 @@ impl World {
     pub(crate) fn look_at_change(&mut self) {
         let Some(change) = self.change.take_if(|change| change.running.is_finished()) else { return };
         let Change { node, joins, running } = change;
-        // Finished: this waits for nothing. A node that went off took its change along.
+        // The task has finished, so this does not block. If its node crashed, it was aborted.
         let done = self.clients.block_on(running).unwrap_or(false);
         self.stage.trace.say(format_args!("the change of node {node} is done: {done}"));
         match (done, joins) {

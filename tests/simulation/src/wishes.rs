@@ -1,5 +1,5 @@
-//! In the planner's place: one client for each cluster that assigns work to it, changes it and takes it back, at any hub, by
-//! transactions that compare as the planner's do.
+//! Replaces the planner: one client per cluster creates, updates and removes assignments through any hub, with
+//! conditional transactions like the planner's.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ use crate::stage::{Seat, Stage};
 
 /// Datasets that a cluster may hold.
 const DATASETS: u64 = 5;
-/// The Secret that some of them are opened with, and its key.
+/// The name and key of the Secret that some datasets use.
 pub const SECRET: (&str, &str) = ("opens", "word");
 
 /// The piece of work that holds a dataset in a cluster, at a version.
@@ -55,15 +55,15 @@ pub fn secret_key(cluster: &str) -> String {
     Secret::INFO.key(cluster, SECRET.0)
 }
 
-/// Who wishes for one cluster.
+/// The client that manages one cluster's assignments.
 pub struct Wishes {
     pub stage: Arc<Stage>,
     pub vault: Arc<Vault>,
     pub cluster: String,
     pub promises: Arc<Mutex<Promises>>,
-    /// The longest time between two wishes, in milliseconds.
+    /// The maximum interval between changes, in milliseconds.
     pub slowest: u64,
-    /// What is assigned: the revision and the version, by id; nothing while that is not known.
+    /// Each assignment's revision and version, by id; `None` while unknown.
     pub known: Option<BTreeMap<String, (Revision, u64)>>,
 }
 
@@ -72,10 +72,10 @@ impl Wishes {
         self.promises.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wishes until the stage is cleared.
+    /// Changes assignments until the run ends.
     pub async fn run(mut self) {
         while !self.stage.stopping() {
-            // The first wish comes soon, and some come together.
+            // The first change comes early, and some come in bursts.
             let soon = self.promises().changes.is_empty() || self.stage.below(3) == 0;
             let slowest = if soon { 10 } else { self.slowest };
             tokio::time::sleep(Duration::from_millis(1 + self.stage.below(slowest))).await;
@@ -94,7 +94,7 @@ impl Wishes {
         }
     }
 
-    /// What is assigned now, and what the promises have to know of it.
+    /// Reads the current assignments and updates the checker's expectations.
     async fn read(&self, seat: &Seat) -> Option<BTreeMap<String, (Revision, u64)>> {
         let (store, cluster) = (seat.store.clone(), self.cluster.clone());
         let reading = async move {
@@ -116,7 +116,7 @@ impl Wishes {
         Some(known)
     }
 
-    /// The revision of a write that stands; nothing if it is not known whether it does, or if others were first.
+    /// The revision of a committed write; `None` on a conflict or an unknown outcome.
     async fn write(&self, seat: &Seat, txn: Txn) -> Option<Revision> {
         let store = seat.store.clone();
         match ask(seat, async move { store.txn(txn).await }).await {
@@ -150,7 +150,7 @@ impl Wishes {
         Some(known)
     }
 
-    /// Takes an assignment back, and with it what was reported of it.
+    /// Removes an assignment and its report.
     async fn remove(
         &self,
         seat: &Seat,

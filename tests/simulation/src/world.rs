@@ -1,7 +1,7 @@
-//! The world of one seed: its machines, its time, and its end.
+//! The main loop of one seed: its machines and virtual time.
 //!
-//! One thread runs everything: each tick, a virtual millisecond, the network delivers what is due, then every machine
-//! lives through the tick in turn, hubs first, then the clients; then what Raft reports is looked at. Nothing else moves.
+//! Everything runs on one thread. In each tick (a virtual millisecond) the network delivers due data, each machine runs
+//! in turn, hubs first, and then the clients run. Finally the Raft state is checked.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -35,11 +35,11 @@ use crate::stage::{Seat, Stage, Trace};
 use crate::stored;
 use crate::wishes::Wishes;
 
-/// The first machine of an agent; hubs have smaller numbers.
+/// The first agent's machine id; hubs have lower ids.
 const AGENTS: u64 = 101;
-/// A cluster that nothing disturbs is formed within this time.
+/// The deadline for forming a cluster without faults.
 const FORMED: u64 = 20_000;
-/// Raft's reports are looked at every so many ticks.
+/// Ticks between checks of the Raft state.
 const LOOK: u64 = 5;
 
 /// What a seed is run with.
@@ -50,10 +50,10 @@ pub struct Options {
     pub bug: Option<Bug>,
 }
 
-/// What came of it.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The promise that was broken.
+    /// The violation, if any.
     pub fault: Option<String>,
     /// Why nothing was tested.
     pub idle: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) struct Within {
     random: RefCell<Random>,
     /// How long work on a machine's disk takes at most, in milliseconds.
     pub(crate) disks: RefCell<BTreeMap<u64, u64>>,
-    /// What hubs heard since the last tick: cluster, id, generation.
+    /// Acknowledgements that hubs received since the last tick: cluster, id, generation.
     acknowledged: RefCell<Vec<(String, String, u64)>>,
     bug: Option<Bug>,
 }
@@ -121,7 +121,7 @@ impl Simulation for Within {
     }
 }
 
-/// What ends a fault.
+/// A scheduled action that ends a fault.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Later {
     Cut(u64),
@@ -245,7 +245,7 @@ impl World {
         }
         let end = self.now + self.plan.ticks;
         let mut next_fault = self.now + 500;
-        // Seldom nothing has gone wrong by then.
+        // Extend the run in the rare case that no fault has had an effect yet.
         while self.now < end || (self.now < end * 2 && !disturbed(&self.figures)) {
             if self.now >= next_fault {
                 self.fault();
@@ -256,7 +256,7 @@ impl World {
         self.settle()
     }
 
-    /// Everyone starts, and one of them makes them a cluster.
+    /// Starts all hubs and bootstraps the cluster on one of them.
     fn form(&mut self) -> Result<(), String> {
         for id in 1..=self.plan.nodes {
             self.add_host(id);
@@ -279,7 +279,7 @@ impl World {
         Ok(())
     }
 
-    /// The clusters come to be, with an agent and somebody who wishes for it.
+    /// Creates the member clusters, each with an agent and a client that assigns it work.
     fn join(&mut self) -> Result<(), String> {
         let hubs: Vec<String> = (1..=self.plan.nodes).map(network::name).collect();
         let clusters: Vec<String> = (1..=self.plan.clusters).map(|cluster| format!("c{cluster}")).collect();
@@ -305,11 +305,11 @@ impl World {
             self.start(id);
             self.clients.spawn(stored::watch(Arc::clone(&self.stage), Arc::clone(&promises)));
             let (stage, vault) = (Arc::clone(&self.stage), Arc::clone(&self.fleet.vault));
-            // One is restless; of the others the last wish may be long ago when the run ends.
+            // One cluster changes often; the others may be idle for long before the run ends.
             let slowest = if id == AGENTS { 700 } else { 300 + self.random.below(8000) };
             self.clients.spawn(Wishes { slowest, stage, vault, cluster, promises, known: None }.run());
         }
-        // Faults that begin before anyone is at work disturb nobody.
+        // Wait until the agents are working, or faults would have nothing to disturb.
         let deadline = self.now + FORMED;
         while self.agents.values().any(|agent| agent.promises().stored.is_empty()) {
             if self.now > deadline {
@@ -325,7 +325,7 @@ impl World {
         while !running.is_finished() {
             self.tick()?;
         }
-        // Finished: this waits for nothing.
+        // The task has finished, so this does not block.
         Ok(self.clients.block_on(running).ok())
     }
 
@@ -379,7 +379,7 @@ impl World {
         }
     }
 
-    /// Looks at every hub and agent: who is there now, what hubs heard, and what Raft reports.
+    /// Checks every hub and agent: availability, acknowledgements and Raft state.
     fn look(&mut self) -> Result<(), String> {
         self.look_at_change();
         for (cluster, id, generation) in self.within.acknowledged.take() {
@@ -435,7 +435,7 @@ impl World {
         self.later.insert((self.now + ticks, self.scheduled), what);
     }
 
-    /// The machine is gone from one moment to the next; with its power, if `power`, and what was not synced.
+    /// Crashes a machine. If `power` is true, it also loses unsynced data.
     pub(crate) fn off(&mut self, id: u64, power: bool) {
         let Some(machine) = self.machines.get_mut(&id).filter(|machine| machine.is_on()) else { return };
         self.stage.seats().remove(&id);
@@ -453,7 +453,7 @@ impl World {
             self.figures.count("kills");
             self.stage.trace.say(format_args!("node {id} is killed"));
         }
-        // What ends with the runtime may still write: into the old directory, which nobody reads again.
+        // Destructors may still write, but only to the old directory, which is never read again.
         self.disk.fail(&machine.dir, disk::BROKEN, disk::BROKEN);
         self.within.node.set(id);
         machine.stop(left);
@@ -473,7 +473,7 @@ impl World {
         leads.into_iter().filter(|(probe, _)| probe.leads).max_by_key(|(probe, _)| probe.vote).map(|(_, node)| node)
     }
 
-    /// The hubs that have power, in order, and the agents, if `agents`.
+    /// The running hubs in order, and the running agents if `agents` is true.
     pub(crate) fn up(&self, agents: bool) -> Vec<u64> {
         let there = |machine: &&Machine| match self.hosts.get(&machine.id) {
             Some(host) => !host.gone,

@@ -1,5 +1,5 @@
-//! The short form of the simulation: exact replay, some seeds, and the known bugs, each with a seed that finds it. Fresh seeds
-//! are for `just simulate --minutes N`: what a test finds must not depend on the day.
+//! Short simulation runs: exact replay, a few seeds, and each known bug with a seed that finds it. Seeds are fixed to
+//! keep the tests deterministic; `just simulate --minutes N` runs fresh ones.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -42,7 +42,7 @@ fn a_seed_replays_exactly() {
     assert_eq!(first.figures, second.figures, "seed {seed}");
 }
 
-/// What the weather of a simulation does, and what comes of it. Operations of a disk that fail are rarer.
+/// Fault effects that the seeds must cover. Failed disk operations are too rare to require.
 const EFFECTS: [&str; 17] = [
     "power cuts",
     "writes lost by power cuts",
@@ -63,7 +63,7 @@ const EFFECTS: [&str; 17] = [
     "writes unknown",
 ];
 
-/// What came of some seeds together.
+/// Combined results of several seeds.
 #[derive(Default)]
 struct Tally {
     done: u64,
@@ -88,9 +88,9 @@ impl Tally {
 }
 
 #[test]
-fn some_seeds_keep_every_promise() {
+fn fixed_seeds_violate_no_invariant() {
     let (runner, mut tally) = (runner(), Tally::default());
-    // As many as CI has time for: `just simulate` goes on.
+    // As many as CI has time for; `just simulate` runs more.
     let mut seeds = 3..=6;
     runner.run_all(
         || seeds.next().map(options),
@@ -99,7 +99,7 @@ fn some_seeds_keep_every_promise() {
             true
         },
     );
-    // Any change of the code may change what a seed does: then one of the next has the effect that these lack.
+    // Code changes alter what a seed does, so try further seeds for any missing effect.
     let mut next = if tally.missing().is_empty() { 0..0 } else { 7..20 };
     runner.run_all(
         || next.next().map(options),
@@ -146,7 +146,7 @@ fn known_bugs_are_found() {
             true
         },
     );
-    // Any change of the code may change what a seed does: then one of the first finds it.
+    // Code changes alter what a seed does, so fall back to searching the first few seeds.
     missed.retain(|bug| {
         let mut seeds = 1..=20;
         let mut found = None;

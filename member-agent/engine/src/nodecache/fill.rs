@@ -22,14 +22,14 @@ const BATCH: u32 = 256;
 /// Listed files that are recorded at a time: one transaction each.
 const LISTED_BATCH: usize = 1000;
 
-/// The sources of a request, the deepest first: the deepest mount above a path is the one that shows it.
+/// A request's sources, deepest first: a path belongs to the deepest source above it.
 pub(super) fn mounts(request: &CacheRequest) -> Vec<OpenMount> {
     let mut mounts = request.sources.clone();
     mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
     mounts
 }
 
-/// The version that a file is of.
+/// The dataset version that a file belongs to.
 #[derive(Debug, Clone)]
 pub(super) struct Of {
     pub uid: String,
@@ -45,14 +45,14 @@ pub(super) struct Origin {
     /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
     place: Mutex<Arc<dyn Place>>,
     path: RelativePath,
-    /// The version to read, if nothing else tells a good copy from a bad one.
+    /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
-    /// It is not known which version is at the source: that is looked at when the file is read, which is once.
+    /// The source version is unknown, and is checked during the file's single read.
     unseen: bool,
 }
 
 impl Origin {
-    /// Finds the mount that shows a file, and, where its digest is not known, which version of it is there.
+    /// Finds a file's source and, if it has no digest, its version there.
     async fn find(
         shared: &Arc<Shared>,
         dataset: &str,
@@ -89,7 +89,7 @@ impl Origin {
         Ok(origin)
     }
 
-    /// Whether what is at the source is the version's file, as far as its size and time tell.
+    /// Checks the source file's size and time against the manifest.
     fn check(&self, bytes: u64, mtime_ns: i64) -> Result<(), EngineError> {
         if bytes != self.file.bytes {
             return Err(self.differs("it has another size"));
@@ -100,7 +100,7 @@ impl Origin {
         Ok(())
     }
 
-    /// A range of it, as other nodes know it.
+    /// Describes a range for a request to a peer.
     pub(super) fn shared(&self, offset: u64, length: u64) -> Option<SharedRange> {
         Some(SharedRange {
             uid: self.of.uid.clone(),
@@ -164,7 +164,7 @@ impl Origin {
     }
 
     fn of_source(&self, error: TransferError) -> EngineError {
-        // The version that is wanted is gone: asking again does not bring it back.
+        // The requested version no longer exists, so retrying cannot help.
         if matches!(error, TransferError::Changed { .. }) {
             return self.differs("it was replaced or written to");
         }
@@ -180,13 +180,13 @@ impl Origin {
     }
 }
 
-/// What became of one file.
+/// The result of fetching one file.
 enum Fetched {
     Kept,
     NoRoom,
 }
 
-/// Fetches what is wanted and missing.
+/// Fetches the requested files that are not cached.
 pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result<Loaded, EngineError> {
     let uid = request.dataset.uid.clone();
     let dataset = request.dataset.name.clone();
@@ -242,7 +242,7 @@ pub(super) async fn with_index<T: Send + 'static>(
     blocking(op, move || call(&mut shared.store.lock())).await
 }
 
-/// What has come of the files so far.
+/// The results so far.
 #[derive(Default)]
 struct Progress {
     first_fault: Option<EngineError>,
@@ -260,7 +260,7 @@ impl Progress {
                 self.without_room.push((path, bytes));
                 Ok(())
             }
-            // The other files would meet the same; whoever called comes back.
+            // The other files would fail the same way; the caller retries.
             Some(Ok((_, _, Err(error)))) if error.is_transient() => Err(error),
             Some(Ok((_, _, Err(error)))) => {
                 self.first_fault.get_or_insert(error);
@@ -284,7 +284,7 @@ impl Progress {
             })
             .await?;
         }
-        // What a tier refuses now it may take later.
+        // A failed tier may recover later.
         let trouble = shared.store.trouble("load").filter(|_| partial.is_some());
         match (self.first_fault.or(trouble), partial) {
             (Some(error), _) => Err(error),
@@ -294,11 +294,11 @@ impl Progress {
     }
 }
 
-/// Notes which version of every file is at the sources.
+/// Records the source version of every file.
 async fn list(shared: &Arc<Shared>, uid: &str, dataset: &str, mounts: &[OpenMount]) -> Result<(), EngineError> {
     let owned = uid.to_owned();
     with_index(shared, "list sources", move |inner| inner.index.clear_listed(&owned)).await?;
-    // The deepest mounts come last: what they show hides what is under them.
+    // The deepest sources come last, so that their entries shadow the others.
     for mount in mounts.iter().rev() {
         let (found, mut incoming) = mpsc::channel(LISTING_QUEUE);
         let listing = mount.place.list(Detail::Full, found);
@@ -325,7 +325,7 @@ fn listed(mount: &RelativePath, found: Found) -> Option<ListedFile> {
     Some(ListedFile { path, bytes: file.size, mtime_ns: file.mtime_ns, tag: found.tag.0 })
 }
 
-/// One file on its way.
+/// The fetch of one file.
 struct Fetch {
     shared: Arc<Shared>,
     dataset: String,
@@ -341,7 +341,7 @@ impl Fetch {
 
     async fn fetch(&self, mounts: &[OpenMount]) -> Result<Fetched, EngineError> {
         if self.file.listed.is_none() && self.file.digest.is_none() {
-            // The listing that came before this did not have it.
+            // The preceding listing did not contain the file.
             let (dataset, path) = (self.dataset.clone(), self.file.path.clone());
             return Err(EngineError::SourceDiffers { dataset, path, why: "it is gone" });
         }
@@ -353,17 +353,17 @@ impl Fetch {
     }
 }
 
-/// How a file that was not there a moment ago can be read.
+/// How to read a file after a cache miss.
 pub(super) enum Begun {
-    /// It has come meanwhile, into this tier.
+    /// It was completed meanwhile, in this tier.
     Complete(String),
-    /// It is on its way.
+    /// It is being fetched.
     Partial(Arc<Partial>),
-    /// There is no room for it.
+    /// It does not fit in the cache.
     NoRoom(Box<Origin>),
 }
 
-/// Begins a file, unless somebody else has.
+/// Starts a file's download, or joins one in progress.
 pub(super) async fn begin(
     shared: &Arc<Shared>,
     dataset: &str,
@@ -405,13 +405,13 @@ pub(super) async fn begin(
     .await
 }
 
-/// An empty file in the first tier that has room and takes it.
+/// Creates an empty file in the first working tier with enough space.
 fn make_file(shared: &Shared, object: &str, bytes: u64) -> Result<Option<(Room, std::fs::File)>, EngineError> {
     loop {
         let Some(room) = shared.store.room(object, bytes)? else { return Ok(None) };
         match room.create() {
             Ok(file) => return Ok(Some((room, file))),
-            // That tier is left alone now: the next one is tried.
+            // That tier is now skipped; try the next.
             Err(EngineError::TierFailed { .. }) => {}
             Err(error) => return Err(error),
         }

@@ -1,13 +1,12 @@
-//! What is held, in one small SQLite database: objects, datasets, and which path uses which object.
+//! The cache index, in SQLite: objects, datasets and the object that each path uses.
 //!
-//! A use says that a path is that object, and whether it is wanted before anybody reads it; an object is a fact. What is
-//! missing is what is wanted and is no object; what nobody wants beforehand may be given up for room. References are counted by
-//! counting uses, so no counter can go wrong. `synchronous=NORMAL`: a power cut may forget the last objects, whose files
-//! are then removed as strangers when the cache opens, and fetched again. Files are synced many at a time: those that were
-//! not are noted, and verified anew when the cache opens.
+//! A *use* maps a path to an object and says whether it is *wanted* (placed) or on demand. Wanted files without an
+//! object are missing; on-demand objects can be evicted. Reference counts are derived from uses, so they cannot drift.
+//! With `synchronous=NORMAL` a power failure may lose the latest rows; their files are removed as orphans at startup
+//! and fetched again. Files are synced in batches, and unsynced ones are verified again at startup.
 //!
-//! Invariant: what is forgotten is forgotten for good, power cut or not, before its file goes. Else the index could come
-//! back with an object as synced whose file was fetched a second time, and had not reached the disk.
+//! Invariant: a row is durably deleted before its file. Otherwise a power failure could restore a row marked as synced
+//! for a file that was fetched again and not synced.
 
 use std::path::Path;
 
@@ -24,7 +23,7 @@ mod unfinished;
 
 pub(super) use unfinished::Unfinished;
 
-/// The shape of the tables. A cache of another shape is begun anew: everything in it can be fetched again.
+/// The schema version. A cache with another version is discarded, since everything can be fetched again.
 const SHAPE: i64 = 4;
 
 const SCHEMA: &str = "
@@ -63,7 +62,7 @@ pub(super) struct Object {
     pub bytes: u64,
 }
 
-/// A file that is wanted and not there.
+/// A requested file that is not cached.
 #[derive(Debug, Clone)]
 pub(super) struct Missing {
     pub path: String,
@@ -90,7 +89,7 @@ pub(super) struct Openable {
     pub dataset: String,
     /// The version that is prepared.
     pub root: String,
-    /// The file, if the version has it, and the tier that holds it and when it was opened last, if one does.
+    /// The file, if it is in the version, with its tier and last open time if it is cached.
     pub file: Option<(Missing, Option<(String, i64)>)>,
 }
 
@@ -150,7 +149,7 @@ impl Index {
         read().map_err(failed(op))
     }
 
-    /// Forgets objects whose files are gone, or will be.
+    /// Deletes the rows of objects whose files are gone or about to be removed.
     pub(super) fn forget(&mut self, objects: &[Object]) -> Result<(), EngineError> {
         let forget = |connection: &mut Connection| {
             let transaction = connection.transaction()?;
@@ -165,7 +164,7 @@ impl Index {
         if objects.is_empty() { Ok(()) } else { self.for_good(forget).map_err(failed("forget objects")) }
     }
 
-    /// Runs a transaction that no power cut undoes.
+    /// Runs a transaction that is synced to disk.
     fn for_good<T>(&mut self, transact: impl FnOnce(&mut Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
         self.synchronous("FULL")?;
         let done = transact(&mut self.connection);
@@ -183,7 +182,7 @@ impl Index {
         found.optional().map_err(failed("look up object"))
     }
 
-    /// Records an object; false (and nothing recorded) if nobody uses it any more or it is there already.
+    /// Records an object. Returns false, recording nothing, if it is unreferenced or already present.
     pub(super) fn add(&self, object: &Object, digest: &Digest, now: i64) -> Result<bool, EngineError> {
         let added = self.connection.execute(
             "INSERT OR IGNORE INTO objects(id, tier, bytes, digest, opened, synced)
@@ -237,7 +236,7 @@ impl Index {
         Ok(rows.into_iter().map(|(object, text)| (object, digest(text))).collect())
     }
 
-    /// The digest that an object had when it came.
+    /// The digest computed when an object was fetched.
     pub(super) fn digest_of(&self, id: &str) -> Result<Option<Digest>, EngineError> {
         let found: Option<Option<String>> = self
             .connection
@@ -247,7 +246,7 @@ impl Index {
         Ok(found.flatten().and_then(|text| text.parse().ok()))
     }
 
-    /// Notes that files are on the disk.
+    /// Marks objects as synced.
     pub(super) fn synced(&mut self, objects: &[Object]) -> Result<(), EngineError> {
         let mut note = || {
             let transaction = self.connection.transaction()?;
@@ -262,7 +261,7 @@ impl Index {
         note().map_err(failed("note what is synced"))
     }
 
-    /// Notes that an object was opened.
+    /// Updates an object's last open time.
     pub(super) fn opened(&self, id: &str, now: i64) -> Result<(), EngineError> {
         let noted = self
             .connection
@@ -271,7 +270,7 @@ impl Index {
         noted.map(drop).map_err(failed("note opening"))
     }
 
-    /// Objects of a tier that nobody wants beforehand, the longest unopened first.
+    /// A tier's on-demand objects, least recently opened first.
     pub(super) fn evictable(&self, tier: &str, limit: u32) -> Result<Vec<Object>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
@@ -284,7 +283,7 @@ impl Index {
         read().map_err(failed("look for room"))
     }
 
-    /// Objects of a dataset that nobody wants beforehand and no other dataset has, the longest unopened first.
+    /// A dataset's on-demand objects that no other dataset uses, least recently opened first.
     pub(super) fn read_of(&self, uid: &str) -> Result<Vec<Object>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
@@ -297,7 +296,8 @@ impl Index {
         read().map_err(failed("look for what was read"))
     }
 
-    /// Makes the request the dataset's wish; returns the objects that nobody uses any more, already forgotten.
+    /// Stores the request as the dataset's desired state. Returns the now unreferenced objects, whose rows are already
+    /// deleted.
     pub(super) fn prepare<G>(&mut self, request: &CacheRequest, get: &G) -> Result<Vec<Object>, EngineError>
     where
         G: Fn(&BlockHash) -> Option<Bytes>,
@@ -361,7 +361,7 @@ impl Index {
         Ok(dropped)
     }
 
-    /// Forgets a dataset; returns the objects that nobody uses any more, already forgotten.
+    /// Removes a dataset. Returns the now unreferenced objects, whose rows are already deleted.
     pub(super) fn evict(&mut self, uid: &str) -> Result<Vec<Object>, EngineError> {
         let evict = |connection: &mut Connection| {
             let transaction = connection.transaction()?;
@@ -375,7 +375,7 @@ impl Index {
         self.for_good(evict).map_err(failed("evict"))
     }
 
-    /// What is wanted and not there, in the order of the paths, after the path `after`.
+    /// The wanted files that are not cached, in path order, starting after `after`.
     pub(super) fn missing(&self, uid: &str, after: &str, limit: u32) -> Result<Vec<Missing>, EngineError> {
         let read = || {
             let mut statement = self.connection.prepare_cached(
@@ -461,7 +461,7 @@ impl Index {
     }
 }
 
-/// The columns that a look at missing files selects.
+/// Decodes a row of a query for missing files.
 fn missing_of(row: &rusqlite::Row<'_>) -> rusqlite::Result<Missing> {
     let digest: Option<String> = row.get(4)?;
     let listed: Option<String> = row.get(5)?;
@@ -522,7 +522,7 @@ fn add_use(
         .map(drop)
 }
 
-/// Forgets the objects of `previous` that nobody uses any more.
+/// Deletes the rows of objects in `previous` that are now unreferenced.
 fn drop_unused(transaction: &Transaction<'_>) -> rusqlite::Result<Vec<Object>> {
     const UNUSED: &str = "id IN (SELECT object FROM previous) AND NOT EXISTS(SELECT 1 FROM uses u WHERE u.object = id)";
     let mut statement =

@@ -1,4 +1,4 @@
-//! Opening one file of a prepared dataset: complete, on its way, or, without room, straight from the source.
+//! Opens a file of a prepared dataset: complete, partial or, if it does not fit, uncached.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) async fn open(
     open_as(shared, uid, root, path, true).await.map(|(_, _, open)| open)
 }
 
-/// Opens a file for another node, and tells its object and, where that is known and needed, its version at the source.
+/// Opens a file for a peer. Also returns its object id and, if known and needed, its source version.
 pub(super) async fn open_for_peer(
     shared: &Arc<Shared>,
     uid: &str,
@@ -31,7 +31,7 @@ pub(super) async fn open_for_peer(
     open_as(shared, uid, root, path, false).await
 }
 
-/// Opens a file; `reads` if it is a reader's, whose way through the files is recorded.
+/// Opens a file. `reads` is true for real readers, whose access order is recorded.
 async fn open_as(
     shared: &Arc<Shared>,
     uid: &str,
@@ -62,12 +62,12 @@ async fn open_as(
             let shared = shared.clone();
             let object = Object { id: object.clone(), tier, bytes: size };
             let gone = || EngineError::Stopped { op: "open" };
-            // Gone in this moment: whoever asks again has it fetched.
+            // If it was just evicted, a retry fetches it again.
             blocking("open", move || complete(&shared, &object, 0)?.ok_or_else(gone)).await?
         }
         Begun::Partial(partial) => {
             if size == 0 {
-                // Nobody ever reads of it.
+                // An empty file is never read, so complete it now.
                 partial.fill_all().await?;
             }
             tag = partial.tag();
@@ -96,7 +96,7 @@ pub(super) async fn open_complete(
     })
 }
 
-/// Fetches a file that nobody has opened yet; one without room is left to who opens it.
+/// Prefetches a file, unless it does not fit.
 pub(super) async fn ahead(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError> {
     let Looked::Missing(dataset, file) = look_at(shared, uid, root, path).await? else { return Ok(()) };
     let mounts = shared.mounts_of(uid)?;
@@ -107,7 +107,7 @@ pub(super) async fn ahead(shared: &Arc<Shared>, uid: &str, root: Root, path: &Re
     }
 }
 
-/// What a look at the index tells.
+/// The result of an index lookup.
 enum Looked {
     Open(String, OpenFile),
     Missing(String, Box<Missing>),

@@ -1,16 +1,16 @@
-//! In which order a dataset's files were first read from a cold cache, and what of them: a reader who begins again is
-//! likely to go the same way, in this version and in the next.
+//! The access order: which files and ranges were first read from a cold cache, and in which order. A later reader is
+//! likely to repeat it, even in the next version.
 //!
-//! Pure: notes in, entries out. At most [`MOST_FILES`] files with [`MOST_RANGES`] ranges each, some 2 MiB a dataset; later
-//! files are not noted, and of a file that is read in more pieces all is taken.
+//! Pure logic, bounded to [`MOST_FILES`] files with [`MOST_RANGES`] ranges each (about 2 MiB per dataset). Further
+//! files are ignored, and a file with more ranges is recorded as a whole.
 
 use std::collections::HashMap;
 
 use super::PART_BYTES;
 
-/// Files of one order.
+/// The maximum number of files per order.
 const MOST_FILES: usize = 8192;
-/// Ranges of one file.
+/// The maximum number of ranges per file.
 const MOST_RANGES: usize = 16;
 
 /// One file, and which of its parts were read: half-open ranges of part numbers, in the order in which they were read first.
@@ -26,13 +26,13 @@ pub(super) struct Access {
 pub(super) struct Order {
     accesses: Vec<Access>,
     by_path: HashMap<String, usize>,
-    /// The files before this one are not to be fetched again beforehand.
+    /// Files before this position need no further prefetch.
     reached: usize,
     changed: bool,
 }
 
 impl Order {
-    /// An order as it was written; what cannot be read is nothing.
+    /// Parses a stored order; invalid text gives an empty one.
     pub(super) fn read(text: &str) -> Self {
         let entries: Vec<(String, Vec<(u32, u32)>)> = serde_json::from_str(text).unwrap_or_default();
         let mut order = Self::default();
@@ -52,7 +52,7 @@ impl Order {
         serde_json::to_string(&self.accesses.iter().map(of).collect::<Vec<_>>()).ok()
     }
 
-    /// Goes over to a version: leaves out the files that are not in it.
+    /// Switches to a new version, dropping files that are not in it.
     pub(super) fn keep(&mut self, stayed: impl Fn(&str) -> bool) {
         let before = self.accesses.len();
         self.accesses.retain(|access| stayed(&access.path));
@@ -63,7 +63,7 @@ impl Order {
         }
     }
 
-    /// Notes that a range of a file of `size` bytes was read from a cache that did not have it.
+    /// Records a cache miss on a range of a file of `size` bytes.
     pub(super) fn note(&mut self, path: &str, offset: u64, length: u64, size: u64) {
         let part = |at: u64| u32::try_from(at).unwrap_or(u32::MAX);
         let (from, to) = (part(offset / PART_BYTES), part((offset + length).min(size).div_ceil(PART_BYTES)));
@@ -85,7 +85,7 @@ impl Order {
             return;
         }
         self.changed = true;
-        // Who reads on makes a range longer.
+        // A sequential read extends an existing range.
         match ranges.iter_mut().find(|(start, end)| *start <= from && from <= *end) {
             Some(range) => range.1 = to,
             None => ranges.push((from, to)),
@@ -95,8 +95,8 @@ impl Order {
         }
     }
 
-    /// What to fetch now that a file is opened: the `window` files behind it, as far as they were not asked for. A file that
-    /// was `missing` though it was asked for before says that the cache was emptied since.
+    /// The files to prefetch after an open: the next `window` files that were not requested yet. If an already
+    /// requested file is `missing`, the cache has been emptied since.
     pub(super) fn opened(&mut self, path: &str, missing: bool, window: usize) -> Vec<Access> {
         let Some(at) = self.by_path.get(path).copied() else { return Vec::new() };
         if missing && at < self.reached {
@@ -105,7 +105,7 @@ impl Order {
         self.up_to(at + 1, (at + 1).saturating_add(window))
     }
 
-    /// All of it, for who wants everything.
+    /// The whole order, for a full load.
     pub(super) fn everything(&mut self) -> Vec<Access> {
         self.up_to(0, usize::MAX)
     }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn files_stand_in_the_order_of_their_first_read_with_what_was_read_of_them() {
+    fn files_and_ranges_are_recorded_in_first_read_order() {
         let mut order = Order::default();
         order.note("b", 0, 10, 10);
         order.note("large", 5 * MIB, MIB, 50 * MIB);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded() {
+    fn the_order_is_bounded() {
         let mut order = Order::default();
         for number in 0..MOST_RANGES as u64 + 1 {
             order.note("scattered", number * 10 * MIB, MIB, 1000 * MIB);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn each_file_is_asked_for_once_unless_the_cache_was_emptied() {
+    fn each_file_is_prefetched_once_unless_the_cache_was_emptied() {
         let mut order = Order::default();
         for path in ["a", "b", "c", "d", "e"] {
             order.note(path, 0, 1, 1);

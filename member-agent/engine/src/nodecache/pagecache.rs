@@ -1,10 +1,10 @@
-//! The page cache: complete files are read ahead of their readers, so that the kernel has them in memory when they are mapped.
+//! Warms the kernel's page cache by reading complete files.
 //!
-//! At most [`SHARE`] of the memory that the machine could give, or of the room that the process' control group leaves, is used: the
-//! smaller one. Pages that are read by this process are charged to its group: beyond its limit they would only push each other
-//! out. [`READERS`] files are read at a time, by pieces of [`PIECE`], with what the kernel reads ahead in flight beside them.
+//! The budget is 1/[`SHARE`] of the available memory of the machine or of this process's cgroup, whichever is less.
+//! Pages are charged to that cgroup, so beyond its limit they would only evict each other. [`READERS`] files are read
+//! at a time, in chunks of [`PIECE`], with kernel readahead.
 //!
-//! A group of version 1 is not looked at: what the machine has is the bound then.
+//! Limits of cgroup v1 are ignored.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,14 +14,14 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
-/// The part of the available memory that may be filled: one in so many.
+/// Available memory is divided by this to give the budget.
 const SHARE: u64 = 2;
 /// Files that are read at a time, by all loads of one request together.
 const READERS: u32 = 4;
 /// Bytes that one of them reads at a time.
 const PIECE: usize = 1 << 20;
 
-/// Room in the page cache for one load. Clones share it.
+/// One load's page cache budget; clones share it.
 #[derive(Clone)]
 pub(super) struct Budget(Arc<Shared>);
 
@@ -37,7 +37,7 @@ struct State {
 }
 
 impl Budget {
-    /// What may be used now.
+    /// A budget based on the memory available now.
     pub(super) fn of_this_machine() -> Self {
         let text = |file: &Path| fs::read_to_string(file).ok();
         let machine = text(Path::new("/proc/meminfo")).and_then(|text| kib(&text, "MemAvailable:")).unwrap_or(0);
@@ -50,12 +50,12 @@ impl Budget {
         Self(Arc::new(Shared { room, state, turn: Condvar::new() }))
     }
 
-    /// Bytes that there was room for.
+    /// The total budget, in bytes.
     pub(super) fn room(&self) -> u64 {
         self.0.room
     }
 
-    /// Takes room for a file of so many bytes, all of it or nothing, and waits for a turn to read it.
+    /// Reserves budget for a whole file, if it fits, and waits for a read permit.
     fn take(&self, bytes: u64) -> Option<Turn<'_>> {
         let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.left = state.left.checked_sub(bytes)?;
@@ -76,11 +76,11 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// Has a file in the page cache if there is room for all of it; returns how many bytes are there. Half a file would not spare
-/// its reader the wait. Blocks for as long as its disk takes.
+/// Reads a file into the page cache if all of it fits, and returns the bytes cached. With half a file, its reader would
+/// still have to wait. Blocks on disk I/O.
 pub(super) fn warm(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> {
     let Some(_turn) = budget.take(bytes) else { return Ok(0) };
-    // A larger window of the kernel's own reading ahead; a file system that knows none is read all the same.
+    // Ask for a larger readahead window; failure is harmless.
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
     let mut piece = vec![0; PIECE.min(usize::try_from(bytes).unwrap_or(PIECE)).max(1)];
     let mut at = 0;
@@ -89,8 +89,7 @@ pub(super) fn warm(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> 
         if read == 0 {
             break;
         }
-        // Pages that were read once are the first that the kernel takes when it needs memory, and a busy machine needs it before
-        // the reader comes. Read twice, they count as used.
+        // The kernel reclaims pages that were read only once first. A second read marks them as active.
         read_some(file, &mut piece[..read], at)?;
         at += read as u64;
     }
@@ -112,8 +111,8 @@ fn kib(text: &str, name: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)
 }
 
-/// The least that the process' control group, or one above it, leaves: its limit, less what it uses for other things than
-/// the cache of files. None if there is no limit.
+/// The smallest headroom of this process's cgroup and its ancestors: the limit minus usage other than file cache.
+/// `None` if there is no limit.
 fn group_room(groups: &str, text: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let path = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
     let top = Path::new("/sys/fs/cgroup");
@@ -142,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tightest_group_counts_and_the_cache_of_files_does_not() {
+    fn the_tightest_cgroup_limit_applies_ignoring_file_cache() {
         let files = HashMap::from([
             ("/sys/fs/cgroup/a/memory.max", "1000\n"),
             ("/sys/fs/cgroup/a/memory.current", "700\n"),

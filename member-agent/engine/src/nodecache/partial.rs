@@ -1,14 +1,13 @@
-//! A file on its way into the cache: a sparse file, which parts of it are there, and who fetches which.
+//! A partial file: a sparse file with the state of each part.
 //!
-//! Whoever needs bytes claims the parts that are missing and free, fetches them, and waits for those that others have
-//! claimed: every part is fetched once, however many want it. A claim is given back when its holder fails or is dropped.
-//! Who brings the last part verifies the whole file and makes it an object.
+//! A reader claims and fetches the missing parts it needs, and waits for those claimed by others, so each part is
+//! fetched once. A claim is released when its holder fails or is dropped. The task that fetches the last part verifies
+//! the file and turns it into an object.
 //!
-//! What is there is noted in the index now and then, once it is on the disk ([`super::upkeep`]); a file that is closed before it is
-//! complete is put to rest, and goes on from there, in this run of the program or another.
+//! Synced parts are checkpointed in the index periodically ([`super::upkeep`]). Closing an incomplete file suspends its
+//! download, which can resume even after a restart.
 //!
-//! Invariant: a part is noted as there only after its bytes, which are those of the version that was asked for at the
-//! source, were written.
+//! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
 
 use std::any::Any;
 use std::collections::{BTreeSet, HashMap};
@@ -34,7 +33,7 @@ use crate::engine::{EngineError, Filling};
 /// Parts of one fetch.
 const RANGE_PARTS: usize = (RANGE_BYTES / PART_BYTES) as usize;
 
-/// The file.
+/// A file being downloaded.
 pub(super) struct Partial {
     shared: Weak<Shared>,
     origin: Origin,
@@ -42,13 +41,13 @@ pub(super) struct Partial {
     room: Mutex<Option<Room>>,
     /// The tier and the file's name there.
     place: (String, String),
-    /// Set before the index says anything of the file.
+    /// Set before the file's first checkpoint is written.
     noted: Arc<AtomicBool>,
-    /// Grows when what was there is not to be noted any more: the file is complete, or was wrong.
+    /// Incremented to invalidate pending checkpoints, when the file completes or proves corrupt.
     epoch: AtomicU32,
     parts: Mutex<Parts>,
     changed: Notify,
-    /// An object that was opened on its way is not given up when it arrives.
+    /// Protects the object from eviction as soon as it completes.
     _lease: Lease,
 }
 
@@ -61,42 +60,42 @@ enum Part {
 
 struct Parts {
     parts: Vec<Part>,
-    /// Parts that are not there.
+    /// The number of missing parts.
     left: usize,
-    /// Some came since the last time that they were to be noted.
+    /// Parts have arrived since the last checkpoint.
     unnoted: bool,
     /// The file is an object.
     complete: bool,
-    /// How often the finished file was not the version's.
+    /// How often verification has failed.
     refused: u32,
     /// Where the parts are from.
     from: Provenance,
-    /// The tier's file system refused it: it never becomes an object.
+    /// Set if the tier failed; the file can then never complete.
     broken: Option<(String, String)>,
 }
 
-/// Where the parts of a file are from; kept with a file that rests.
+/// Where a file's parts came from; kept while its download is suspended.
 #[derive(Default)]
 pub(super) struct Provenance {
-    /// The hash of each part as it came, if others may ask for it.
+    /// Each part's hash on arrival, if peers may request it.
     hashes: Vec<Option<blake3::Hash>>,
-    /// The nodes that gave parts.
+    /// The peers that supplied parts.
     givers: BTreeSet<String>,
-    /// Other nodes gave wrong bytes: the rest comes from the source.
+    /// A peer sent wrong bytes, so only the source is used from now on.
     source_only: bool,
-    /// Some parts are of an earlier run of the program: whoever gave them is forgotten.
+    /// Some parts predate a restart, so their origin is unknown.
     earlier: bool,
 }
 
 impl Provenance {
-    /// Of an earlier run.
+    /// For a file that predates a restart.
     pub(super) fn earlier() -> Self {
         Self { earlier: true, ..Self::default() }
     }
 }
 
-/// Parts that one fetch has claimed; what is not there at the end is given back. Whoever writes holds it until the bytes
-/// are written, even if nobody waits for them any more: otherwise they could come after those of the next one to claim.
+/// The parts claimed by one fetch; unfetched ones are released on drop. A writer holds the claim until its write ends,
+/// even if cancelled, so that it cannot overwrite the next claimant's data.
 struct Claim {
     partial: Arc<Partial>,
     parts: Range<usize>,
@@ -112,7 +111,7 @@ enum Step {
 }
 
 impl Partial {
-    /// The sparse file in `room`, and what is there of it.
+    /// Wraps the sparse file in the reservation `room`, with the parts it already has.
     pub(super) fn new(
         shared: &Arc<Shared>,
         origin: Origin,
@@ -157,13 +156,12 @@ impl Partial {
         self.origin.tag()
     }
 
-    /// What a part was when it came.
+    /// A part's hash on arrival.
     pub(super) fn hash_of(&self, part: usize) -> Option<blake3::Hash> {
         self.parts().from.hashes.get(part).copied().flatten()
     }
 
-    /// Parts turned out not to be what they were: they are fetched again, unless the file is an object by now, which was
-    /// verified as a whole.
+    /// Marks corrupt parts as missing, unless the whole file has been verified meanwhile.
     pub(super) fn lose(&self, offset: u64, length: u64) {
         let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         let mut parts = self.parts();
@@ -180,14 +178,14 @@ impl Partial {
         parts.unnoted = true;
         self.epoch.fetch_add(1, Ordering::AcqRel);
         drop(parts);
-        // What the index says of them is not so any more.
+        // Their checkpoint is no longer valid.
         if let Some(Err(error)) = self.room().as_ref().map(Room::disown) {
             tracing::warn!(error = &error as &dyn std::error::Error, "wrong contents are not forgotten");
         }
         self.changed.notify_waiters();
     }
 
-    /// A range for another node: what is missing comes from the source and from nowhere else.
+    /// Fills a range for a peer, fetching only from the source.
     pub(super) async fn fill_from_source(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
         self.fill_range(offset, length, true).await
     }
@@ -201,13 +199,13 @@ impl Partial {
         &self.place.0
     }
 
-    /// Bytes that are there, of a file that is no object yet.
+    /// The bytes fetched so far, while the file is incomplete.
     pub(super) fn bytes_there(&self) -> u64 {
         let parts = self.parts();
         if parts.complete { 0 } else { self.unfinished(&parts).bytes_there() }
     }
 
-    /// What is there, as the index notes it.
+    /// The current state as an index row.
     fn unfinished(&self, parts: &Parts) -> Unfinished {
         let mut bits = vec![0; parts.parts.len().div_ceil(8)];
         for (at, _) in parts.parts.iter().enumerate().filter(|(_, part)| **part == Part::There) {
@@ -223,7 +221,7 @@ impl Partial {
         }
     }
 
-    /// What is to be noted, if anything came. A file of one part is complete with it.
+    /// The next checkpoint, if parts have arrived. Single-part files need none.
     fn unnoted(self: &Arc<Self>) -> Option<Unnoted> {
         let epoch = self.epoch.load(Ordering::Acquire);
         let mut parts = self.parts();
@@ -238,7 +236,7 @@ impl Partial {
         self.fill_parallel(0, self.origin.file.bytes).await
     }
 
-    /// Fetches a range that somebody will read.
+    /// Prefetches a range.
     pub(super) async fn fill_ahead(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
         self.fill_range(offset, length, false).await
     }
@@ -281,8 +279,8 @@ impl Partial {
         }
         let whole = wanted.start == 0 && wanted.end >= parts.parts.len();
         if parts.left == 0 {
-            // Whoever brought the last part has it verified. Who wants all of it waits for that, and sees to it himself
-            // if it failed.
+            // The task that fetched the last part verifies the file. A caller that needs the whole file waits for that,
+            // and takes over if it failed.
             return match (whole, self.room().is_some()) {
                 (false, _) => Step::Done,
                 (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0 }),
@@ -313,7 +311,7 @@ impl Partial {
         let Some(shared) = self.shared.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
         let start = claim.parts.start as u64 * PART_BYTES;
         let end = (claim.parts.end as u64 * PART_BYTES).min(self.origin.file.bytes);
-        // Until the bytes are on their way to the disk, and, of a file that is hashed from memory, until it is.
+        // Held until the bytes are written and, for a file hashed from memory, until it is hashed.
         let (mut whole, mut turn) = (None, None);
         if end > start {
             let given = if source_only { None } else { self.ask(&shared, start, end - start).await };
@@ -345,7 +343,7 @@ impl Partial {
         if !claim.there() {
             return Ok(());
         }
-        // Goes on by itself when nobody waits: a reader of a part does not.
+        // Runs in the background, since a reader of one part does not wait for it.
         let partial = self.clone();
         let finishing = blocking("keep file", move || {
             let _turn = turn;
@@ -362,7 +360,7 @@ impl Partial {
         }
     }
 
-    /// A range from the node that owns it, if that is another one and it can be believed.
+    /// Fetches a range from its owner, if that is a trusted peer.
     async fn ask(&self, shared: &Shared, start: u64, length: u64) -> Option<(FromPeer, OwnedSemaphorePermit)> {
         let peers = shared.peers.as_ref()?;
         if self.parts().from.source_only {
@@ -379,7 +377,7 @@ impl Partial {
         None
     }
 
-    /// Notes what parts were when they came, if others may ask for them, and who gave them.
+    /// Records the parts' origin, and their hashes if peers may request them.
     fn note(&self, start: u64, data: &[u8], giver: Option<String>, shared: bool) {
         let hashes: Vec<_> = if shared { hashes_of(data).map(Some).collect() } else { Vec::new() };
         let mut parts = self.parts();
@@ -393,14 +391,14 @@ impl Partial {
         }
     }
 
-    /// Verifies the file and makes it an object. `whole` are its contents, if they are at hand.
+    /// Verifies the file and turns it into an object. `whole` has its contents if they are in memory.
     fn finish(&self, shared: &Shared, whole: Option<Bytes>) -> Result<(), EngineError> {
         let taken = {
             let parts = self.parts();
-            // Somebody else may have verified it meanwhile, and have begun it anew.
+            // Another task may have verified it meanwhile and restarted the download.
             if parts.left == 0 { self.room().take() } else { None }
         };
-        // Taken by whoever verifies it now.
+        // Another task is verifying it.
         let Some(mut room) = taken else { return Ok(()) };
         self.epoch.fetch_add(1, Ordering::AcqRel);
         let verified = self.verify(whole).map_err(|error| room.troubled("read cached file", &error));
@@ -411,7 +409,7 @@ impl Partial {
         if matches!(finished, Ok(None))
             && let Err(error) = room.disown()
         {
-            // The digest finds it out again.
+            // The digest check would detect it again.
             tracing::warn!(error = &error as &dyn std::error::Error, "wrong contents are not forgotten");
         }
         let mut parts = self.parts();
@@ -426,7 +424,7 @@ impl Partial {
                 shared.partials.forget_this(self);
             }
             Ok(None) => {
-                // The source is asked before anybody is told.
+                // Retry from the source before reporting an error.
                 let givers = std::mem::take(&mut parts.from.givers);
                 retried = !givers.is_empty() || std::mem::take(&mut parts.from.earlier);
                 for node in givers {
@@ -448,16 +446,16 @@ impl Partial {
         if finished?.is_some() || retried { Ok(()) } else { Err(self.origin.mismatch()) }
     }
 
-    /// What it means that the file system refuses this file.
+    /// Converts a file system error on this file.
     fn refused(&self, error: &std::io::Error) -> EngineError {
         match self.room().as_ref() {
             Some(room) => room.troubled("write cached file", error),
-            // Somebody has all of it in hand.
+            // Another task has taken the reservation to finish the file.
             None => EngineError::Stopped { op: "load" },
         }
     }
 
-    /// If the error is the tier's, lets the next one who opens the file begin anew, elsewhere.
+    /// After a tier failure, makes the next open start again in another tier.
     fn give_up(&self, shared: &Shared, error: EngineError) -> EngineError {
         if let EngineError::TierFailed { tier, why, .. } = &error {
             self.parts().broken = Some((tier.clone(), why.clone()));
@@ -467,7 +465,7 @@ impl Partial {
         error
     }
 
-    /// The digest of what was fetched; `None` if it is another one than the version's.
+    /// The digest of the fetched data; `None` if it does not match the version's.
     fn verify(&self, whole: Option<Bytes>) -> std::io::Result<Option<Digest>> {
         let digest = match whole {
             Some(data) => Digest::of(&data),
@@ -495,7 +493,7 @@ pub(super) fn digest_of(file: &File, bytes: u64) -> std::io::Result<Digest> {
 }
 
 impl Claim {
-    /// Notes that the parts are there; true if nothing is left.
+    /// Marks the claimed parts as present. Returns true if the file now has all its parts.
     fn there(&self) -> bool {
         let mut parts = self.partial.parts();
         for at in self.parts.clone() {
@@ -527,7 +525,7 @@ impl Drop for Partial {
         let room = self.room.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         let mut parts = self.parts();
         let file = self.unfinished(&parts);
-        // Otherwise the room is given back here.
+        // Otherwise the reservation is released here.
         if let Some(room) = room
             && parts.broken.is_none()
             && file.bytes_there() > 0
@@ -542,7 +540,7 @@ impl Drop for Partial {
     }
 }
 
-/// What came of a file since the last time.
+/// A pending checkpoint.
 pub(super) struct Unnoted {
     pub(super) file: Unfinished,
     epoch: u32,
@@ -550,19 +548,19 @@ pub(super) struct Unnoted {
 }
 
 impl Unnoted {
-    /// Whether it may be noted still. To be asked with the index in hand: whoever makes it wrong forgets it there afterwards.
+    /// Whether the checkpoint is still valid. Call with the index locked; a later invalidation deletes the row.
     pub(super) fn stands(&self) -> bool {
         self.partial.noted.store(true, Ordering::Relaxed);
         self.partial.epoch.load(Ordering::Acquire) == self.epoch
     }
 
-    /// It could not be: another time.
+    /// Schedules a retry of a checkpoint that could not be written.
     pub(super) fn again(&self) {
         self.partial.parts().unnoted = true;
     }
 }
 
-/// What readers hold of it.
+/// A reader's handle to a partial file.
 pub(super) struct Filler {
     pub(super) partial: Arc<Partial>,
     /// The dataset that it was opened in.
@@ -588,13 +586,13 @@ impl Filling for Filler {
     }
 }
 
-/// How long whoever opens a file waits for the last one to put it to rest: a few system calls.
+/// How long an open waits for the previous holder to suspend the download, which takes a few system calls.
 const RESTS_WITHIN: Duration = Duration::from_secs(5);
 
-/// The files that are on their way.
+/// The active downloads.
 #[derive(Default)]
 pub(super) struct Partials {
-    /// Each from when it is begun until it is complete or was put to rest.
+    /// An entry lasts until its download completes or is suspended.
     by_object: Mutex<HashMap<String, Weak<Partial>>>,
     rested: Condvar,
 }
@@ -604,13 +602,13 @@ impl Partials {
         self.by_object.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The file of an object on its way, begun by `create` if it is not.
+    /// Returns an object's active download, or starts one with `create`.
     pub(super) fn get_or<E>(
         &self,
         object: &str,
         create: impl FnOnce() -> Result<Option<Partial>, E>,
     ) -> Result<Option<Arc<Partial>>, E> {
-        // One that nobody holds any more has its room until it rests.
+        // A download without holders keeps its reservation until it has been suspended.
         let rests = |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
         let waited = self.rested.wait_timeout_while(self.by_object(), RESTS_WITHIN, rests);
         let (mut by_object, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -622,12 +620,12 @@ impl Partials {
         Ok(Some(partial))
     }
 
-    /// Whether an object is on its way.
+    /// Whether an object is being downloaded.
     pub(super) fn has(&self, object: &str) -> bool {
         self.by_object().get(object).is_some_and(|partial| partial.strong_count() > 0)
     }
 
-    /// Forgets a file, but not another one that was begun for the same object meanwhile.
+    /// Removes this download, but not a newer one of the same object.
     fn forget_this(&self, partial: &Partial) {
         let mut by_object = self.by_object();
         if by_object.get(partial.object()).is_some_and(|known| std::ptr::eq(known.as_ptr(), partial)) {
@@ -636,17 +634,17 @@ impl Partials {
         }
     }
 
-    /// Each of them. Not to be dropped under the store's lock.
+    /// All active downloads. Do not drop them while holding the store's lock.
     fn all(&self) -> Vec<Arc<Partial>> {
         self.by_object().values().filter_map(Weak::upgrade).collect()
     }
 
-    /// What is to be noted.
+    /// The pending checkpoints.
     pub(super) fn unnoted(&self) -> Vec<Unnoted> {
         self.all().iter().filter_map(Partial::unnoted).collect()
     }
 
-    /// What is there of each: object, tier and bytes.
+    /// The object, tier and fetched bytes of each download.
     pub(super) fn bytes_there(&self) -> Vec<(String, String, u64)> {
         let of = |partial: &Arc<Partial>| (partial.object().to_owned(), partial.place.0.clone(), partial.bytes_there());
         self.all().iter().map(of).collect()

@@ -1,8 +1,8 @@
-//! The recorded order, replayed: whoever opens a file of it has the files behind it fetched, as they were read before.
+//! Access-pattern prefetch: opening a file prefetches the ranges that followed it in the recorded order.
 //!
-//! It stays behind demand: it has [`PARTS`] of the parts that may be in flight, a quarter at most, and takes free room only:
-//! nothing is given up for it.
-//! Orders are written by the upkeep, outlive their dataset's cache, and are dropped, the oldest first, when there are too many.
+//! Demand reads have priority. Prefetch uses at most [`PARTS`] parts, and a quarter of those in flight, and never
+//! evicts. The background task saves the orders. They outlive the cached data, and the oldest are dropped when there
+//! are too many.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -33,7 +33,7 @@ impl Orders {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A version of a dataset is prepared; its order is what is known here, or else what was written.
+    /// Updates a dataset's order for a newly prepared version, loading it from the index if needed.
     pub(super) fn prepared(&self, uid: &str, index: &Index) -> Result<(), EngineError> {
         let known = self.all().remove(uid);
         let mut order = match known {
@@ -45,7 +45,7 @@ impl Orders {
         Ok(())
     }
 
-    /// Notes what a reader has to wait for.
+    /// Records a cache miss.
     pub(super) fn note(&self, uid: &str, path: &str, range: (u64, u64), size: u64) {
         if let Some(order) = self.all().get_mut(uid) {
             order.note(path, range.0, range.1, size);
@@ -63,12 +63,12 @@ pub(super) fn write(shared: &Shared) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// A dataset is not prepared any more: what is known of it is written already, or is lost.
+/// Drops a removed dataset's order from memory; unsaved changes are lost.
 pub(super) fn forget(shared: &Shared, uid: &str) {
     shared.orders.all().remove(uid);
 }
 
-/// A file is opened, and was `missing` or not.
+/// Starts prefetching after an open; `missing` is true for a cache miss.
 pub(super) fn opened(shared: &Arc<Shared>, uid: &str, path: &str, missing: bool) {
     if missing {
         shared.misses.fetch_add(1, Ordering::Relaxed);
@@ -77,7 +77,7 @@ pub(super) fn opened(shared: &Arc<Shared>, uid: &str, path: &str, missing: bool)
     fetch(shared, uid, next);
 }
 
-/// All of a dataset is wanted.
+/// Prefetches a dataset's whole order.
 pub(super) fn everything(shared: &Arc<Shared>, uid: &str) {
     let all = shared.orders.all().get_mut(uid).map(Order::everything).unwrap_or_default();
     fetch(shared, uid, all);
@@ -93,7 +93,7 @@ fn fetch(shared: &Arc<Shared>, uid: &str, accesses: Vec<Access>) {
         let one = |access: Access| {
             let (shared, uid) = (&shared, &uid);
             async move {
-                // Its failure is nobody's: who reads it asks again, and hears of it.
+                // A failed prefetch is harmless: a real read retries and gets the error.
                 if let Err(error) = one(shared, uid, &access).await {
                     tracing::debug!(error = &error as &dyn std::error::Error, path = access.path, "not replayed");
                 }
@@ -131,7 +131,7 @@ async fn one(shared: &Arc<Shared>, uid: &str, access: &Access) -> Result<(), Eng
     };
     let whole = [(0, u32::try_from(size.div_ceil(PART_BYTES)).unwrap_or(u32::MAX))];
     for (from, to) in if access.ranges.is_empty() { &whole } else { access.ranges.as_slice() } {
-        // Range by range, so that little of what may be in flight is taken at a time.
+        // One range at a time, to hold few permits.
         let mut at = u64::from(*from) * PART_BYTES;
         let end = (u64::from(*to) * PART_BYTES).min(size);
         while at < end {

@@ -1,13 +1,12 @@
-//! Sharing between the nodes of a cluster: ranges asked of their owners, and ranges served to those who ask.
+//! Peer-to-peer cache sharing between the nodes of a cluster.
 //!
-//! Whoever misses a range asks the node that owns it ([`Peers`] knows which), and goes to the source itself if there is
-//! none, or it does not answer in time. A node that is asked fetches from the source, never from a third, so that no
-//! request goes in circles, and keeps what it fetched, so that the source gives each range once.
+//! On a miss, a node asks the range's owner (see [`Peers`]), and falls back to the source if there is none or it times
+//! out. The owner fetches only from the source, so requests cannot loop, and caches the result, so each range is
+//! fetched once.
 //!
-//! What a node serves it compares, as it leaves, with what it was when it came: a hash for each part, kept in memory for
-//! files on their way, and for complete files taken while their digest is checked as a whole. So a cache file that was
-//! damaged is not passed on. What arrives is verified as if it had come from the source; a node whose bytes turn out not
-//! to be the version's is not asked again for a while.
+//! Before serving a part, a node checks its hash, so a corrupt cache file is not passed on. Hashes of partial files are
+//! taken on arrival; those of complete files while their digest is verified. The receiver verifies data as if it came
+//! from the source, and avoids a node that sent wrong bytes for a while.
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
@@ -41,11 +40,11 @@ pub struct SharedRange {
     pub tag: Option<String>,
     /// The first byte.
     pub offset: u64,
-    /// How many; at most [`RANGE_BYTES`].
+    /// The length; at most [`RANGE_BYTES`].
     pub length: u64,
 }
 
-/// What a node gave.
+/// Data received from a peer.
 #[derive(Debug, Clone)]
 pub struct FromPeer {
     /// The node.
@@ -63,11 +62,11 @@ pub trait Peers: Send + Sync + 'static {
     /// The range from the node that owns it; nothing if that is this node, there is none, or it did not answer in time.
     async fn read(&self, range: &SharedRange) -> Option<FromPeer>;
 
-    /// A node gave bytes that are not the version's: it is not asked again for a while.
+    /// Avoids a node for a while because it sent wrong bytes.
     fn distrust(&self, node: &str);
 }
 
-/// Hashes of the parts of complete files, by object, the oldest first to go.
+/// A FIFO cache of the part hashes of complete files, by object.
 #[derive(Default)]
 pub(super) struct Proofs {
     kept: Mutex<Kept>,
@@ -111,7 +110,7 @@ pub(super) fn hashes_of(data: &[u8]) -> impl Iterator<Item = blake3::Hash> + '_ 
     data.chunks(usize::try_from(PART_BYTES).unwrap_or(usize::MAX)).map(blake3::hash)
 }
 
-/// What a node that asks is told if it must go to the source itself.
+/// The error for corrupt cached data, which makes the peer fall back to the source.
 fn damaged(path: &RelativePath) -> EngineError {
     let source =
         std::io::Error::new(std::io::ErrorKind::InvalidData, "the cached bytes are not those that were fetched");
@@ -121,7 +120,7 @@ fn damaged(path: &RelativePath) -> EngineError {
 /// Reads a range for another node.
 pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<Bytes, EngineError> {
     let SharedRange { uid, root, path, tag, offset, length, .. } = asked;
-    // One range of the engine's at a time is in memory, from its first part's first byte.
+    // A request must start on a part boundary, and is limited to one range to bound memory.
     if length > RANGE_BYTES || !offset.is_multiple_of(PART_BYTES) {
         let source = std::io::Error::from(std::io::ErrorKind::InvalidInput);
         return Err(EngineError::Io { op: "share", file: path.to_string(), source });
@@ -159,7 +158,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
             partial.fill_from_source(offset, length).await?;
             blocking("share", move || {
                 read_checked(&file, offset, length, parts, |part| partial.hash_of(part), &path).inspect_err(|_| {
-                    // Fetched again by whoever reads next.
+                    // The next read fetches it again.
                     partial.lose(offset, length);
                 })
             })
@@ -172,8 +171,7 @@ fn first_part(offset: u64) -> usize {
     usize::try_from(offset / PART_BYTES).unwrap_or(usize::MAX)
 }
 
-/// Takes the hashes of a complete file's parts while the file is compared, as a whole, with its digest; `None` if it has
-/// another one.
+/// Computes a complete file's part hashes while verifying its digest; `None` on a mismatch.
 fn prove(shared: &Shared, object: &str, file: &File, size: u64) -> Result<Option<Arc<Vec<blake3::Hash>>>, EngineError> {
     let digest = shared.store.lock().index.digest_of(object)?;
     let io = |source| EngineError::Io { op: "share", file: object.to_owned(), source };

@@ -1,8 +1,8 @@
-//! The files of the cache: tiers with room, objects by id, and the index that says which of them are complete.
+//! Cache storage: tiers, objects and their index.
 //!
-//! Everything here blocks for moments and runs under one lock, so that room, index and files change together:
-//! a file is renamed into its place before it is recorded, and forgotten before it is removed. What a crash leaves in
-//! between is a stranger, removed when the cache opens.
+//! Operations block briefly under one lock, so that space accounting, index and files change together. A file is
+//! renamed into place before it is indexed, and unindexed before it is deleted. A crash in between leaves an orphan,
+//! which is removed at startup.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::fs;
@@ -31,49 +31,49 @@ const OBJECTS: &str = "objects";
 /// Directory of unfinished files in a tier; on the same file system, so that a rename is enough.
 const UNFINISHED: &str = "unfinished";
 
-/// Seconds to within which it is noted when a file was opened.
+/// The granularity of last-open times, in seconds.
 const OPENED_GRAIN: i64 = 30;
 /// Files that are synced together.
 const SYNCED_AT_ONCE: usize = 512;
-/// Bytes that make way at a time for an index on a full disk.
+/// Bytes deleted per attempt to make space for the index on a full disk.
 const WAY: u64 = 16 << 20;
-/// Files are not left unsynced for longer, as long as others come.
+/// The maximum interval between syncs while files keep arriving.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// How long a tier is left alone whose file system refused something.
+/// How long a tier is skipped after a file system error.
 const TIER_REST: Duration = Duration::from_secs(10);
 
 /// Tiers and index.
 pub(super) struct Store {
     tiers: Vec<Tier>,
     inner: Mutex<Inner>,
-    /// The start of the names of unfinished files: of this run of the program alone.
+    /// The name prefix of partial files, unique to this process.
     run: String,
     names: AtomicU64,
 }
 
 pub(super) struct Inner {
     pub index: Index,
-    /// How often each object is open now: such ones are not given up.
+    /// Each object's open count. Open objects are not evicted.
     open: HashMap<String, usize>,
     /// Bytes of complete objects by tier.
     used: Vec<u64>,
-    /// Bytes promised to files that are being fetched, by tier.
+    /// Bytes reserved for partial files, by tier.
     promised: Vec<u64>,
-    /// Files that were begun and that nobody has open, the longest unopened first.
+    /// Suspended downloads, least recently opened first.
     dormant: VecDeque<Dormant>,
-    /// What the file system of each tier refused, and since when.
+    /// Each tier's last file system error and its time.
     trouble: Vec<Option<(Instant, String)>>,
     /// Objects whose files may not be on the disk yet.
     unsynced: Vec<Object>,
     synced_at: Instant,
-    /// Loads that run, by number: what they want is not given up.
+    /// Running loads, by number. Their files are not evicted.
     pub loads: Vec<(u64, String, Vec<RelativePath>)>,
     pub load_number: u64,
-    /// Datasets of which something did not fit, and how much, in words.
+    /// Datasets that did not fit, each with a message.
     pub partial: HashMap<String, String>,
 }
 
-/// An object that is open.
+/// Protects an open object from eviction.
 pub(super) struct Lease {
     store: Arc<Store>,
     id: String,
@@ -95,8 +95,8 @@ fn key(tier: &Tier) -> String {
 }
 
 impl Store {
-    /// Opens the tiers and forgets what index and disk do not agree on. On a disk that is full, cached files make way for
-    /// the index.
+    /// Opens the tiers and discards entries on which index and disk disagree. On a full disk, deletes cached files to
+    /// make space for the index.
     pub(super) fn open(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
         loop {
             match Self::open_now(index, tiers.clone()) {
@@ -165,11 +165,11 @@ impl Store {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
-        // What a panicking thread left half done is a transaction that SQLite rolled back.
+        // Poisoning is harmless: SQLite rolls back the unfinished transaction.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Leaves a tier alone for a while, because of what its file system says.
+    /// Skips a tier for a while after a file system error.
     fn troubled(&self, tier: usize, op: &'static str, error: &io::Error) -> EngineError {
         let dir = key(&self.tiers[tier]);
         tracing::warn!(tier = dir, %error, "the cache cannot {op}; the tier is left alone for {TIER_REST:?}");
@@ -178,7 +178,7 @@ impl Store {
         EngineError::TierFailed { op, tier: dir, why }
     }
 
-    /// A tier that is left alone now, if there is one, as the error of what cannot be done without it.
+    /// The error of a tier that is currently skipped, if any.
     pub(super) fn trouble(&self, op: &'static str) -> Option<EngineError> {
         let inner = self.lock();
         let found = inner.trouble.iter().enumerate().find(|(_, trouble)| rests(trouble))?;
@@ -186,8 +186,8 @@ impl Store {
         Some(EngineError::TierFailed { op, tier: key(&self.tiers[tier]), why: why.clone() })
     }
 
-    /// Opens the file of an object; while the lease lives, it is not given up. `None` if the file is gone or its disk does
-    /// not give it: the object is forgotten then, and is to be fetched again.
+    /// Opens an object, which is protected from eviction while the lease lives. If its file is missing or unreadable,
+    /// removes it from the index and returns `None`.
     pub(super) fn open_object(
         self: &Arc<Self>,
         object: &Object,
@@ -198,7 +198,7 @@ impl Store {
         let tier = self.tiers.iter().position(|known| key(known) == object.tier);
         let file = match tier.map(|tier| fs::File::open(place(&self.tiers[tier], id))) {
             Some(Ok(file)) => file,
-            // Open files are the program's limit, not the disk's.
+            // Running out of file descriptors is not a disk failure.
             Some(Err(error)) if matches!(error.raw_os_error(), Some(nix::libc::EMFILE | nix::libc::ENFILE)) => {
                 return Err(failed("open", Path::new(&object.tier))(error));
             }
@@ -224,7 +224,7 @@ impl Store {
         Ok(Some((file, self.leased(&mut inner, id))))
     }
 
-    /// Keeps an object that may still be on its way from being given up.
+    /// Protects an object, complete or not, from eviction.
     pub(super) fn lease(self: &Arc<Self>, id: &str) -> Lease {
         self.leased(&mut self.lock(), id)
     }
@@ -234,7 +234,7 @@ impl Store {
         Lease { store: self.clone(), id: id.to_owned() }
     }
 
-    /// Removes files that the index has forgotten.
+    /// Deletes files that were removed from the index.
     pub(super) fn remove(&self, inner: &mut Inner, objects: &[Object]) -> Result<(), EngineError> {
         for object in objects {
             let Some(tier) = self.tiers.iter().position(|tier| key(tier) == object.tier) else { continue };
@@ -248,8 +248,8 @@ impl Store {
         Ok(())
     }
 
-    /// Syncs the files that came since the last time, if they are many or that was long ago. What a power cut takes before
-    /// is found out when the cache opens; what a tier could not write is given up.
+    /// Syncs new files once there are enough of them or enough time has passed. Files that fail to sync are discarded;
+    /// losses from a power failure are detected at startup.
     pub(super) fn sync(&self, now: bool) -> Result<(), EngineError> {
         let objects = {
             let mut inner = self.lock();
@@ -270,7 +270,7 @@ impl Store {
         inner.index.synced(&synced)
     }
 
-    /// Syncs tiers while others go on; returns those that could not be.
+    /// Syncs tiers without holding the lock, and returns those that failed.
     fn sync_tiers(&self, chosen: impl Fn(&str) -> bool) -> Vec<String> {
         let mut lost = Vec::new();
         for (number, tier) in self.tiers.iter().enumerate().filter(|(_, tier)| chosen(&key(tier))) {
@@ -282,7 +282,7 @@ impl Store {
         lost
     }
 
-    /// Use of the media by all datasets together, `begun` (bytes by tier) counted in.
+    /// Usage per medium across all datasets, including the partial files in `begun` (bytes by tier).
     pub(super) fn media(&self, begun: &[(String, u64)]) -> Vec<MediumUsage> {
         let used = self.lock().used.clone();
         self.by_medium(|tier| {
@@ -324,7 +324,7 @@ impl Drop for Lease {
     }
 }
 
-/// Whether a tier is left alone now.
+/// Whether a tier is currently skipped.
 fn rests(trouble: &Option<(Instant, String)>) -> bool {
     trouble.as_ref().is_some_and(|(since, _)| since.elapsed() < TIER_REST)
 }
@@ -334,8 +334,7 @@ fn place(tier: &Tier, id: &str) -> PathBuf {
     tier.dir.join(OBJECTS).join(id.get(..2).unwrap_or("00")).join(id)
 }
 
-/// Removes some cached files, whichever they are: what was begun, or else [`WAY`] bytes of what is complete. False if there
-/// is nothing left to remove.
+/// Frees space by deleting partial files, or else [`WAY`] bytes of arbitrary objects. Returns false if nothing is left.
 fn make_way(tiers: &[Tier]) -> bool {
     let mut removed = 0;
     for tier in tiers {
@@ -348,7 +347,7 @@ fn make_way(tiers: &[Tier]) -> bool {
                 removed += bytes;
             }
         }
-        // What was removed can be used again when the file system has noted it.
+        // Freed blocks become usable only after the file system commits the deletion.
         if let Err(error) = sync_tier(tier) {
             tracing::warn!(%error, dir = %tier.dir.display(), "a tier cannot be synced");
         }
@@ -356,7 +355,7 @@ fn make_way(tiers: &[Tier]) -> bool {
     removed > 0
 }
 
-/// Looks at files that may not have been on the disk when the machine went down, and forgets those that are not right.
+/// Verifies files that were unsynced at the last shutdown, and discards corrupt ones.
 fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError> {
     let unsynced = index.unsynced()?;
     if unsynced.is_empty() {
@@ -383,7 +382,7 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
     index.synced(&right)
 }
 
-/// Brings everything that was written to a tier onto its disk.
+/// Syncs a tier's file system.
 fn sync_tier(tier: &Tier) -> io::Result<()> {
     nix::unistd::syncfs(fs::File::open(&tier.dir)?).map_err(io::Error::from)
 }

@@ -1,4 +1,4 @@
-//! The contract, and what is the node cache's own: tiers, and what a crash leaves behind.
+//! The contract suite, and tests specific to the node cache: tiers and crash recovery.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -56,12 +56,12 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_node_cache_keeps_the_contract() {
+async fn the_node_cache_passes_the_contract_suite() {
     contract::suite(open).await;
 }
 
 #[tokio::test]
-async fn a_file_goes_to_the_first_tier_with_room() {
+async fn a_file_goes_to_the_first_tier_with_space() {
     let bed = Bed::new(open);
     bed.write("a", &[1; 60], 1);
     bed.write("b", &[2; 60], 1);
@@ -77,7 +77,7 @@ async fn a_file_goes_to_the_first_tier_with_room() {
 }
 
 #[tokio::test]
-async fn what_a_crash_leaves_behind_is_removed_and_what_is_damaged_is_fetched_again() {
+async fn crash_leftovers_are_removed_and_corrupt_files_refetched() {
     let bed = Bed::new(open);
     bed.write("a", b"12345", 1);
     bed.write("b", b"123", 1);
@@ -104,7 +104,7 @@ async fn what_a_crash_leaves_behind_is_removed_and_what_is_damaged_is_fetched_ag
 }
 
 #[tokio::test]
-async fn a_dropped_load_keeps_no_more_room_than_its_file() {
+async fn a_cancelled_load_leaks_no_reservation() {
     let bed = Bed::new(open);
     bed.write("a", &vec![1; 32 << 20], 1);
     let request = bed.request("set", bed.version(&["a"], false));
@@ -113,12 +113,12 @@ async fn a_dropped_load_keeps_no_more_room_than_its_file() {
     for _ in 0..3 {
         let _ = tokio::time::timeout(Duration::from_millis(15), engine.load(&request)).await;
     }
-    // Had two of the three kept a promise of room, this would not fit.
+    // This would not fit if two of the three had kept their reservations.
     assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_arrives_takes_its_room_once() {
+async fn a_fetched_file_counts_against_the_quota_once() {
     let names: Vec<String> = (0..40).map(|number| number.to_string()).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     for _ in 0..20 {
@@ -131,7 +131,7 @@ async fn what_arrives_takes_its_room_once() {
     }
 }
 
-/// Another node, which gives wrong bytes for as long as it is believed.
+/// A peer that serves wrong bytes until it is distrusted.
 #[derive(Default)]
 struct Liar {
     distrusted: AtomicBool,
@@ -156,8 +156,8 @@ impl Peers for Liar {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_late_to_finish_a_file_does_not_judge_the_next_attempt() {
-    // One part more than four ranges, fetched side by side: each of their holders may find itself the last.
+async fn a_late_finisher_does_not_verify_the_next_attempt() {
+    // Four ranges and one part, fetched concurrently, so that any fetch can be the last.
     let contents: Vec<u8> = (0..33 << 20 >> 4).flat_map(|number: u64| u128::from(number).to_le_bytes()).collect();
     for _ in 0..20 {
         let bed = Bed::new(open);
@@ -171,7 +171,7 @@ async fn whoever_is_late_to_finish_a_file_does_not_judge_the_next_attempt() {
 }
 
 #[tokio::test]
-async fn a_file_that_did_not_reach_the_disk_is_found_out_by_its_digest() {
+async fn a_corrupt_unsynced_file_is_detected_by_its_digest() {
     let bed = Bed::new(open);
     bed.write("a", b"12345", 1);
     bed.write("b", b"67890", 1);
@@ -179,7 +179,7 @@ async fn a_file_that_did_not_reach_the_disk_is_found_out_by_its_digest() {
     let engine = bed.engine(1000);
     engine.prepare(&request).await.unwrap();
     engine.load(&request).await.unwrap();
-    // No end in order: as the machine leaves it when its power goes.
+    // No clean shutdown, as in a power failure.
     drop(engine);
     let kept = files_below(&bed.engine_directory().join("SSD/objects"));
     fs::write(&kept[0], [0; 5]).unwrap();
@@ -191,12 +191,12 @@ async fn a_file_that_did_not_reach_the_disk_is_found_out_by_its_digest() {
     assert_ne!(fs::read(&kept[0]).unwrap(), [0; 5]);
 }
 
-/// Ends what an engine does by itself from time to time: these tests do it when they say so.
+/// Stops the background task, so that tests can run its steps explicitly.
 fn without_upkeep(engine: &NodeCache) {
     engine.shared.upkeep.0.lock().unwrap().take().unwrap().abort();
 }
 
-/// An engine with a file of eight parts, three of which were read and noted, and two more that were read and not.
+/// Sets up a file of eight parts: three fetched and checkpointed, and two more only fetched.
 async fn begun(bed: &Bed, engine: &NodeCache, contents: &[u8], digested: bool) -> CacheRequest {
     bed.write("large", contents, 1);
     let request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&["large"], digested)) };
@@ -212,14 +212,14 @@ async fn begun(bed: &Bed, engine: &NodeCache, contents: &[u8], digested: bool) -
 }
 
 #[tokio::test]
-async fn a_power_cut_costs_what_was_not_noted_and_never_a_wrong_byte() {
+async fn a_power_failure_loses_only_parts_without_a_checkpoint() {
     for digested in [false, true] {
         let bed = Bed::new(open);
         let contents: Vec<u8> = (0..8_u8 << 4).flat_map(|number| vec![number + 1; 1 << 16]).collect();
         let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
         let request = begun(&bed, &engine, &contents, digested).await;
         drop(engine);
-        // What no sync has covered is not on the disk.
+        // Simulate the loss of unsynced data.
         let left = files_below(&bed.engine_directory().join("SSD/unfinished"));
         assert_eq!(left.len(), 1);
         let file = fs::File::options().write(true).open(&left[0]).unwrap();
@@ -239,12 +239,12 @@ async fn a_power_cut_costs_what_was_not_noted_and_never_a_wrong_byte() {
 }
 
 #[tokio::test]
-async fn what_was_begun_of_another_version_at_the_source_is_not_gone_on_with() {
+async fn a_download_of_another_source_version_is_not_resumed() {
     let bed = Bed::new(open);
     let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
     let request = begun(&bed, &engine, &[1; 8 << 20], false).await;
     drop(engine);
-    // The same size and time; only its tag tells.
+    // Same size and time; only the version tag differs.
     bed.remove("large");
     bed.write("large", &[2; 8 << 20], 1);
 
@@ -259,7 +259,7 @@ async fn what_was_begun_of_another_version_at_the_source_is_not_gone_on_with() {
 }
 
 #[tokio::test]
-async fn a_tier_above_its_high_mark_is_swept_down_to_its_low_one() {
+async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     let bed = Bed::new(open);
     let names: Vec<String> = (10..29).map(|number| number.to_string()).collect();
     for name in &names {
@@ -301,9 +301,9 @@ async fn a_tier_above_its_high_mark_is_swept_down_to_its_low_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_second_cold_reader_of_the_same_order_waits_for_fewer_files() {
+async fn repeating_an_access_order_causes_fewer_misses() {
     let bed = Bed::new(open);
-    // An order that no listing gives.
+    // An order that differs from the listing order.
     let names: Vec<String> = (0..150).map(|number| format!("{:03}", number * 67 % 150)).collect();
     for name in &names {
         bed.write(name, name.repeat(20_000).as_bytes(), 1);
@@ -323,14 +323,14 @@ async fn the_second_cold_reader_of_the_same_order_waits_for_fewer_files() {
         }
         misses.push(engine.misses() - before);
         engine.evict("uid-set").await.unwrap();
-        // A file that was on its way is gone when whoever brings it lets go of it.
+        // A partial file is deleted once its fetch releases it.
         let gone = async {
             while engine.usage().await.unwrap()[0].media[0].cached_bytes > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(20), gone).await.unwrap_or_else(|_| panic!("round {round}"));
-        // It outlives the cache and the program.
+        // The order survives eviction and restarts.
         engine.stop().await;
         drop(engine);
         engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
@@ -340,7 +340,7 @@ async fn the_second_cold_reader_of_the_same_order_waits_for_fewer_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cached_files_make_way_for_the_index_on_a_full_disk() {
+async fn cached_files_are_deleted_to_fit_the_index_on_a_full_disk() {
     let bed = Bed::new(open);
     let names: Vec<String> = (0..8).map(|number| number.to_string()).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -367,7 +367,7 @@ async fn cached_files_make_way_for_the_index_on_a_full_disk() {
     drop((file, engine, unmount));
 }
 
-/// Takes a disk away, whatever is still open on it.
+/// Unmounts a file system on drop, even if files are open.
 struct Unmount(PathBuf);
 
 impl Drop for Unmount {

@@ -1,9 +1,9 @@
-//! Files without room: read from their source, ahead of who reads on.
+//! Uncached reads with readahead, for files that do not fit in the cache.
 //!
-//! A reader who goes on in a file is served from pieces of [`PIECE`] in memory: those that he is in, and [`AHEAD`] behind them. A
-//! piece goes when all of it was read, or when there are [`PIECES`] of the file, 32 MiB. All files together have as many as
-//! [`super::InFlight`] says; who finds none left, jumps, or comes late to a piece that is gone, has each read go to the source
-//! as it is. So no piece is fetched twice, in whatever order the kernel's reads arrive, until the reader jumps.
+//! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next [`AHEAD`]. A
+//! piece is dropped once fully read, or when the file has [`PIECES`] of them (32 MiB). [`super::InFlight`] limits the
+//! total. A read goes directly to the source if no buffer is free, after a seek, or if its piece was already dropped.
+//! Between seeks no piece is fetched twice, however the kernel orders its reads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,16 +18,16 @@ use crate::engine::{EngineError, Through};
 
 /// Bytes of a piece.
 pub(super) const PIECE: u64 = 4 << 20;
-/// Pieces that are fetched behind the one that is read.
+/// The number of pieces to read ahead.
 const AHEAD: u64 = 3;
-/// Pieces of one file.
+/// The maximum number of pieces per file.
 const PIECES: usize = 8;
-/// A jump that still counts as reading on: the kernel keeps up to 64 reads of 1 MiB under way, in any order.
+/// The largest jump that counts as sequential: the kernel has up to 64 reads of 1 MiB in flight, in any order.
 const NEAR: u64 = 64 << 20;
-/// Reads in a row until it is read ahead.
+/// Sequential reads needed to start readahead.
 const ROW: u64 = 2;
 
-/// A file that has no room in the cache.
+/// A file that is read without caching.
 pub(super) struct Direct {
     inner: Arc<Inner>,
     window: Mutex<Window>,
@@ -40,19 +40,19 @@ struct Inner {
     origin: Box<Origin>,
 }
 
-/// The part of a file that is in memory for its reader.
+/// A file's readahead window.
 #[derive(Default)]
 struct Window {
     kept: Vec<Arc<Piece>>,
-    /// The first piece that was not begun yet.
+    /// The first piece that has not been started.
     next: u64,
 }
 
-/// A piece, fetched once however many want it.
+/// A readahead buffer; concurrent readers share one fetch.
 struct Piece {
     number: u64,
     contents: OnceCell<Bytes>,
-    /// Bytes that readers have had.
+    /// Bytes served to readers.
     served: AtomicU64,
     _room: OwnedSemaphorePermit,
 }
@@ -83,7 +83,7 @@ impl Direct {
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the reader goes on where he was, now that he reads up to `end`.
+    /// Records a read up to `end`, and returns whether the access is sequential.
     fn reads_on(&self, offset: u64, end: u64) -> bool {
         let expected = self.expected.swap(end, Ordering::Relaxed);
         let on = offset <= expected.saturating_add(NEAR) && offset.saturating_add(NEAR) >= expected;
@@ -95,7 +95,8 @@ impl Direct {
         self.row.fetch_add(1, Ordering::Relaxed) + 1 >= ROW
     }
 
-    /// The piece that holds an offset, with those behind it begun; `None` if there is no room for it, or no more.
+    /// Returns the piece containing `offset` and starts readahead; `None` if no buffer is free or the piece was
+    /// dropped.
     fn piece_at(&self, offset: u64) -> Option<Arc<Piece>> {
         let number = offset / PIECE;
         let last = (self.inner.origin.file.bytes - 1) / PIECE;
@@ -106,7 +107,7 @@ impl Direct {
             }
             let inner = self.inner.clone();
             tokio::spawn(async move {
-                // Its failure is nobody's: who reads it asks again, and hears of it.
+                // A failed readahead is harmless: a real read retries and gets the error.
                 if let Err(error) = inner.piece(&piece).await {
                     tracing::debug!(error = &error as &dyn std::error::Error, "not read ahead");
                 }
@@ -117,8 +118,7 @@ impl Direct {
 }
 
 impl Window {
-    /// Makes place for the pieces that a reader of piece `number` wants and that were never begun, up to the file's `last` one.
-    /// Returns them.
+    /// Allocates and returns the unstarted pieces that a reader of piece `number` needs, up to the file's `last` one.
     fn begin(&mut self, number: u64, last: u64, room: &Arc<Semaphore>) -> Vec<Arc<Piece>> {
         let mut begun = Vec::new();
         for wanted in self.next.max(number)..=last.min(number + AHEAD) {
@@ -138,7 +138,7 @@ impl Window {
         begun
     }
 
-    /// Notes that a reader had so many more of a piece's `whole` bytes.
+    /// Records that `bytes` more of a piece of size `whole` were served.
     fn served(&mut self, piece: &Piece, bytes: u64, whole: u64) {
         if piece.served.fetch_add(bytes, Ordering::Relaxed) + bytes >= whole {
             self.kept.retain(|kept| kept.number != piece.number);
@@ -173,8 +173,8 @@ impl Through for Direct {
 }
 
 impl Shared {
-    /// Waits until so many more bytes may be in memory. Bytes count by parts, so that many small files are on their way at a
-    /// time, or a few large ranges.
+    /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large
+    /// ranges at once.
     pub(super) async fn turn(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
         let parts = u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX).clamp(1, self.parts);
         self.ranges.clone().acquire_many_owned(parts).await.map_err(|_| EngineError::Stopped { op: "read" })
@@ -190,8 +190,7 @@ mod tests {
     const READ: u64 = 1 << 20;
     const READS: u64 = PIECE / READ;
 
-    /// Reads a file of so many pieces with `under_way` reads at a time, which arrive in the order that `picks` tells. Returns the
-    /// bytes that were fetched.
+    /// Simulates reading a file with `under_way` concurrent reads, ordered by `picks`. Returns the bytes fetched.
     fn fetched(pieces: u64, under_way: usize, picks: &[prop::sample::Index]) -> u64 {
         let (mut window, room) = (Window::default(), Arc::new(Semaphore::new(PIECES)));
         let mut reads = 0..pieces * READS;
@@ -211,7 +210,7 @@ mod tests {
     }
 
     proptest! {
-        /// What a reader comes late for is read by itself, never with its whole piece.
+        /// A late read fetches only its own range, never its whole piece again.
         #[test]
         fn no_order_of_reads_fetches_a_file_twice(
             under_way in 1_usize..=64,

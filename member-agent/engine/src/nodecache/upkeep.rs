@@ -1,8 +1,7 @@
-//! What is done behind the readers' backs: parts of unfinished files are noted once they are on the disk, orders of reading are
-//! written, and tiers that are above their high mark are swept.
+//! Background maintenance: checkpoints partial files, saves access orders and evicts tiers above their high watermark.
 //!
-//! Order of a note: what is there is read first, then the tier is synced, then the index is written, and only as long as nothing
-//! has made it wrong meanwhile. A part that comes between the first two is noted the next time.
+//! A checkpoint first captures the present parts, then syncs the tier, then writes the index unless it was invalidated
+//! meanwhile. Parts that arrive after the capture go into the next checkpoint.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,14 +13,14 @@ use super::store::Inner;
 use super::{Shared, blocking};
 use crate::engine::EngineError;
 
-/// How often it is looked whether there is anything to do. A crash costs what was fetched since the last time.
+/// The maintenance interval. A crash loses the parts fetched since the last run.
 const EVERY: Duration = Duration::from_secs(2);
 
 /// The task.
 #[derive(Default)]
 pub(super) struct Upkeep(pub(super) Mutex<Option<JoinHandle<()>>>);
 
-/// Begins it, once.
+/// Starts the task, if it has not been started.
 pub(super) fn begin(shared: &Arc<Shared>) {
     let mut task = shared.upkeep.0.lock().unwrap_or_else(PoisonError::into_inner);
     if task.is_some() {
@@ -43,7 +42,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
     }));
 }
 
-/// Waits until it has ended; it was told to.
+/// Waits for the cancelled task to end.
 pub(super) async fn end(shared: &Shared) {
     let task = shared.upkeep.0.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some(task) = task
@@ -59,7 +58,7 @@ fn round(shared: &Shared) -> Result<(), EngineError> {
     shared.store.sweep()
 }
 
-/// Notes which parts of unfinished files are there.
+/// Checkpoints partial files.
 pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
     let open = shared.partials.unnoted();
     let resting = shared.store.lock().dormant_unnoted();
@@ -82,19 +81,19 @@ pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
         good.extend(resting.iter().filter(|file| synced(file) && inner.rests_as(file)));
         inner.index.note_unfinished(&good)?;
     }
-    // What was open only here by now is put to rest, which takes the lock.
+    // Dropping a download's last reference suspends it, which takes the lock.
     drop(open);
     Ok(())
 }
 
-/// What is there of files that are no objects: object, tier and bytes.
+/// The object, tier and fetched bytes of each partial file.
 pub(super) fn begun(
     inner: &Inner,
     open: Vec<(String, String, u64)>,
 ) -> Result<Vec<(String, String, u64)>, EngineError> {
     let mut begun = Vec::new();
     for file in open {
-        // It may have become one meanwhile.
+        // It may have completed meanwhile.
         if inner.index.tier_of(&file.0)?.is_none() {
             begun.push(file);
         }
@@ -103,7 +102,7 @@ pub(super) fn begun(
     Ok(begun)
 }
 
-/// What is held of a dataset, files that are not complete counted in: true to within a part.
+/// A dataset's cached totals, including partial files, accurate to one part.
 pub(super) fn held(inner: &Inner, uid: &str, open: Vec<(String, String, u64)>) -> Result<Option<Held>, EngineError> {
     let Some(mut held) = inner.index.held(uid)? else { return Ok(None) };
     for (object, tier, bytes) in begun(inner, open)? {

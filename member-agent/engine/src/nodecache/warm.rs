@@ -1,7 +1,7 @@
-//! Loads on request: files of the prepared version that are wanted now, whoever wants them later.
+//! Explicit prefetch (loads) of files in the prepared version.
 //!
-//! What a load has brought is held as if it had been opened: it may be given up for room later, but not for as long as the load
-//! runs. Placed files stay placed. A load that begins again goes on: what is there is not fetched again.
+//! Loaded files are protected from eviction while the load runs, and then treated like opened files. Placed files stay
+//! protected. A restarted load skips what is already cached.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -21,10 +21,10 @@ use crate::engine::{EngineError, WarmRequest, Warmed};
 
 /// Files that are looked up at a time.
 const BATCH: u32 = 256;
-/// How often it is told how far a load is.
+/// The interval between progress reports.
 const TELL_EVERY: Duration = Duration::from_millis(500);
 
-/// Keeps what a load wants from being given up.
+/// Protects a load's files from eviction.
 struct Guard {
     shared: Arc<Shared>,
     number: u64,
@@ -42,9 +42,9 @@ struct Run {
     dataset: String,
     of: Of,
     mounts: Arc<Vec<OpenMount>>,
-    /// Room in the page cache, if files are to be there too.
+    /// The page cache budget, if the load warms the page cache.
     budget: Option<Budget>,
-    /// Files on their way: what is there of them counts.
+    /// Active downloads, whose fetched parts count as progress.
     on_their_way: Mutex<Vec<Weak<Partial>>>,
 }
 
@@ -136,7 +136,7 @@ pub(super) async fn warm(
                 done.page_cache_left_out += left_out;
             }
             Ok(Ended::NoRoom { path }) => without_room.push((path, bytes)),
-            // The other files would meet the same; whoever called comes back.
+            // The other files would fail the same way; the caller retries.
             Err(error) if error.is_transient() => return Err(error),
             Err(error) => {
                 first_fault.get_or_insert(error);
@@ -191,7 +191,7 @@ impl Run {
         }
         let (shared, budget) = (self.shared.clone(), self.budget.clone());
         blocking("load", move || {
-            // Opening it says that it was wanted now, too.
+            // Opening it also updates its last open time.
             let opened = shared.store.open_object(&object, 0)?;
             let (Some(budget), Some((file, _lease))) = (budget, opened) else {
                 return Ok(Ended::There { in_memory: 0, left_out: 0 });

@@ -1,24 +1,23 @@
-//! Whether there is an order of the operations, each somewhere between its call and its answer, in which one register
-//! gives these answers.
+//! A linearizability checker for one register.
 //!
-//! The search of Wing and Gong (1993) with Lowe's memory of what was tried (2017): calls and answers lie in a list by time;
-//! a call before the first answer may be next; when none of them fits, the attempt ends. Which operations have had a turn,
-//! and the value, are remembered, so that no situation is searched twice.
+//! This is the search of Wing and Gong (1993) with Lowe's memoization (2017). Calls and responses form a list in time
+//! order. Any call before the first response can be linearized next; if none fits, the search backtracks. Visited
+//! states (the set of linearized operations and the value) are cached.
 //!
-//! What keeps it short: an operation that fits and leaves the value as it is has its turn at once, for it can only be in the
-//! way later; the others are tried in the order of their revisions, those that nobody saw last, for most of them never
-//! happened. That is an order to try, and proves nothing.
+//! Two heuristics keep it fast. An operation that fits without changing the value is linearized at once. The others are
+//! tried in revision order, with unobserved ones last, since most of those never happened. The order affects only
+//! speed.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{Kind, Operation};
 
-/// Why there is no such order.
+/// Why the history is not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Impossible {
-    /// How many operations fit at most.
+    /// The length of the longest valid prefix.
     pub fitting: usize,
-    /// The operation that could not be answered as it was, whatever came before.
+    /// The operation whose result no order explains.
     pub stuck: Operation,
 }
 
@@ -63,8 +62,8 @@ impl Events {
         events
     }
 
-    /// What may be next when the register has this value, in the order to try, each with the value after it; and who is
-    /// answered first of those that had no turn.
+    /// The operations that can come next at this value, in the order to try and with their resulting values; and the
+    /// pending operation with the earliest response.
     fn candidates(&self, operations: &[Operation], value: u64) -> (Vec<(usize, u64)>, Option<usize>) {
         let (mut fitting, mut look, mut at) = (Vec::new(), None, self.next[0]);
         while at != END {
@@ -92,7 +91,7 @@ impl Events {
         self.nodes[number].into_iter().filter(|node| *node != END).for_each(|node| self.take_out(node));
     }
 
-    /// Puts the one back that was taken last.
+    /// Reinserts the most recently removed operation.
     fn give_back(&mut self, number: usize) {
         self.nodes[number].into_iter().rev().filter(|node| *node != END).for_each(|node| self.put_back(node));
     }
@@ -105,7 +104,7 @@ impl Events {
         }
     }
 
-    /// What was taken out last is put back first.
+    /// Reinserts a node; must be called in reverse order of removal.
     fn put_back(&mut self, node: usize) {
         let (before, next) = (self.before[node], self.next[node]);
         self.next[before] = node;
@@ -115,7 +114,7 @@ impl Events {
     }
 }
 
-/// The value after an operation; `None` if a register with this value does not answer so.
+/// The value after an operation; `None` if its result is impossible at this value.
 fn step(value: u64, kind: Kind) -> Option<u64> {
     match kind {
         Kind::Write { value } => Some(value),
@@ -127,12 +126,12 @@ fn step(value: u64, kind: Kind) -> Option<u64> {
     }
 }
 
-/// Whether an operation can only have told what the value was.
+/// Whether an operation only observes the value.
 fn is_look(kind: Kind) -> bool {
     matches!(kind, Kind::Read { .. } | Kind::Swap { done: Some(false), .. })
 }
 
-/// The order to try: the revision, whoever told it; what nobody saw comes last.
+/// The search order: by revision, with unobserved operations last.
 fn order(operations: &[Operation]) -> Vec<u64> {
     let value = |kind| match kind {
         Kind::Read { value } | Kind::Write { value } | Kind::Swap { value, .. } => value,
@@ -142,21 +141,21 @@ fn order(operations: &[Operation]) -> Vec<u64> {
     operations.iter().map(|one| known.get(&value(one.kind)).copied().unwrap_or(u64::MAX)).collect()
 }
 
-/// A moment of the search.
+/// A frame of the search stack.
 struct Moment {
     /// What may be next, with the value after it, and how many of them were tried.
     candidates: Vec<(usize, u64)>,
     tried: usize,
-    /// Who is answered first: he must have his turn now.
+    /// The pending operation with the earliest response.
     first: Option<usize>,
-    /// Whose turn led here.
+    /// The operation that led to this frame.
     came_by: usize,
 }
 
-/// Looks for an order. `initial` is the value before all of them.
+/// Checks that the history is linearizable, starting from `initial`.
 ///
 /// # Errors
-/// With the operation at which every order ends.
+/// With the operation at which every order fails.
 pub fn check(operations: &[Operation], initial: u64) -> Result<(), Impossible> {
     let mut events = Events::new(operations);
     let mut had_turn = vec![0_u64; operations.len().div_ceil(64)];

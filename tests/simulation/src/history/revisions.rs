@@ -1,15 +1,15 @@
-//! Whether the order that the hub claims, its revisions, is one that clients can have seen.
+//! Checks that the hub's revision order is consistent with what clients observed.
 
 use std::collections::BTreeMap;
 
 use super::{Kind, Operation};
 
-/// Every answer with a revision against the clock and the others.
+/// Checks all returned revisions against real time and each other.
 ///
 /// # Errors
 /// Names the two operations that contradict each other.
 pub fn check(operations: &[Operation]) -> Result<(), String> {
-    // What each revision is, by those who wrote it and those who read it.
+    // The value at each revision, according to writers and readers.
     let mut known: BTreeMap<u64, (u64, Option<&Operation>)> = BTreeMap::new();
     for operation in operations {
         let Some(revision) = operation.revision else { continue };
@@ -47,7 +47,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
             return Err(format!("refused, though nobody was in its way: {refused}"));
         }
     }
-    // Who is answered before another one is called has no later revision, and an earlier one if the other writes.
+    // If A returns before B is called, A's revision is at most B's, and lower if B writes.
     let mut by_answer: Vec<&Operation> = operations.iter().filter(|one| one.answered.is_some()).collect();
     by_answer.retain(|one| one.revision.is_some());
     by_answer.sort_by_key(|one| one.answered);

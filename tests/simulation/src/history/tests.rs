@@ -1,4 +1,4 @@
-//! The judges, judged: by histories that are wrong, and by ones that a register really gave.
+//! Tests the history checkers with invalid and valid histories.
 
 use proptest::prelude::*;
 
@@ -63,7 +63,7 @@ fn two_swaps_of_one_value_are_found() {
 }
 
 #[test]
-fn what_was_never_answered_may_have_happened_at_any_time_or_not() {
+fn an_unanswered_write_may_apply_at_any_time_or_never() {
     let lost = open(0, write(1), 0);
     assert!(fits(&[lost, at(1, read(0), 50, 60)]));
     assert!(fits(&[lost, at(1, read(0), 50, 60), at(1, read(1), 70, 80)]));
@@ -105,7 +105,7 @@ fn revisions_that_contradict_the_clock_or_each_other_are_found() {
 }
 
 #[test]
-fn a_watch_that_skips_repeats_turns_round_or_makes_up_is_found() {
+fn skipped_repeated_reordered_and_invented_watch_events_are_found() {
     let writes: Vec<_> = (1..=4).map(|n| revised(at(0, write(n), n * 10, n * 10 + 5), 100 + n)).collect();
     let told = |revision: u64| Told { revision, value: revision - 100 };
     let all = [told(101), told(102), told(103), told(104)];
@@ -119,7 +119,7 @@ fn a_watch_that_skips_repeats_turns_round_or_makes_up_is_found() {
     assert!(watches::check(&writes, 100, &[Told { revision: 101, value: 9 }]).is_err());
 }
 
-/// Every order of a few operations, tried one by one.
+/// A brute-force checker that tries every order.
 fn fits_by_trying(operations: &[Operation]) -> bool {
     fn go(left: &[Operation], value: u64) -> bool {
         if left.iter().all(|one| one.answered.is_none()) {
@@ -144,7 +144,7 @@ fn fits_by_trying(operations: &[Operation]) -> bool {
 }
 
 prop_compose! {
-    /// Anything: most such histories are wrong.
+    /// An arbitrary operation; most histories of these are invalid.
     fn operation()(kind in 0..4, value in 0..4_u64, expected in 0..4_u64, done: bool, called in 0..12_u64,
                    length in 0..8_u64, lost in prop::bool::weighted(0.2)) -> Operation {
         let kind = match kind {
@@ -158,8 +158,7 @@ prop_compose! {
     }
 }
 
-/// A register, asked by so many clients in turns that `choices` say; each operation takes effect at some time between its
-/// call and its answer.
+/// Generates a valid history from `choices`: each operation takes effect between its call and its response.
 fn really(choices: &[(u8, u8, u64, u64)]) -> Vec<Operation> {
     let (mut register, mut now, mut next) = (INITIAL, 0, 1);
     let mut operations = Vec::new();
@@ -185,12 +184,12 @@ fn really(choices: &[(u8, u8, u64, u64)]) -> Vec<Operation> {
 
 proptest! {
     #[test]
-    fn the_search_finds_what_trying_every_order_finds(operations in prop::collection::vec(operation(), 0..7)) {
+    fn the_search_agrees_with_brute_force(operations in prop::collection::vec(operation(), 0..7)) {
         prop_assert_eq!(fits(&operations), fits_by_trying(&operations));
     }
 
     #[test]
-    fn what_a_register_answered_is_never_refused(choices in prop::collection::vec(any::<(u8, u8, u64, u64)>(), 0..150)) {
+    fn valid_histories_are_accepted(choices in prop::collection::vec(any::<(u8, u8, u64, u64)>(), 0..150)) {
         prop_assert_eq!(linear::check(&really(&choices), INITIAL), Ok(()));
     }
 

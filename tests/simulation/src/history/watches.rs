@@ -1,18 +1,18 @@
-//! Whether a watcher was told what happened: in order, once, and all of it.
+//! Checks that a watcher received every event, once and in order.
 
 use super::Operation;
 
-/// A change, as a watcher was told of it.
+/// An event that a watcher received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Told {
     pub revision: u64,
     pub value: u64,
 }
 
-/// What was told of one register since the revision `from`, and up to the last one told, against what was acknowledged.
+/// Compares one register's events, from revision `from` to the last one received, with the acknowledged writes.
 ///
 /// # Errors
-/// Names what was told twice, in the wrong order, not at all, or differently.
+/// Names the event that was duplicated, reordered, missing or wrong.
 pub fn check(operations: &[Operation], from: u64, told: &[Told]) -> Result<(), String> {
     for pair in told.windows(2) {
         if pair[1].revision <= pair[0].revision {

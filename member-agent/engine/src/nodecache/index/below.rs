@@ -7,7 +7,7 @@ use rusqlite::{OptionalExtension as _, params_from_iter};
 use super::{Index, Missing, failed, missing_of, number};
 use crate::engine::EngineError;
 
-/// The condition that a path is one of those, or below one, with its values; parameters begin behind `first`.
+/// An SQL condition, with its values, that matches paths at or below `paths`. Parameters are numbered after `first`.
 fn below(paths: &[RelativePath], first: usize) -> (String, Vec<Value>) {
     if paths.iter().any(|path| path.as_str().is_empty()) || paths.is_empty() {
         return ("TRUE".to_owned(), Vec::new());

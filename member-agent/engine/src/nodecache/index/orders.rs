@@ -1,15 +1,15 @@
-//! The order in which datasets were read first, as text.
+//! Stores each dataset's access order, as text.
 
 use rusqlite::{OptionalExtension as _, params};
 
 use super::{Index, failed};
 use crate::engine::EngineError;
 
-/// So many are kept; a large one has some 500 KiB.
+/// The maximum number of stored orders; a large one is about 500 KiB.
 const ORDERS: i64 = 256;
 
 impl Index {
-    /// What was kept of a dataset.
+    /// A dataset's stored access order.
     pub(in super::super) fn order(&self, uid: &str) -> Result<Option<String>, EngineError> {
         let found = self.connection.query_row("SELECT body FROM orders WHERE uid = ?1", [uid], |row| row.get(0));
         found.optional().map_err(failed("look up order"))
@@ -25,7 +25,7 @@ impl Index {
         find().map_err(failed("look up file"))
     }
 
-    /// Keeps an order; the ones that changed the longest ago go if there are too many.
+    /// Stores an order, and drops the least recently updated ones beyond the limit.
     pub(in super::super) fn keep_order(&self, uid: &str, body: &str) -> Result<(), EngineError> {
         let keep = || {
             self.connection.execute("INSERT OR REPLACE INTO orders(uid, body) VALUES(?1, ?2)", params![uid, body])?;

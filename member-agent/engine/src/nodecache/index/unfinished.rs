@@ -1,8 +1,8 @@
-//! Which parts of files that are not complete are known to be on the disk.
+//! Checkpoints of partial files: which parts are known to be on disk.
 //!
-//! A row may lag behind its file, and is lost without harm: what it does not tell is fetched again. It never runs ahead:
-//! it is written after a sync of the tier that covered what it tells. A file's name is never given again, so that a row that a
-//! power cut brings back finds no file; what was there and was wrong is forgotten for good before it is fetched anew.
+//! A row may lag behind its file or be lost; the missing parts are then fetched again. It is never ahead, because it is
+//! written after a sync of the tier. File names are never reused, so a row restored by a power failure finds no file.
+//! The row of a corrupt file is durably deleted before the file is fetched again.
 
 use rusqlite::params;
 
@@ -20,7 +20,7 @@ pub(in super::super) struct Unfinished {
     pub file: String,
     /// Bytes of the complete file.
     pub bytes: u64,
-    /// The version at the source that its parts are of, if the file has no digest.
+    /// The source version of its parts, if the file has no digest.
     pub tag: Option<String>,
     /// One bit for each part, the lowest of each byte first.
     pub parts: Vec<u8>,
@@ -41,7 +41,7 @@ impl Unfinished {
 }
 
 impl Index {
-    /// What was noted.
+    /// All checkpoints.
     pub(in super::super) fn unfinished(&self) -> Result<Vec<Unfinished>, EngineError> {
         let read = || {
             let mut statement =
@@ -61,7 +61,7 @@ impl Index {
         read().map_err(failed("list unfinished files"))
     }
 
-    /// Notes what is on the disk.
+    /// Writes checkpoints for parts that have been synced.
     pub(in super::super) fn note_unfinished(&mut self, files: &[&Unfinished]) -> Result<(), EngineError> {
         let mut note = || {
             let transaction = self.connection.transaction()?;
@@ -87,7 +87,7 @@ impl Index {
         forgotten.map(drop).map_err(failed("forget unfinished file"))
     }
 
-    /// Forgets what was noted of a file whose contents were wrong, so that no power cut brings it back.
+    /// Durably deletes the checkpoint of a corrupt file.
     pub(in super::super) fn disown_unfinished(&mut self, object: &str) -> Result<(), EngineError> {
         let disown = |connection: &mut rusqlite::Connection| {
             connection.execute("DELETE FROM unfinished WHERE object = ?1", [object]).map(drop)
@@ -102,7 +102,7 @@ impl Index {
         found.map_err(failed("look up uses"))
     }
 
-    /// How many paths of a dataset are the object.
+    /// How many of a dataset's paths use the object.
     pub(in super::super) fn uses_of(&self, uid: &str, object: &str) -> Result<u64, EngineError> {
         let counted = self.connection.query_row(
             "SELECT COUNT(*) FROM uses WHERE object = ?1 AND uid = ?2",

@@ -1,6 +1,6 @@
-//! Files that were begun and that nobody has open: they keep their room, and who opens them goes on where they are.
+//! Suspended downloads: partial files that are not open. They keep their reservation, and the next open resumes them.
 //!
-//! Some are of an earlier run of the program: what the index says of them was on the disk before it was noted.
+//! They can predate a restart, because parts are synced before they are checkpointed.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -13,19 +13,19 @@ use crate::nodecache::Tier;
 use crate::nodecache::index::{Index, Unfinished};
 use crate::nodecache::partial::Provenance;
 
-/// So many are kept.
+/// The maximum number of suspended downloads.
 const DORMANT: usize = 64;
 
-/// One of them.
+/// A suspended download.
 pub(super) struct Dormant {
     pub file: Unfinished,
     pub from: Provenance,
     pub tier: usize,
-    /// The index says all that is there.
+    /// Whether its checkpoint is up to date.
     pub noted: bool,
 }
 
-/// What an earlier run has left, as far as there is room for it; the rest is forgotten.
+/// Recovers the previous run's partial files that fit, and discards the rest.
 pub(super) fn found(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDeque<Dormant>, EngineError> {
     let mut found = VecDeque::new();
     let mut taken = used.to_vec();
@@ -49,7 +49,7 @@ pub(super) fn found(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDe
 }
 
 impl Inner {
-    /// Puts a file to rest; it keeps its room.
+    /// Suspends a download, keeping its reservation.
     pub(super) fn put_to_rest(&mut self, store: &Store, file: Unfinished, from: Provenance, tier: usize) {
         self.wake_and_discard(store, &file.object);
         self.dormant.push_back(Dormant { file, from, tier, noted: false });
@@ -58,26 +58,26 @@ impl Inner {
         }
     }
 
-    /// Gives up the one that was put to rest first; false if there is none.
+    /// Discards the oldest suspended download. Returns false if there is none.
     pub(super) fn discard_oldest(&mut self, store: &Store) -> bool {
         let Some(dormant) = self.dormant.pop_front() else { return false };
         self.discard(store, &dormant);
         true
     }
 
-    /// Gives up what was begun of an object.
+    /// Discards an object's suspended download.
     pub(super) fn wake_and_discard(&mut self, store: &Store, object: &str) {
         if let Some(dormant) = self.wake(object) {
             self.discard(store, &dormant);
         }
     }
 
-    /// Gives up what no dataset has in its version any more.
+    /// Discards suspended downloads that no dataset refers to.
     pub(in crate::nodecache) fn discard_unused(&mut self, store: &Store) -> Result<(), EngineError> {
         self.discard_unless(store, |index, object| index.is_used(object))
     }
 
-    /// Gives up what was begun of a dataset's files.
+    /// Discards a dataset's suspended downloads.
     pub(super) fn discard_begun(&mut self, store: &Store, uid: &str) -> Result<(), EngineError> {
         self.discard_unless(store, |index, object| Ok(index.uses_of(uid, object)? == 0))
     }
@@ -108,7 +108,7 @@ impl Inner {
         self.remove_unfinished(store, *tier, &file.object, &file.file, true);
     }
 
-    /// Removes an unfinished file. One that cannot be removed now is a stranger when the cache opens again.
+    /// Deletes a partial file. If that fails, it is removed as an orphan at the next start.
     pub(super) fn remove_unfinished(&mut self, store: &Store, tier: usize, object: &str, name: &str, noted: bool) {
         if noted && let Err(error) = self.index.forget_unfinished(object, name) {
             tracing::warn!(error = &error as &dyn std::error::Error, "an unfinished file is not forgotten");
@@ -121,7 +121,7 @@ impl Inner {
         }
     }
 
-    /// What is there of files that nobody has open: object, tier and bytes.
+    /// The object, tier and fetched bytes of each suspended download.
     pub(in crate::nodecache) fn dormant_bytes(&self) -> Vec<(String, String, u64)> {
         let of = |dormant: &Dormant| {
             let file = &dormant.file;
@@ -130,12 +130,12 @@ impl Inner {
         self.dormant.iter().map(of).collect()
     }
 
-    /// What the index does not say yet.
+    /// Suspended downloads that need a checkpoint.
     pub(in crate::nodecache) fn dormant_unnoted(&self) -> Vec<Unfinished> {
         self.dormant.iter().filter(|dormant| !dormant.noted).map(|dormant| dormant.file.clone()).collect()
     }
 
-    /// Notes that the index says all of a file, if it still rests.
+    /// Marks a download as checkpointed, if it is still suspended.
     pub(in crate::nodecache) fn rests_as(&mut self, file: &Unfinished) -> bool {
         let Some(dormant) = self.dormant.iter_mut().find(|dormant| dormant.file == *file) else { return false };
         dormant.noted = true;
@@ -144,7 +144,7 @@ impl Inner {
 }
 
 impl Store {
-    /// Takes up a file that was begun, if its parts are of the same version at the source.
+    /// Resumes a suspended download, if the source version is unchanged.
     pub(in crate::nodecache) fn resume(
         self: &Arc<Self>,
         object: &str,
@@ -153,7 +153,7 @@ impl Store {
         let mut inner = self.lock();
         let Dormant { file, from, tier, .. } = inner.wake(object)?;
         drop(inner);
-        // From here on it goes with its room.
+        // From here on, dropping the reservation deletes the file.
         let room = Room::of(self, tier, &file);
         if file.tag.as_deref() != tag {
             return None;
@@ -167,7 +167,7 @@ impl Store {
         }
     }
 
-    /// Syncs the tiers that `files` are in; returns those that could not be.
+    /// Syncs the tiers that contain `files`, and returns those that failed.
     pub(in crate::nodecache) fn sync_tiers_of(&self, files: &[&Unfinished]) -> Vec<String> {
         self.sync_tiers(|tier| files.iter().any(|file| file.tier == tier))
     }

@@ -1,4 +1,4 @@
-//! Room in a tier: given to one file, made by giving up others, and kept free behind the readers' backs.
+//! Space in a tier: reservations, eviction on demand and background eviction.
 
 use std::fs;
 use std::io;
@@ -14,27 +14,28 @@ use crate::nodecache::index::{Held, Object, Unfinished};
 use crate::nodecache::partial::Provenance;
 use crate::nodecache::upkeep;
 
-/// Objects that one look for room considers; some 200 bytes each.
+/// Candidates per eviction pass; about 200 bytes each.
 const CONSIDERED: u32 = 10_000;
-/// Objects that a sweep gives up before it lets others have their turn.
+/// Objects that a background sweep evicts before it releases the lock.
 const SWEPT_AT_ONCE: usize = 128;
 
-/// Room in one tier for one file. Dropped, it is given back, and the file is removed, unless it was kept or put to rest.
+/// A space reservation for one file. Dropping it releases the space and deletes the file, unless the file was completed
+/// or suspended.
 pub(in crate::nodecache) struct Room {
     store: Arc<Store>,
     tier: usize,
     bytes: u64,
     object: String,
     name: String,
-    /// The index may say something of the file.
+    /// Whether the index may have a checkpoint of the file.
     noted: Arc<AtomicBool>,
-    /// The file keeps its room though nobody has it open.
+    /// The download is suspended and keeps its reservation.
     rests: bool,
 }
 
 impl Store {
-    /// Room for the file of an object in the first tier that has it, or else in the first where files that nobody wants
-    /// beforehand make room for it; for that, files that were begun and closed are given up.
+    /// Reserves space in the first tier that has it, or else in the first where evicting on-demand files frees enough.
+    /// Suspended downloads may be discarded too.
     pub(in crate::nodecache) fn room(self: &Arc<Self>, object: &str, bytes: u64) -> Result<Option<Room>, EngineError> {
         let mut inner = self.lock();
         let all = (0..self.tiers.len()).filter(|tier| !rests(&inner.trouble[*tier])).collect::<Vec<_>>();
@@ -67,7 +68,7 @@ impl Store {
         }))
     }
 
-    /// Bytes by which a tier is too full for `bytes` more.
+    /// How many bytes must be freed for `bytes` more to fit.
     fn lacking(&self, inner: &Inner, tier: usize, bytes: u64) -> u64 {
         self.taken(inner, tier).saturating_add(bytes).saturating_sub(self.tiers[tier].quota_bytes)
     }
@@ -76,7 +77,7 @@ impl Store {
         inner.used[tier].saturating_add(inner.promised[tier])
     }
 
-    /// Gives up what may be given up until `bytes` fit; false, and nothing is given up, if that is not enough.
+    /// Evicts until `bytes` fit. Returns false, evicting nothing, if that is impossible.
     fn make_room(&self, inner: &mut Inner, tier: usize, bytes: u64) -> Result<bool, EngineError> {
         let lacking = self.lacking(inner, tier, bytes);
         if bytes > self.tiers[tier].quota_bytes {
@@ -91,7 +92,7 @@ impl Store {
         Ok(true)
     }
 
-    /// Objects to give up for `aim` bytes, and the bytes that they have.
+    /// Chooses objects to evict to free `aim` bytes, and returns them with their total size.
     fn choose(&self, inner: &Inner, tier: usize, aim: u64, most: usize) -> Result<(Vec<Object>, u64), EngineError> {
         let (mut chosen, mut sum) = (Vec::new(), 0_u64);
         for object in inner.index.evictable(&key(&self.tiers[tier]), CONSIDERED)? {
@@ -106,8 +107,8 @@ impl Store {
         Ok((chosen, sum))
     }
 
-    /// Gives up what came of a dataset as it was read, and that neither is open nor another dataset has, until it holds no more
-    /// than `most_bytes`: what is incomplete first.
+    /// Evicts a dataset's on-demand files, partial ones first, until it uses at most `most_bytes`. Keeps open and
+    /// shared files.
     pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
         let mut inner = self.lock();
         let bytes =
@@ -130,22 +131,22 @@ impl Store {
         self.remove(&mut inner, &chosen)
     }
 
-    /// Whether some tier has room for a file without anything being given up for it, below its high mark.
+    /// Whether a file fits below some tier's high watermark without eviction.
     pub(in crate::nodecache) fn has_room(&self, bytes: u64) -> bool {
         let inner = self.lock();
         let fits = |tier: usize| self.taken(&inner, tier).saturating_add(bytes) <= self.tiers[tier].high_bytes();
         (0..self.tiers.len()).any(|tier| !rests(&inner.trouble[tier]) && fits(tier))
     }
 
-    /// Whether a tier is above its high mark.
+    /// Whether any tier is above its high watermark.
     #[cfg(test)]
     pub(in crate::nodecache) fn is_high(&self) -> bool {
         let inner = self.lock();
         (0..self.tiers.len()).any(|tier| self.taken(&inner, tier) > self.tiers[tier].high_bytes())
     }
 
-    /// Brings every tier that is above its high mark down to its low one, as far as there is something that may be given
-    /// up. Readers have their turn in between.
+    /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
+    /// batches.
     pub(in crate::nodecache) fn sweep(&self) -> Result<(), EngineError> {
         for (tier, made) in self.tiers.iter().enumerate() {
             let mut sweeping = self.taken(&self.lock(), tier) > made.high_bytes();
@@ -164,7 +165,7 @@ impl Store {
     }
 }
 
-/// Whether a load that runs wants an object.
+/// Whether a running load needs an object.
 fn is_loaded(inner: &Inner, object: &str) -> Result<bool, EngineError> {
     for (_, uid, paths) in &inner.loads {
         if inner.index.is_below(uid, paths, object)? {
@@ -175,7 +176,7 @@ fn is_loaded(inner: &Inner, object: &str) -> Result<bool, EngineError> {
 }
 
 impl Room {
-    /// The room of a file that rested.
+    /// The reservation of a suspended download.
     pub(super) fn of(store: &Arc<Store>, tier: usize, file: &Unfinished) -> Self {
         Self {
             store: store.clone(),
@@ -197,12 +198,12 @@ impl Room {
         (key(&self.store.tiers[self.tier]), self.name.clone())
     }
 
-    /// To be set before the index says anything of the file.
+    /// The flag to set before the file's first checkpoint is written.
     pub(in crate::nodecache) fn noted(&self) -> Arc<AtomicBool> {
         self.noted.clone()
     }
 
-    /// Makes the unfinished file, all of it a hole.
+    /// Creates the partial file, entirely sparse.
     pub(in crate::nodecache) fn create(&self) -> Result<fs::File, EngineError> {
         let create = || {
             let file = fs::File::options().read(true).write(true).create_new(true).open(self.path())?;
@@ -212,13 +213,13 @@ impl Room {
         create().map_err(|error| self.troubled("make cached file", &error))
     }
 
-    /// Has the tier left alone, because of what its file system says of this file.
+    /// Marks the tier as failed after an error on this file.
     pub(in crate::nodecache) fn troubled(&self, op: &'static str, error: &io::Error) -> EngineError {
         self.store.troubled(self.tier, op, error)
     }
 
-    /// Makes the finished file the object, to which the room goes over. Nothing happens if the object is there or nobody
-    /// wants it now.
+    /// Turns the finished file into an object, which takes over the reserved space. Does nothing if the object exists
+    /// or is unreferenced.
     pub(in crate::nodecache) fn keep(&mut self, digest: &Digest) -> Result<(), EngineError> {
         let (tier, id) = (&self.store.tiers[self.tier], &self.object);
         let mut inner = self.store.lock();
@@ -249,7 +250,7 @@ impl Room {
         self.store.sync(false)
     }
 
-    /// Forgets for good what was noted of the file: its contents are wrong.
+    /// Durably deletes the checkpoint of a corrupt file.
     pub(in crate::nodecache) fn disown(&self) -> Result<(), EngineError> {
         if self.noted.load(Ordering::Relaxed) {
             self.store.lock().index.disown_unfinished(&self.object)
@@ -258,12 +259,12 @@ impl Room {
         }
     }
 
-    /// Puts the file to rest with what is there of it, unless it is of no use any more.
+    /// Suspends the download, unless the file is no longer needed.
     pub(in crate::nodecache) fn rest(mut self, file: Unfinished, from: Provenance) {
         let mut inner = self.store.lock();
         let useful =
             inner.index.is_used(&self.object).and_then(|used| Ok(used && inner.index.tier_of(&self.object)?.is_none()));
-        // What cannot be looked up is removed: it can be fetched again.
+        // If the lookup fails, delete the file; it can be fetched again.
         if useful.unwrap_or(false) {
             inner.put_to_rest(&self.store, file, from, self.tier);
             drop(inner);
@@ -280,7 +281,7 @@ impl Drop for Room {
         let store = self.store.clone();
         let mut inner = store.lock();
         inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
-        // Gone already when it was kept.
+        // A completed file has already been moved away.
         inner.remove_unfinished(&store, self.tier, &self.object, &self.name, self.noted.load(Ordering::Relaxed));
     }
 }
