@@ -9,7 +9,7 @@ use kube::Client;
 /// A namespace, if it is not the kubeconfig's.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Namespace {
-    /// The namespace; the kubeconfig's if not given.
+    /// The namespace. Default: the kubeconfig's.
     #[arg(short, long)]
     pub namespace: Option<String>,
 }

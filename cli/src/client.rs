@@ -27,6 +27,9 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// The longest pause between two attempts.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
+/// The default kubeconfig, relative to the home directory. kubectl's own file and `$KUBECONFIG` are never used.
+pub(crate) const DEFAULT_KUBECONFIG: &str = ".config/fluvial/kubeconfig";
+
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 pub(crate) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
@@ -37,7 +40,7 @@ pub(crate) enum Failure {
     /// The hub says no, and why.
     #[error("{}", refusal(.0))]
     Refused(Box<Status>),
-    #[error("{what}: {why}; is it running, and is the server in the kubeconfig the right one?")]
+    #[error("{what}: {why}; is it running? To use another hub: fluvial kubeconfig --set-server URL")]
     Unreachable { what: String, why: String },
     #[error("the hub did not answer within {ANSWER_WITHIN:?}")]
     Silent,
@@ -68,6 +71,11 @@ impl Failure {
     }
 }
 
+/// Whether a call failed because the user lacks a permission.
+pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Failure>().and_then(Failure::code) == Some(403)
+}
+
 /// A refusal in the hub's words; several broken fields stand on a line each.
 fn refusal(status: &Status) -> String {
     let causes = status.details.as_ref().map(|details| details.causes.as_slice()).unwrap_or_default();
@@ -90,10 +98,10 @@ struct Unreachable {
 
 /// The kubeconfig to use: the one named, else the user's.
 fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
-    match named.or_else(|| home.map(|home| home.join(".config/fluvial/kubeconfig"))) {
+    match named.or_else(|| home.map(|home| home.join(DEFAULT_KUBECONFIG))) {
         Some(path) if path.exists() => Ok(path),
         Some(path) => bail!(
-            "there is no kubeconfig at {}: give --kubeconfig, or make a hub by `fluvial hub init`",
+            "there is no kubeconfig at {}: give --kubeconfig, or start a local fleet with `fluvial up --detach`",
             path.display()
         ),
         None => bail!("no home folder is known: give --kubeconfig"),
@@ -113,16 +121,38 @@ pub(crate) fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
 /// # Errors
 /// If there is none, or it cannot be used.
 pub(crate) async fn connect(named: Option<PathBuf>) -> Result<Client> {
+    connect_to(named, None).await
+}
+
+/// Like [`connect`], but to `server` instead of the hub that the kubeconfig names.
+///
+/// # Errors
+/// Also if the server is not a hub: a Kubernetes API server would accept most of our calls, deletions included.
+pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> Result<Client> {
     let path = kubeconfig(named)?;
     let shown = || format!("reading {}", path.display());
     let file = Kubeconfig::read_from(&path).with_context(shown)?;
     let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(shown)?;
+    if let Some(server) = server {
+        config.cluster_url = server.parse().with_context(|| format!("\"{server}\" is not a URL"))?;
+    }
     // It would repeat calls whose outcome is unknown: [`call`] knows which may be.
     config.default_retry = false;
     fluvial_operator::choose_proxy(&mut config);
     let url = config.cluster_url.to_string().trim_end_matches('/').to_owned();
     let layer = MapErrLayer::new(move |source: BoxError| Unreachable { url: url.clone(), source });
-    Ok(ClientBuilder::try_from(config).context("setting up the connection")?.with_layer(&layer).build())
+    let server = config.cluster_url.clone();
+    let client = ClientBuilder::try_from(config).context("setting up the connection")?.with_layer(&layer).build();
+    let version = get(&client, "/version", JSON).await?;
+    if !version["gitVersion"].as_str().is_some_and(|version| version.contains("+fluvial")) {
+        bail!(
+            "{} points at {server}, which is not a Fluvial hub (version {}): use the kubeconfig that `fluvial up`, \
+             `fluvial hub init` or `fluvial user create` wrote",
+            path.display(),
+            version["gitVersion"]
+        );
+    }
+    Ok(client)
 }
 
 /// The innermost cause, which says what happened.

@@ -9,6 +9,7 @@ pub(crate) mod dataset;
 pub(crate) mod delete;
 pub(crate) mod demo;
 pub(crate) mod describe;
+pub(crate) mod edit;
 pub(crate) mod flow;
 pub(crate) mod get;
 pub(crate) mod hook;
@@ -17,9 +18,11 @@ mod hub_store;
 pub(crate) mod kubeconfig;
 mod kubernetes;
 pub(crate) mod load;
+mod logs;
 pub(crate) mod member;
 pub(crate) mod migrate;
 pub(crate) mod mount;
+pub(crate) mod namespace;
 pub(crate) mod node;
 pub(crate) mod op;
 pub(crate) mod operation;
@@ -30,6 +33,7 @@ pub(crate) mod progress;
 pub(crate) mod query;
 pub(crate) mod repository;
 pub(crate) mod schedule;
+pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod token;
 pub(crate) mod up;
@@ -52,4 +56,14 @@ pub(crate) fn until_told_to_stop() -> Result<impl Future<Output = ()>> {
             _ = interrupt.recv() => {}
         }
     })
+}
+
+/// Makes SIGHUP harmless for the rest of the process. restic sends it to the holder of a repository lock to see whether
+/// that process is alive. Unlike `SIG_IGN`, a handler is not inherited by the programs that an agent starts.
+///
+/// # Errors
+/// If the handler cannot be installed.
+pub(crate) fn survive_hangup() -> Result<()> {
+    // Tokio keeps its handler after the stream is dropped.
+    signal(SignalKind::hangup()).map(drop).context("listening for SIGHUP")
 }

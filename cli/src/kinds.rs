@@ -47,6 +47,7 @@ impl Kinds {
     pub(crate) fn named(&self, word: &str) -> Result<&Kind> {
         let lower = word.to_ascii_lowercase();
         let (name, group) = lower.split_once('.').map_or((lower.as_str(), None), |(name, group)| (name, Some(group)));
+        let name = crate::nouns::resource(name).unwrap_or(name);
         let is = |kind: &&Kind| {
             let names = [&kind.plural, &kind.singular, &kind.kind.to_ascii_lowercase()];
             (names.iter().any(|n| *n == name) || kind.short_names.iter().any(|n| n == name))
@@ -65,6 +66,11 @@ impl Kinds {
                 bail!("\"{}\" may mean {}: write it in full", printable(word), full.join(" or "))
             }
         }
+    }
+
+    /// The plural name of every kind.
+    pub(crate) fn plurals(&self) -> Vec<String> {
+        self.0.iter().map(|kind| kind.plural.clone()).collect()
     }
 
     /// The kind of a document.

@@ -5,27 +5,31 @@
 mod args;
 mod client;
 mod commands;
+mod documents;
 mod kinds;
 mod local;
+mod nouns;
 mod objects;
 mod output;
+mod wait;
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::{
-    apply, audit, backup, cluster, completion, dataset, delete, demo, describe, flow, get, hook, hub, kubeconfig, load,
-    member, migrate, mount, node, op, placement, process, query, repository, schedule, storage, token, up, user, watch,
+    apply, audit, backup, cluster, completion, dataset, delete, demo, describe, edit, flow, get, hook, hub, kubeconfig,
+    load, member, migrate, mount, namespace, node, op, placement, process, query, repository, schedule, status,
+    storage, token, up, user, watch,
 };
 
 /// A federation hub for datasets.
 #[derive(Debug, Parser)]
 #[command(name = "fluvial", version, about)]
 struct Arguments {
-    /// The hub's address and the caller's identity; else $FLUVIAL_KUBECONFIG, else ~/.config/fluvial/kubeconfig.
+    /// The hub's address and your credentials. Default: ~/.config/fluvial/kubeconfig.
     #[arg(long, global = true, env = "FLUVIAL_KUBECONFIG")]
     kubeconfig: Option<PathBuf>,
     #[command(subcommand)]
@@ -34,95 +38,140 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run hubs and host members in one process.
+    /// Run a local fleet of hubs and members in one process.
     Up(up::Arguments),
-    /// Show the main job on real data, in one process.
+    /// Stop a fleet that `fluvial up` started.
+    Down(up::Down),
+    /// Show hubs, clusters, the largest datasets, what is running, and what failed and why.
+    Status(status::Arguments),
+    /// Cache, migrate and verify a real folder on a temporary fleet.
     Demo(demo::Arguments),
-    /// Make a hub, run it, let another hub join, or see one off.
+    /// Create, run, back up and remove hubs.
     #[command(subcommand)]
     Hub(hub::Command),
-    /// Let this machine join as a cluster, or run its agent.
+    /// Join a machine or a Kubernetes cluster to the fleet, and run its agent.
     #[command(subcommand)]
     Member(member::Command),
-    /// Further machines of a cluster: join, run, remove.
+    /// Add, run and remove further machines of a cluster.
     #[command(subcommand)]
     Node(node::Command),
-    /// Tokens to join with.
+    /// Manage join tokens.
     #[command(subcommand)]
     Token(token::Command),
-    /// Users: create, list, revoke, and kubeconfigs for them.
+    /// Manage users and their credentials.
     #[command(subcommand)]
     User(user::Command),
-    /// Member clusters: list, get, drain, remove.
+    /// Manage namespaces.
+    #[command(subcommand)]
+    Namespace(namespace::Command),
+    /// List, label, drain and remove member clusters.
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Datasets: create, and look into them.
+    /// Create, browse, copy and share datasets.
     #[command(subcommand)]
     Dataset(dataset::Command),
-    /// Addresses that stores call when something in them changed.
+    /// Manage webhooks for bucket notifications and events.
     #[command(subcommand)]
     Hook(hook::Command),
-    /// Places where data of record can live.
+    /// Manage the buckets and directories that hold copies of datasets.
     #[command(subcommand)]
     Storage(storage::Command),
-    /// Which datasets are cached where.
+    /// Choose which datasets are cached in which clusters.
     #[command(subcommand)]
     Placement(placement::Command),
-    /// Bring a dataset into a Storage.
+    /// Copy or move a dataset into a Storage.
     Migrate(migrate::Arguments),
-    /// Bring a dataset into the caches that hold it, before anybody reads.
+    /// Prefetch a dataset into its caches.
     Load(load::Arguments),
-    /// Write a snapshot of a dataset into a BackupRepository.
+    /// Back up a dataset into a repository.
     Backup(backup::Backup),
-    /// Make a home of a dataset, or a directory, of a snapshot.
+    /// Restore a backup into a Storage or a directory.
     Restore(backup::Restore),
-    /// Repositories of backups: create, list, snapshots, check, prune.
+    /// Manage backup repositories.
     #[command(subcommand)]
     Repository(repository::Command),
-    /// Show a dataset as a directory of this machine.
+    /// Mount a dataset on a directory.
     Mount(mount::Mount),
-    /// Take such a directory away.
+    /// Unmount a dataset.
     Unmount(mount::Unmount),
     #[command(hide = true)]
     ServeMount(mount::ServeMount),
-    /// Run a job or a script over a dataset, where that is.
+    /// Run a job or script next to a dataset.
     Process(process::Arguments),
     #[command(hide = true)]
     RunProcess(process::Supervise),
-    /// Operations that depend on each other: run, look at them, run again what failed.
+    /// Run and inspect workflows of dependent operations.
     #[command(subcommand)]
     Flow(flow::Command),
-    /// Operations: list, wait, logs, pause, resume, cancel.
+    /// Inspect and control migrations, loads, backups and other operations.
     #[command(subcommand)]
     Op(op::Command),
-    /// Where jobs should run.
+    /// Explain where jobs should run.
     #[command(subcommand)]
     Schedule(schedule::Command),
-    /// Ask the catalog in SQL.
+    /// Query the catalog with SQL.
     Query(query::Arguments),
-    /// Show who did what, and whether that record is whole.
+    /// Show or verify the audit log.
     Audit(audit::Arguments),
-    /// Show objects of any kind.
+    /// List objects, or show one.
     Get(get::Arguments),
-    /// Show one object in full, with what happened to it.
+    /// Show an object in detail, with its events.
     Describe(describe::Arguments),
-    /// Make objects be what a file says.
+    /// Create or update objects from manifests.
     Apply(apply::Arguments),
+    /// Edit an object in $EDITOR.
+    Edit(edit::Arguments),
+    /// Set or remove labels of an object.
+    Label(edit::Label),
     /// Delete an object.
     Delete(delete::Arguments),
     /// Print a line for each change.
     Watch(watch::Arguments),
-    /// Print or copy the kubeconfig in use.
+    /// Print, copy or repoint the current kubeconfig.
     Kubeconfig(kubeconfig::Arguments),
+    /// Run kubectl against the hub, whatever kubectl's own configuration says.
+    Kubectl(kubeconfig::Kubectl),
     /// Print a shell's completion script.
     Completion(completion::Arguments),
+    #[command(hide = true)]
+    CompleteNames(completion::Names),
+}
+
+impl Command {
+    /// Whether the command runs a hub or an agent until it is stopped.
+    const fn is_server(&self) -> bool {
+        matches!(
+            self,
+            Self::Up(_)
+                | Self::Hub(hub::Command::Run { .. })
+                | Self::Member(member::Command::Run { .. })
+                | Self::Node(node::Command::Run { .. } | node::Command::Sidecar { .. } | node::Command::Claims { .. })
+        )
+    }
+}
+
+/// The whole command line.
+fn command() -> clap::Command {
+    nouns::add_verbs(Arguments::command())
+}
+
+fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
+    let command = match nouns::generic(matches) {
+        Some(("get", verb)) => Command::Get(FromArgMatches::from_arg_matches(verb)?),
+        Some(("describe", verb)) => Command::Describe(FromArgMatches::from_arg_matches(verb)?),
+        Some(("edit", verb)) => Command::Edit(FromArgMatches::from_arg_matches(verb)?),
+        Some(("label", verb)) => Command::Label(FromArgMatches::from_arg_matches(verb)?),
+        Some(("delete", verb)) => Command::Delete(FromArgMatches::from_arg_matches(verb)?),
+        _ => return Arguments::from_arg_matches(matches),
+    };
+    Ok(Arguments { kubeconfig: matches.get_one("kubeconfig").cloned(), command })
 }
 
 /// The demo ends hubs that talk with each other, and an agent that was removed and says so: neither is news.
 const QUIET_DEMO: &str = "error,openraft=off,fluvial_member_agent::uplink=off";
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = parse(&command().get_matches()).unwrap_or_else(|error| error.exit());
     fluvial_mount::bound_heaps();
     // The client library logs what its callers are told anyway: a failure is one line. A heartbeat that came late
     // is nothing that anybody could act on.
@@ -145,8 +194,16 @@ fn main() -> ExitCode {
     let outcome = tokio::runtime::Runtime::new().map_err(anyhow::Error::from).and_then(|runtime| {
         runtime.block_on(async {
             let Arguments { kubeconfig, command } = arguments;
+            if command.is_server() {
+                commands::survive_hangup()?;
+            }
             match command {
-                Command::Up(arguments) => up::run(arguments).await,
+                Command::Up(arguments) => up::run(kubeconfig, arguments).await,
+                Command::Down(arguments) => up::down(kubeconfig, arguments).await,
+                Command::Status(arguments) => status::run(kubeconfig, arguments).await,
+                Command::Namespace(command) => namespace::run(kubeconfig, command).await,
+                Command::Edit(arguments) => edit::run(kubeconfig, arguments).await,
+                Command::Label(arguments) => edit::label(kubeconfig, arguments).await,
                 Command::Demo(arguments) => demo::run(arguments).await,
                 Command::Hub(command) => hub::run(kubeconfig, command).await,
                 Command::Member(command) => member::run(kubeconfig, command).await,
@@ -178,8 +235,10 @@ fn main() -> ExitCode {
                 Command::Apply(arguments) => apply::run(kubeconfig, arguments).await,
                 Command::Delete(arguments) => delete::run(kubeconfig, arguments).await,
                 Command::Watch(arguments) => watch::run(kubeconfig, arguments).await,
-                Command::Kubeconfig(arguments) => kubeconfig::run(kubeconfig, arguments),
-                Command::Completion(arguments) => completion::run(arguments, Arguments::command()),
+                Command::Kubeconfig(arguments) => kubeconfig::run(kubeconfig, arguments).await,
+                Command::Kubectl(arguments) => kubeconfig::kubectl(kubeconfig, arguments).await,
+                Command::Completion(arguments) => completion::run(arguments, self::command()),
+                Command::CompleteNames(words) => completion::names(kubeconfig, words, self::command()).await,
             }
         })
     });
@@ -208,6 +267,6 @@ mod tests {
 
     #[test]
     fn the_arguments_of_every_command_fit_together() {
-        Arguments::command().debug_assert();
+        command().debug_assert();
     }
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::client::{self, JSON};
+use crate::kinds::in_path;
 
 /// How often an object is looked at while waiting for it.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -59,8 +60,13 @@ pub(crate) async fn until<R: Resource, T>(
 ) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
-        if let Some(found) = judge(get(client, namespace, name).await?)? {
-            return Ok(found);
+        match get(client, namespace, name).await {
+            Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::may_pass) => {}
+            object => {
+                if let Some(found) = judge(object?)? {
+                    return Ok(found);
+                }
+            }
         }
         if Instant::now() >= deadline {
             bail!(
@@ -70,4 +76,33 @@ pub(crate) async fn until<R: Resource, T>(
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
+}
+
+/// Reads an object that must exist.
+///
+/// # Errors
+/// If it does not; the error lists some that do.
+pub(crate) async fn require<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<R> {
+    if let Some(found) = get(client, namespace, in_path(R::INFO.singular, name)?).await? {
+        return Ok(found);
+    }
+    let place = if namespace.is_empty() { String::new() } else { format!(" in namespace \"{namespace}\"") };
+    let names = names(client, &path(&R::INFO, namespace, None), 10).await.unwrap_or_default();
+    let others = if names.is_empty() { String::new() } else { format!("; there are: {}", names.join(", ")) };
+    bail!("there is no {} \"{name}\"{place}{others}", R::INFO.singular)
+}
+
+/// Fails if an object is known not to exist. A user who may not read it passes.
+pub(crate) async fn check_exists<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<()> {
+    match require::<R>(client, namespace, name).await {
+        Err(error) if !client::is_forbidden(&error) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The first `limit` names in a collection.
+pub(crate) async fn names(client: &Client, collection: &str, limit: usize) -> Result<Vec<String>> {
+    let table = client::get(client, &format!("{collection}?limit={limit}"), client::TABLE).await?;
+    let rows = table["rows"].as_array().into_iter().flatten();
+    Ok(rows.filter_map(|row| row["cells"][0].as_str().map(str::to_owned)).collect())
 }

@@ -3,13 +3,16 @@
 //! Invariants: a reader that goes away (`| head`) ends the command without an error; text of others reaches a terminal
 //! without control characters; the values of a Secret are never printed.
 
+mod table;
+
 use std::io::{ErrorKind, Write as _};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
-use comfy_table::{CellAlignment, Table, presets};
 use fluvial_model::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
+
+pub(crate) use self::table::{full_table, table};
 
 /// In which form an answer is printed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -52,7 +55,7 @@ pub(crate) fn print(text: &str) -> Result<()> {
 /// How a command that made an object prints it.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Made {
-    /// Print the object in place of a line for people.
+    /// Print the object instead of a message.
     #[arg(short = 'o', long = "output", value_name = "FORM")]
     form: Option<ObjectForm>,
 }
@@ -117,7 +120,30 @@ pub(crate) fn value(value: &Value, form: Form) -> Result<()> {
 /// # Errors
 /// If YAML cannot say it.
 pub(crate) fn yaml(value: &Value) -> Result<String> {
-    serde_yaml_ng::to_string(value).context("writing the answer as YAML")
+    // The library writes YAML 1.2 and cannot be told to quote a string, while kubectl reads YAML 1.1, where `yes` is a
+    // boolean. Such strings are written between two markers, which then become quotes.
+    let marker = format!("q{:032x}q", rand::random::<u128>());
+    let text = serde_yaml_ng::to_string(&mark_ambiguous(value, &marker)).context("writing the answer as YAML")?;
+    Ok(text.replace(&marker, "\""))
+}
+
+fn mark_ambiguous(value: &Value, marker: &str) -> Value {
+    let mark = |text: &str| if is_ambiguous(text) { format!("{marker}{text}{marker}") } else { text.to_owned() };
+    match value {
+        Value::String(text) => Value::String(mark(text)),
+        Value::Array(items) => items.iter().map(|item| mark_ambiguous(item, marker)).collect(),
+        Value::Object(fields) => fields.iter().map(|(key, item)| (mark(key), mark_ambiguous(item, marker))).collect(),
+        other => other.clone(),
+    }
+}
+
+/// Whether YAML 1.1, unlike YAML 1.2, may read the unquoted text as something other than a string.
+fn is_ambiguous(text: &str) -> bool {
+    let word = ["y", "n", "yes", "no", "on", "off", "<<", "="].iter().any(|word| text.eq_ignore_ascii_case(word));
+    let number = text.trim_start_matches(['+', '-', '.']).starts_with(|c: char| c.is_ascii_digit())
+        && text.contains(['_', ':'])
+        && text.chars().all(|c| c.is_ascii_hexdigit() || "xo_:.+-".contains(c));
+    word || number
 }
 
 /// Text on one line and without control characters, which could move a terminal's cursor.
@@ -139,21 +165,6 @@ pub(crate) fn cell(value: &Value) -> String {
     }
 }
 
-/// Rows under headings, in columns without lines. Columns whose index is in `right` are numbers.
-pub(crate) fn table(headings: &[String], rows: Vec<Vec<String>>, right: &[usize]) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(headings).add_rows(rows);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 3));
-    }
-    for index in right {
-        if let Some(column) = table.column_mut(*index) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
-}
-
 /// Replaces the values of a Secret, and copies of them that other clients leave in annotations. What is left is no
 /// base64, so that the hub refuses it if it is written back.
 pub(crate) fn hide_secrets(object: &mut Value) {
@@ -164,13 +175,23 @@ pub(crate) fn hide_secrets(object: &mut Value) {
         }
     }
     if let Some(Value::Object(annotations)) = fields.get_mut("metadata").and_then(|meta| meta.get_mut("annotations")) {
-        annotations.remove(crate::commands::apply::LAST_APPLIED);
+        annotations.remove(crate::documents::LAST_APPLIED);
     }
 }
 
 /// Bytes for people: `1.50 GiB`.
 pub(crate) fn bytes(count: u64) -> String {
     indicatif::HumanBytes(count).to_string()
+}
+
+/// Bytes for a table cell, as one word so that the columns can still be split at blanks: `1.50GiB`.
+pub(crate) fn size(count: u64) -> String {
+    bytes(count).replace(' ', "")
+}
+
+/// A share, rounded down; `-` of nothing.
+pub(crate) fn percent(part: u64, whole: u64) -> String {
+    (u128::from(part) * 100).checked_div(whole.into()).map_or_else(|| "-".to_owned(), |share| format!("{share}%"))
 }
 
 /// A count with the right form of its noun: `1 file`, `2 files`.
@@ -192,6 +213,14 @@ mod tests {
                 .replace("N    LAST", "N   LAST")
                 .replace("1    x", "1   x")
         );
+    }
+
+    #[test]
+    fn yaml_quotes_strings_that_kubectl_would_read_as_other_types() {
+        let value = json!({ "on": ["yes", "Off", "N", "1_000", "12:30", "yes please", true] });
+        let text = yaml(&value).unwrap();
+        assert_eq!(text, "\"on\":\n- \"yes\"\n- \"Off\"\n- \"N\"\n- \"1_000\"\n- \"12:30\"\n- yes please\n- true\n");
+        assert_eq!(serde_yaml_ng::from_str::<Value>(&text).unwrap(), value);
     }
 
     #[test]

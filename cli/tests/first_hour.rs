@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's")]
 
+#[path = "first_hour/manual.rs"]
+mod manual;
 mod support;
 
 use std::fs::File;

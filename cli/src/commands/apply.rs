@@ -6,7 +6,6 @@
 //! Invariant: every document is tried without effect before the first is written, so that a mistake in the last one
 //! leaves nothing half done.
 
-use std::io::Read as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
@@ -14,30 +13,26 @@ use clap::Args;
 use http::Method;
 use kube::Client;
 use kube::core::Status;
-use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
 use crate::args::Namespace;
 use crate::client::{self, Failure, JSON, MERGE_PATCH};
+use crate::documents::{self, LAST_APPLIED};
 use crate::kinds::{Kind, Kinds};
 use crate::output;
 
-/// Where `kubectl apply` notes what it applied.
-pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// The most that is read: far above what a hub takes in one object, for files of many.
-const MAX_INPUT: u64 = 64 * 1024 * 1024;
 /// Attempts where another writer comes in between.
 const ROUNDS: usize = 4;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// YAML or JSON, one or many documents; - is stdin.
+    /// A YAML or JSON file with one or more objects, a directory of such files, or - for stdin.
     #[arg(short, long = "filename", value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Where objects go that name no namespace.
     #[command(flatten)]
     namespace: Namespace,
-    /// Only try it: nothing is written.
+    /// Validate without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -73,66 +68,40 @@ struct Document<'a> {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let mut found = Vec::new();
     for file in &arguments.files {
-        found.extend(documents(&file.display().to_string(), &read(file)?)?);
+        found.extend(documents::load(file)?);
     }
     if found.is_empty() {
         bail!("there is no document in what was given: nothing to apply");
     }
     let client = client::connect(kubeconfig).await?;
-    let kinds = Kinds::discover(&client).await?;
-    let namespace = arguments.namespace.of(&client).to_owned();
+    apply(&client, arguments.namespace.of(&client), found, arguments.dry_run, output::print).await
+}
+
+/// Applies documents, each given with its position for errors, and reports one line for each.
+pub(crate) async fn apply(
+    client: &Client,
+    namespace: &str,
+    found: Vec<(String, Value)>,
+    dry_run: bool,
+    report: fn(&str) -> Result<()>,
+) -> Result<()> {
+    let kinds = Kinds::discover(client).await?;
     let found =
-        found.into_iter().map(|(at, body)| understood(&kinds, &namespace, at, body)).collect::<Result<Vec<_>>>()?;
+        found.into_iter().map(|(at, body)| understood(&kinds, namespace, at, body)).collect::<Result<Vec<_>>>()?;
     let mut outcomes = Vec::new();
     for (position, document) in found.iter().enumerate() {
-        outcomes.push(tried(&client, document, &found[..position]).await?);
+        outcomes.push(tried(client, document, &found[..position]).await?);
     }
     for (document, would) in found.iter().zip(outcomes) {
         let shown = document.kind.object(&document.name);
-        if arguments.dry_run {
-            output::print(&format!("{shown} {} (dry run)", would.as_str()))?;
+        if dry_run {
+            report(&format!("{shown} {} (dry run)", would.as_str()))?;
         } else {
-            let done = bring(&client, document, false).await.with_context(|| format!("{}: {shown}", document.at))?;
-            output::print(&format!("{shown} {}", done.as_str()))?;
+            let done = bring(client, document, false).await.with_context(|| format!("{}: {shown}", document.at))?;
+            report(&format!("{shown} {}", done.as_str()))?;
         }
     }
     Ok(())
-}
-
-fn read(file: &PathBuf) -> Result<String> {
-    let shown = || format!("reading {}", file.display());
-    let mut text = String::new();
-    let size = if file.as_os_str() == "-" {
-        std::io::stdin().lock().take(MAX_INPUT + 1).read_to_string(&mut text).context("reading stdin")?
-    } else {
-        std::fs::File::open(file)
-            .with_context(shown)?
-            .take(MAX_INPUT + 1)
-            .read_to_string(&mut text)
-            .with_context(shown)?
-    };
-    if size as u64 > MAX_INPUT {
-        bail!("{} has more than {MAX_INPUT} bytes", file.display());
-    }
-    Ok(text)
-}
-
-/// The documents of a text and where each stands; lists are taken apart, empty ones left out.
-fn documents(file: &str, text: &str) -> Result<Vec<(String, Value)>> {
-    let mut found = Vec::new();
-    for (position, document) in serde_yaml_ng::Deserializer::from_str(text).enumerate() {
-        let at = format!("{file}, document {}", position + 1);
-        let value = Value::deserialize(document).with_context(|| at.clone())?;
-        match value {
-            Value::Null => {}
-            Value::Object(mut fields) if fields.get("kind") == Some(&json!("List")) => {
-                let Some(Value::Array(items)) = fields.remove("items") else { bail!("{at}: a List without items") };
-                found.extend(items.into_iter().enumerate().map(|(n, item)| (format!("{at}, item {}", n + 1), item)));
-            }
-            value => found.push((at, value)),
-        }
-    }
-    Ok(found)
 }
 
 fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value) -> Result<Document<'a>> {
@@ -161,6 +130,9 @@ fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value
     // What the hub says of an object, not what a user asks for.
     for field in ["resourceVersion", "uid", "creationTimestamp", "generation", "managedFields"] {
         metadata.remove(field);
+    }
+    if let Some(fields) = body.as_object_mut() {
+        fields.remove("status");
     }
     if !kind.is_secret() {
         let mut noted = body.clone();
@@ -272,7 +244,8 @@ fn plain_into_data(secret: &mut Value) {
     }
 }
 
-fn differences(before: &Value, live: &Value, wanted: &Value, patch: &mut Map<String, Value>) {
+/// Adds to a merge patch what `wanted` changes in `live`, and removes what `before` had and `wanted` lacks.
+pub(super) fn differences(before: &Value, live: &Value, wanted: &Value, patch: &mut Map<String, Value>) {
     let Some(wanted) = wanted.as_object() else { return };
     for (key, value) in wanted {
         let held = live.get(key);
@@ -316,23 +289,6 @@ mod tests {
             short_names: vec![],
             namespaced: true,
         }
-    }
-
-    #[test]
-    fn documents_are_split_numbered_and_lists_taken_apart() {
-        let text = "---\na: 1\n---\n# nothing\n---\nkind: List\nitems: [{b: 2}, {c: 3}]\n";
-        let found = documents("f", text).unwrap();
-        let shown: Vec<(&str, Value)> = found.iter().map(|(at, value)| (at.as_str(), value.clone())).collect();
-        assert_eq!(
-            shown,
-            [
-                ("f, document 1", json!({ "a": 1 })),
-                ("f, document 3, item 1", json!({ "b": 2 })),
-                ("f, document 3, item 2", json!({ "c": 3 })),
-            ]
-        );
-        assert_eq!(documents("f", "{\"a\": [1, null]}").unwrap()[0].1, json!({ "a": [1, null] }));
-        assert!(format!("{:#}", documents("f", "a: 1\n---\n: : [").unwrap_err()).starts_with("f, document 2: "));
     }
 
     #[test]

@@ -25,13 +25,13 @@ const PAGE: u64 = 10_000;
 pub(crate) struct Arguments {
     #[command(subcommand)]
     what: Option<What>,
-    /// Only what happened within this time, such as 90m or 7d.
+    /// Only records from this period, such as 90m or 7d.
     #[arg(long, value_parser = args::duration)]
     since: Option<Duration>,
     /// Only what this user did; `cluster/NAME`, `hub/ID` and `system:PART` are users too.
     #[arg(long)]
     user: Option<String>,
-    /// At most so many records, the newest.
+    /// Show at most this many of the newest records.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: u32,
     #[arg(short, long, value_enum, default_value_t)]
@@ -40,11 +40,11 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Print the number and the hash of the last record: keep it where the hubs cannot reach.
+    /// Print the number and hash of the last record, to be stored away from the hubs.
     Head,
-    /// Look for records that were changed, removed, put in or put in another order.
+    /// Check that no record was changed, removed, inserted or reordered.
     Verify {
-        /// What `fluvial audit head` printed at another time: nothing up to it may be missing or different.
+        /// An earlier output of `fluvial audit head`; all records up to it must be intact.
         #[arg(long)]
         head: Option<Head>,
     },

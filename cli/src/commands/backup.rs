@@ -21,7 +21,7 @@ pub(crate) struct Backup {
     /// Check the repository's structure afterwards.
     #[arg(long)]
     check: bool,
-    /// Only say who would do it, and how much there is.
+    /// Only show which cluster would run the backup, and where it would write.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -32,24 +32,24 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The dataset to fill, or to make.
+    /// The dataset to restore into; it is created if it does not exist.
     dataset: String,
     /// The BackupRepository.
     #[arg(long)]
     repository: String,
-    /// The beginning of a snapshot's id; the newest of the dataset if not given.
+    /// A snapshot ID or a prefix of one. Default: the dataset's newest snapshot.
     #[arg(long)]
     snapshot: Option<String>,
-    /// The dataset whose newest snapshot is meant, if it has another name.
+    /// Restore the newest snapshot of this other dataset.
     #[arg(long, value_name = "NAMESPACE/NAME")]
     from: Option<String>,
-    /// The Storage that gets a new home of the dataset.
+    /// The Storage that receives the restored copy.
     #[arg(long, value_name = "STORAGE", required_unless_present = "directory", conflicts_with = "directory")]
     to: Option<String>,
-    /// A directory of a member's machine, empty or not there yet; the catalog does not know it.
+    /// Restore into this empty or new directory on a member instead; Fluvial does not track it.
     #[arg(long, requires = "cluster")]
     directory: Option<PathBuf>,
-    /// The member on whose machine the directory is.
+    /// The member that has the directory.
     #[arg(long, requires = "directory")]
     cluster: Option<String>,
     /// A file or directory to restore; everything if none is given.
@@ -58,7 +58,7 @@ pub(crate) struct Restore {
     /// Parallel streams; 16 if not given.
     #[arg(long)]
     parallelism: Option<u32>,
-    /// Only say who would restore it, and where it would be.
+    /// Only show which cluster would restore it, and where to.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

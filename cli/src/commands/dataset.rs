@@ -1,6 +1,9 @@
 //! `fluvial dataset`: creates datasets and looks into them.
 
+mod change;
+mod copy;
 mod mounts;
+mod share;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -23,6 +26,7 @@ use super::options::{self, Keeper, Options, Sorted};
 use crate::args::{Namespace, duration, pair};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
+use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
 /// How often a dataset is looked at while it is waited for.
@@ -40,8 +44,18 @@ pub(crate) enum Command {
     Cat(tree::Cat),
     /// Show what differs between two versions, or between two datasets.
     Diff(tree::Diff),
-    /// List the sources of a dataset again, and make what they hold now its version.
+    /// List the sources again and record a new version if they changed.
     Rescan(Rescan),
+    /// Copy a file or directory of a dataset to this machine.
+    Cp(copy::Arguments),
+    /// Let users or groups read a dataset. Without --with or --with-group, show who may.
+    Share(share::Arguments),
+    /// Take back what `share` granted.
+    Unshare(share::Arguments),
+    /// Replace the sources of a dataset, their options, or their credentials.
+    SetSource(change::SetSource),
+    /// Give a dataset another name. Its placements, shares and credentials move with it.
+    Rename(change::Rename),
 }
 
 #[derive(Debug, Args)]
@@ -60,24 +74,25 @@ pub(crate) struct Rescan {
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     name: String,
-    /// A source: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder, and where it
-    /// appears, /… after a '='. One source without a path is the dataset's root; of several, each appears under its last part.
+    /// A source: s3://, oss:// or gs://bucket/prefix, azblob://container/prefix, file:///dir or a local folder. =/PATH
+    /// sets its path in the dataset. By default a single source is the root, and several appear under their last path
+    /// components.
     #[arg(long = "mount", value_name = "URI[=PATH]", required = true)]
     mounts: Vec<String>,
     #[command(flatten)]
     options: Options,
-    /// What its mounts may do: ReadOnlyMany (the default), ReadWriteOnce or ReadWriteMany.
+    /// How it may be mounted. Default: ReadOnlyMany.
     #[arg(long = "access-mode", value_name = "MODE", value_parser = ["ReadOnlyMany", "ReadWriteOnce", "ReadWriteMany"])]
     access_modes: Vec<String>,
     /// A label of the dataset.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// List the sources again and again, this long after the last time, such as 10m.
+    /// Rescan the sources at this interval, such as 10m.
     #[arg(long, value_name = "DURATION")]
     rescan_every: Option<String>,
     #[command(flatten)]
     namespace: Namespace,
-    /// Wait until its content is known, and print the totals.
+    /// Wait until the sources are listed, and print the totals.
     #[arg(long)]
     wait: bool,
     /// How long to wait.
@@ -110,13 +125,18 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             if !arguments.print.is_object() {
                 output::print(&created)?;
             }
-            let scanned = scanned(&client, namespace, name, arguments.timeout, "").await?;
+            let scanned = wait_for_scan(&client, namespace, name, arguments.timeout, "").await?;
             let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
             arguments.print.print(&totals(name, &scanned), &made)
         }
         Command::Ls(arguments) => tree::ls(&client::connect(kubeconfig).await?, arguments).await,
         Command::Cat(arguments) => tree::cat(&client::connect(kubeconfig).await?, arguments).await,
         Command::Diff(arguments) => tree::diff(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Cp(arguments) => copy::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Share(arguments) => share::share(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Unshare(arguments) => share::unshare(&client::connect(kubeconfig).await?, arguments).await,
+        Command::SetSource(arguments) => change::set_source(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Rename(arguments) => change::rename(&client::connect(kubeconfig).await?, arguments).await,
         Command::Rescan(arguments) => rescan(&client::connect(kubeconfig).await?, arguments).await,
     }
 }
@@ -132,7 +152,7 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
     }
     let before = Dataset::from_value(&before).context("reading the hub's answer")?.status.unwrap_or_default();
-    let after = scanned(client, namespace, &name, timeout, &request).await?;
+    let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
     let changed = if before.root == after.root { "; nothing changed" } else { "; a new version" };
     output::print(&format!("{}{changed}", totals(&name, &after)))
 }
@@ -158,8 +178,7 @@ pub(crate) struct Wish {
 /// With what the hub says; then neither exists.
 pub(crate) async fn create(client: &Client, namespace: &str, wish: Wish) -> Result<Dataset> {
     let Wish { name, mut mounts, labels, rescan_every, access_modes, options } = wish;
-    let owner = format!("dataset.{name}");
-    let keeper = Keeper::new(namespace, format!("{name}-options"), owner, options.secret);
+    let keeper = options_secret(namespace, &name, options.secret);
     let local = |mount: &Mount| mount.mount_point.starts_with("file://");
     let all = mounts.iter().all(local);
     for mount in mounts.iter_mut().filter(|mount| all || !local(mount)) {
@@ -176,6 +195,23 @@ pub(crate) async fn create(client: &Client, namespace: &str, wish: Wish) -> Resu
     Dataset::from_value(&made).context("reading the hub's answer")
 }
 
+/// The Secret that holds the secret options of a dataset.
+fn options_secret(namespace: &str, name: &str, values: BTreeMap<String, secrecy::SecretString>) -> Keeper {
+    Keeper::new(namespace, format!("{name}-options"), format!("dataset.{name}"), values)
+}
+
+/// [`scanned`], until Ctrl-C.
+async fn wait_for_scan(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    within: Duration,
+    request: &str,
+) -> Result<DatasetStatus> {
+    let scan = Box::pin(scanned(client, namespace, name, within, request));
+    interruptible(&format!("dataset {name} -n {namespace}"), scan).await
+}
+
 /// Waits until the content of a dataset is known, as asked for by `request` if it is not empty. A hub that is away for a
 /// moment is waited for.
 ///
@@ -190,8 +226,8 @@ pub(crate) async fn scanned(
 ) -> Result<DatasetStatus> {
     let path = path(namespace, name)?;
     let deadline = Instant::now() + within;
-    let mut unreadable_since = None;
-    let mut last = "nothing is known of it yet".to_owned();
+    let (mut unreadable_since, mut waiting) = (None, WaitReason::new());
+    let mut last = "its sources are being listed".to_owned();
     loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
@@ -222,6 +258,7 @@ pub(crate) async fn scanned(
                  `fluvial describe dataset {name} -n {namespace}`"
             );
         }
+        waiting.update(&last);
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

@@ -46,11 +46,11 @@ const STEPS: usize = 9;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The folder to make the dataset of. It is only read. If not given: the packages that cargo has fetched here, or, where there
-    /// are none, this program and its definitions of kinds.
+    /// The folder to use as the dataset; it is only read. Default: cargo's downloaded packages, or else this program
+    /// and its CRDs.
     #[arg(long)]
     source: Option<PathBuf>,
-    /// An empty folder for everything that the demo writes, kept afterwards; a temporary one if not given.
+    /// An empty folder for the demo's files, which is kept. Default: a temporary one.
     #[arg(long)]
     data_dir: Option<PathBuf>,
 }

@@ -24,14 +24,21 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    let kinds = Kinds::discover(&client).await?;
-    let kind = kinds.named(&arguments.kind)?;
-    let namespace = arguments.namespace.of(&client);
-    let mut object = client::get(&client, &kind.one(namespace, &arguments.name)?, JSON).await?;
+    show(&client, &arguments.kind, arguments.namespace.of(&client), &arguments.name).await
+}
+
+/// Prints an object and its events.
+pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &str) -> Result<()> {
+    let kinds = Kinds::discover(client).await?;
+    let kind = kinds.named(kind)?;
+    let mut object = client::get(client, &kind.one(namespace, name)?, JSON).await?;
     if kind.is_secret() {
         output::hide_secrets(&mut object);
     }
-    let events = events(&client, &kinds, &object).await?;
+    let events = match events(client, &kinds, &object).await {
+        Err(error) if client::is_forbidden(&error) => Some("Events: you may not list them\n".to_owned()),
+        events => events?,
+    };
     output::print(&format!("{}{}", text(&object)?, events.unwrap_or_else(|| "Events: none\n".to_owned())))
 }
 
@@ -74,7 +81,7 @@ fn text(object: &Value) -> Result<String> {
         let mut value = metadata.get(field).cloned().unwrap_or(Value::Null);
         if let Some(map) = value.as_object_mut() {
             // A copy of the spec below.
-            map.remove(super::apply::LAST_APPLIED);
+            map.remove(crate::documents::LAST_APPLIED);
         }
         section(&mut out, label, &value)?;
     }

@@ -11,23 +11,23 @@ use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
-use super::operation;
+use super::{apply, operation};
 use crate::args::{Namespace, duration, pair};
 use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
-use crate::{objects, output};
+use crate::{documents, objects, output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run the DataFlow of a file.
+    /// Run the DataFlow in a file.
     Run {
-        /// A file of YAML or JSON with one DataFlow; \"-\" is standard input.
+        /// A YAML or JSON file with one DataFlow, or - for stdin. Other objects in it are applied first.
         #[arg(short, long, value_name = "FILE")]
         file: PathBuf,
-        /// The value of one of its parameters.
+        /// Set a parameter of the flow.
         #[arg(short, long = "parameter", value_name = "NAME=VALUE", value_parser = pair)]
         parameters: Vec<(String, String)>,
-        /// Have every operation plan only.
+        /// Only plan each step.
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -41,15 +41,15 @@ pub(crate) enum Command {
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Form,
     },
-    /// Run again what failed, and what depends on that.
+    /// Rerun the failed steps and those that depend on them.
     Retry {
         name: String,
         #[command(flatten)]
         namespace: Namespace,
-        /// Follow it to its end; exit 0 only if it is complete.
+        /// Wait until it ends; exit with 0 only if it succeeds.
         #[arg(long)]
         wait: bool,
-        /// How long to wait; it goes on afterwards. 24h if not given.
+        /// How long to wait; the operation continues afterwards. Default: 24h.
         #[arg(long, value_parser = duration)]
         timeout: Option<Duration>,
     },
@@ -60,7 +60,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Run { file, parameters, dry_run, begin } => {
             let namespace = in_path("namespace", begin.namespace.of(&client))?.to_owned();
-            let mut flow = read(&file)?;
+            let (mut flow, others) = read(&file)?;
             for (name, value) in parameters {
                 let Some(known) = flow.spec.parameters.get_mut(&name) else {
                     let known: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
@@ -69,6 +69,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 *known = value;
             }
             flow.spec.dry_run |= dry_run;
+            if !others.is_empty() {
+                // Stdout is kept for the flow, which may be printed as JSON.
+                let report = |line: &str| {
+                    eprintln!("{line}");
+                    Ok(())
+                };
+                apply::apply(&client, &namespace, others, flow.spec.dry_run, report).await?;
+            }
             flow.spec.priority = begin.priority.or(flow.spec.priority);
             flow.metadata.namespace.clone_from(&namespace);
             if let Some(name) = &begin.name {
@@ -103,17 +111,15 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-fn read(file: &std::path::Path) -> Result<DataFlow> {
-    let text = if file.as_os_str() == "-" {
-        std::io::read_to_string(std::io::stdin()).context("reading standard input")?
-    } else {
-        std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?
-    };
-    let value: Value = serde_yaml_ng::from_str(&text).with_context(|| format!("reading {}", file.display()))?;
-    if value["kind"] != DataFlow::INFO.kind {
-        bail!("{} has no DataFlow: make other objects with `fluvial apply`", file.display());
+/// The DataFlow of a file, and the other objects in it.
+fn read(file: &std::path::Path) -> Result<(DataFlow, Vec<(String, Value)>)> {
+    let (flows, others): (Vec<_>, Vec<_>) =
+        documents::load(file)?.into_iter().partition(|(_, object)| object["kind"] == DataFlow::INFO.kind);
+    match flows.as_slice() {
+        [(at, flow)] => Ok((DataFlow::from_value(flow).with_context(|| format!("reading {at}"))?, others)),
+        [] => bail!("{} has no DataFlow: make other objects with `fluvial apply`", file.display()),
+        _ => bail!("{} has {} DataFlows instead of one: start them with `fluvial apply`", file.display(), flows.len()),
     }
-    DataFlow::from_value(&value).with_context(|| format!("reading {}", file.display()))
 }
 
 async fn find(client: &Client, namespace: &str, name: &str) -> Result<DataFlow> {

@@ -20,11 +20,11 @@ const PAGE: &str = "1000";
 pub(crate) enum Form {
     #[default]
     Table,
-    /// A table with every column.
+    /// A table with every column, nothing cut, and sizes in bytes.
     Wide,
     Json,
     Yaml,
-    /// KIND/NAME, one a line.
+    /// KIND/NAME, one per line.
     Name,
 }
 
@@ -32,8 +32,8 @@ pub(crate) enum Form {
 pub(crate) struct Arguments {
     /// A kind, or several separated by commas: plural, singular or short name.
     #[arg(value_name = "KIND[,KIND]")]
-    kinds: String,
-    /// One object.
+    kind: String,
+    /// Only the object with this name.
     name: Option<String>,
     #[command(flatten)]
     namespace: Namespace,
@@ -59,7 +59,7 @@ pub(crate) struct Which<'a> {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let known = Kinds::discover(&client).await?;
-    let kinds = arguments.kinds.split(',').map(|word| known.named(word)).collect::<Result<Vec<&Kind>>>()?;
+    let kinds = arguments.kind.split(',').map(|word| known.named(word)).collect::<Result<Vec<&Kind>>>()?;
     let which = Which {
         namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(&client)),
         name: arguments.name.as_deref(),
@@ -180,7 +180,11 @@ pub(crate) fn text(table: &Value, kind: &Kind, which: Which<'_>, wide: bool, ful
         let cells = row.get("cells").and_then(Value::as_array);
         let mut line: Vec<String> = everywhere.then(|| output::plain(meta(row, "namespace"))).into_iter().collect();
         line.extend(columns.iter().map(|(index, ..)| {
-            let text = cells.and_then(|cells| cells.get(*index)).map(output::cell).unwrap_or_default();
+            let cell = cells.and_then(|cells| cells.get(*index)).unwrap_or(&Value::Null);
+            let text = match cell.as_u64().zip(byte_unit(&table["columnDefinitions"][*index])) {
+                Some((bytes, unit)) if !wide => format!("{}{unit}", output::size(bytes)),
+                _ => output::cell(cell),
+            };
             if full && *index == 0 { kind.object(&text) } else { text }
         }));
         lines.push(line);
@@ -197,7 +201,13 @@ pub(crate) fn text(table: &Value, kind: &Kind, which: Which<'_>, wide: bool, ful
         .collect();
     let names = everywhere.then_some("NAMESPACE").into_iter().map(str::to_owned);
     let headings: Vec<String> = names.chain(columns.iter().map(|(_, name, _)| name.to_uppercase())).collect();
-    Some(output::table(&headings, lines, &right))
+    Some(if wide { output::full_table(&headings, lines, &right) } else { output::table(&headings, lines, &right) })
+}
+
+/// The suffix for a column that counts bytes. A column's description names its field, such as `status.usedBytes`.
+fn byte_unit(column: &Value) -> Option<&'static str> {
+    let field = column["description"].as_str()?.to_ascii_lowercase();
+    field.contains("bytes").then_some(if field.contains("persecond") { "/s" } else { "" })
 }
 
 /// Position and name of each column that is shown, and whether it holds numbers.

@@ -25,8 +25,7 @@ const TOKEN_BYTES: usize = 32;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create an address for the notifications of a store (`url`) and for CloudEvents (`events`), and print it with its token, once, as
-    /// JSON.
+    /// Create a webhook for bucket notifications (`url`) and CloudEvents (`events`). Its token is printed only once.
     Create(Create),
 }
 
@@ -35,7 +34,7 @@ pub(crate) struct Create {
     name: String,
     #[command(flatten)]
     namespace: Namespace,
-    /// Write the hub's CA certificates to this file, for the store that is to trust them.
+    /// Write the hub's CA certificates to this file, for the sender to trust.
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
     #[command(flatten)]

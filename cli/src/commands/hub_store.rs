@@ -10,34 +10,34 @@ use secrecy::SecretString;
 /// Where the fleet's state is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
-    /// With the hubs, replicated by Raft.
+    /// In the hubs, replicated by Raft.
     Raft,
-    /// In an etcd that is already there.
+    /// In an existing etcd.
     Etcd,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// Who keeps the fleet's state. For all hubs of a fleet the same.
+    /// Where the fleet's state is stored; the same for all hubs.
     #[arg(long, value_enum)]
     store: Option<Kind>,
-    /// Members of etcd, https://HOST:PORT; several with commas, or by repeating.
+    /// etcd endpoints, https://HOST:PORT, separated by commas.
     #[arg(long, value_name = "URL", value_delimiter = ',', env = "FLUVIAL_ETCD_ENDPOINTS")]
     etcd_endpoints: Vec<String>,
-    /// Who vouches for etcd's members: a file in PEM.
+    /// etcd's CA certificate, a PEM file.
     #[arg(long, value_name = "FILE")]
     etcd_ca: Option<PathBuf>,
-    /// The hub's certificate for etcd: a file in PEM.
+    /// The hub's client certificate for etcd, a PEM file.
     #[arg(long, value_name = "FILE", requires = "etcd_key")]
     etcd_cert: Option<PathBuf>,
     #[arg(long, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
-    /// The hub's user, where etcd asks for one; its password is read from the file below or from $FLUVIAL_ETCD_PASSWORD.
+    /// The etcd user; the password comes from $FLUVIAL_ETCD_PASSWORD or --etcd-password-file.
     #[arg(long, value_name = "NAME")]
     etcd_user: Option<String>,
     #[arg(long, value_name = "FILE", requires = "etcd_user")]
     etcd_password_file: Option<PathBuf>,
-    /// What all keys of this fleet begin with in etcd.
+    /// The prefix of this fleet's keys in etcd.
     #[arg(long, default_value = "/fluvial/")]
     etcd_prefix: String,
 }

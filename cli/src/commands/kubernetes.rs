@@ -18,29 +18,29 @@ pub(crate) enum Kind {
 /// The options of `member run` for a cluster of Kubernetes.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// What the cluster is: with `kubernetes`, the Datasets that its API server has are served to its pods.
+    /// The type of cluster; with `kubernetes`, the agent serves the cluster's Datasets to its pods.
     #[arg(long, value_enum, default_value_t)]
     platform: Kind,
-    /// How that API server is reached; as the pod's service account if not given.
+    /// The kubeconfig of that cluster. Default: the pod's service account.
     #[arg(long, value_name = "FILE")]
     cluster_kubeconfig: Option<PathBuf>,
-    /// Listen here for that API server, which asks about new pods, and have them run near their data.
+    /// Listen address of the admission webhook that schedules pods near their data.
     #[arg(long, value_name = "IP:PORT")]
     webhook: Option<SocketAddr>,
-    /// How the API server reaches that; the address itself if not given.
+    /// The address that the API server calls. Default: the --webhook address.
     #[arg(long, value_name = "HOST:PORT", requires = "webhook")]
     webhook_address: Option<String>,
-    /// The agent runs in the cluster, with what `fluvial member manifest` prints: its identity is kept there, the cluster's machines
-    /// join by it, and it takes itself away when the cluster is removed.
+    /// The agent was installed from `fluvial member manifest`: it stores its identity in the cluster, enrolls the
+    /// nodes, and uninstalls itself when the cluster is removed.
     #[arg(long)]
     installed: bool,
-    /// The image that pods get which read by themselves, where machines have no agent; it has this program as its entrypoint.
+    /// The sidecar image for pods on nodes without an agent; its entrypoint must be this program.
     #[arg(long, value_name = "IMAGE", requires = "installed")]
     sidecar_image: Option<String>,
-    /// Fluid serves the Datasets of the cluster, and goes on doing so: the hub is told of them, and nothing is changed there.
+    /// Let Fluid keep serving the cluster's Datasets, and only report them to the hub.
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, default_value_t = false, default_missing_value = "true")]
     adopt: bool,
-    /// The ConfigMap whose `pluginsProfile` says, in Fluid's format, what is near.
+    /// The ConfigMap with Fluid's `pluginsProfile`, which configures data locality.
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = named, default_value = "fluid-system/webhook-plugins")]
     webhook_profile: (String, String),
 }

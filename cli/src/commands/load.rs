@@ -14,10 +14,10 @@ use crate::output;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 enum Tier {
-    /// Into the cache's tiers.
+    /// Load into the cache.
     #[default]
     Disk,
-    /// Into the memory of the machine, too.
+    /// Also load into the kernel's page cache.
     PageCache,
 }
 
@@ -27,12 +27,12 @@ pub(crate) struct Arguments {
     /// A file or directory of the dataset; all of it if none is given.
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
-    /// The cluster to load in; every one that holds the dataset if not given.
+    /// The cluster to load in. Default: all that cache the dataset.
     #[arg(long)]
     cluster: Option<String>,
     #[arg(long, value_enum, default_value_t)]
     tier: Tier,
-    /// List the dataset's sources again first.
+    /// Rescan the sources first.
     #[arg(long)]
     metadata: bool,
     /// Only show what would be loaded where; waits 60s for it unless --timeout says otherwise.

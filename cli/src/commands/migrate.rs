@@ -13,17 +13,17 @@ use fluvial_model::resource::Resource as _;
 use kube::Client;
 
 use super::operation;
-use super::progress::Progress;
+use super::progress::{Progress, Standing};
 use crate::client;
 use crate::kinds::in_path;
 use crate::output;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// Add a home.
+    /// Keep the copies in other Storages.
     #[default]
     Copy,
-    /// Replace every other home.
+    /// Remove the copies in other Storages afterwards.
     Move,
 }
 
@@ -38,10 +38,10 @@ impl From<Mode> for MigrateMode {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Verify {
-    /// By the store, where it compares checksums; by reading back elsewhere.
+    /// Use the store's checksums where it has them, otherwise read back.
     #[default]
     Checksum,
-    /// By reading every byte back.
+    /// Read every byte back.
     ReadBack,
 }
 
@@ -57,18 +57,18 @@ impl From<Verify> for MigrateVerify {
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     dataset: String,
-    /// The Storage to bring it into.
+    /// The target Storage.
     #[arg(long, value_name = "STORAGE")]
     to: String,
     #[arg(long, value_enum, default_value_t)]
     mode: Mode,
-    /// How the bytes at the target are compared with the source's.
+    /// How the copy is verified.
     #[arg(long, value_enum, default_value_t)]
     verify: Verify,
     /// Parallel streams; 16 if not given.
     #[arg(long)]
     parallelism: Option<u32>,
-    /// The most that it may cost, by the prices of the Links on its way.
+    /// The cost limit, computed from the prices of the Links on the route.
     #[arg(long, value_name = "AMOUNT")]
     max_cost: Option<f64>,
     /// Only show the route, the bytes and what else was considered; waits 60s for it unless --timeout says otherwise.
@@ -174,7 +174,7 @@ pub(crate) async fn follow(
 /// How else it ended, and why.
 pub(crate) fn complete(name: &str, status: &DataMigrateStatus) -> Result<()> {
     let OperationStatus { phase, reason, message, .. } = status.operation.clone();
-    operation::complete(name, &operation::Standing { phase, reason, message, ..operation::Standing::default() })
+    operation::complete(name, &Standing { phase, reason, message, ..Standing::default() })
 }
 
 fn show_plan(status: &DataMigrateStatus, form: output::Form) -> Result<()> {

@@ -6,7 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_member_agent::{mounts, platform};
-use fluvial_model::kinds::{CacheLocation, Cluster, ClusterState, DatasetMount, DatasetMountPhase, DatasetMountSpec};
+use fluvial_model::kinds::{
+    CacheLocation, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountPhase, DatasetMountSpec,
+};
 use fluvial_model::manifest::Digest;
 use fluvial_model::resource::Resource as _;
 use fluvial_mount::device::{FS_TYPE, mounted_at};
@@ -18,32 +20,35 @@ use super::until_told_to_stop;
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
+use crate::wait::{WaitReason, scan_problem};
 use crate::{objects, output};
 
 /// How often it is looked whether a mount still stands.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often while it goes.
 const GOING_EVERY: Duration = Duration::from_millis(50);
+/// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
 /// Digits of the hash in a mount's name: enough for the mounts of one dataset.
 const NAME_DIGITS: usize = 8;
 
 #[derive(Debug, Args)]
 pub(crate) struct Mount {
     dataset: String,
-    /// A directory of this machine, empty or not there yet.
+    /// An empty or new directory.
     directory: PathBuf,
-    /// The member whose agent mounts it; else one that runs on this machine, preferably with the dataset in its cache.
+    /// The member that mounts it. Default: one on this machine, preferably with the dataset cached.
     #[arg(long)]
     cluster: Option<String>,
-    /// The node of the cluster on whose machine it is; the machine of the cluster's agent if not given.
+    /// The node to mount on. Default: the machine of the cluster's agent.
     #[arg(long, requires = "cluster")]
     node: Option<String>,
-    /// Only read, whatever the dataset's access modes allow.
+    /// Mount read-only even if the dataset is writable.
     #[arg(long)]
     read_only: bool,
     #[command(flatten)]
     namespace: Namespace,
-    /// Return once it is mounted; else it stays until SIGINT or SIGTERM.
+    /// Return once it is mounted. Otherwise the command waits, and unmounts on SIGINT or SIGTERM.
     #[arg(short, long)]
     detach: bool,
     /// How long to wait until it is mounted.
@@ -83,14 +88,31 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
     let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
     let Some(shown) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
-    let cluster = match arguments.cluster {
-        Some(cluster) => cluster,
-        None => local_cluster(&client, &namespace, &arguments.dataset).await?,
+    objects::check_exists::<Dataset>(&client, &namespace, &arguments.dataset).await?;
+    let here = match local_clusters(&client, &namespace, &arguments.dataset).await {
+        Err(_) if arguments.cluster.is_some() => Vec::new(),
+        here => here?,
     };
+    let cluster = match arguments.cluster {
+        Some(cluster) => objects::check_exists::<Cluster>(&client, "", &cluster).await.map(|()| cluster)?,
+        None => best_cluster(&client, &namespace, &arguments.dataset, here.clone()).await?,
+    };
+    if here.contains(&cluster) && arguments.node.is_none() {
+        check_directory(&directory)?;
+    }
+    if let Some(problem) = scan_problem(&client, &namespace, &arguments.dataset).await {
+        eprintln!("dataset \"{}\": {}", arguments.dataset, output::plain(&problem));
+    }
     let (dataset, read_only, node) = (arguments.dataset, arguments.read_only, arguments.node.unwrap_or_default());
     let spec = DatasetMountSpec { dataset, cluster, directory: shown.to_owned(), node, read_only };
     let name = name_of(&spec);
-    create(&client, &namespace, &name, &spec).await?;
+    match create(&client, &namespace, &name, &spec).await {
+        // A shared dataset may only be mounted read-only.
+        Err(error) if client::is_forbidden(&error) && !spec.read_only => {
+            create(&client, &namespace, &name, &DatasetMountSpec { read_only: true, ..spec.clone() }).await?;
+        }
+        created => created?,
+    }
     let mounted = tokio::select! {
         mounted = until_mounted(&client, (&namespace, &name), arguments.timeout) => mounted,
         () = &mut stop => Err(anyhow::anyhow!("stopped before it was mounted")),
@@ -127,12 +149,20 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
     let directory = std::path::absolute(&arguments.what).context("reading the directory")?;
-    let here = local_clusters(&client).await?;
+    let mounts = match objects::list::<DatasetMount>(&client, &namespace).await {
+        Err(error) if client::is_forbidden(&error) => {
+            own_mounts(&client, &namespace, &arguments.what, &directory).await?
+        }
+        mounts => mounts?,
+    };
     let mut found = None;
-    for mount in objects::list::<DatasetMount>(&client, &namespace).await? {
-        let local = here.iter().any(|cluster| cluster.metadata.name == mount.spec.cluster);
+    for mount in mounts {
         let named = mount.metadata.name == arguments.what;
-        if named || (local && Path::new(&mount.spec.directory) == directory) {
+        if !named && Path::new(&mount.spec.directory) != directory {
+            continue;
+        }
+        let local = local_clusters(&client, &namespace, &mount.spec.dataset).await?.contains(&mount.spec.cluster);
+        if named || local {
             found = Some((mount, local));
         }
     }
@@ -159,25 +189,74 @@ fn name_of(spec: &DatasetMountSpec) -> String {
     format!("{}-{}", spec.dataset, &hash[..NAME_DIGITS])
 }
 
-/// Clusters whose agents see the same mounts as this process.
-async fn local_clusters(client: &Client) -> Result<Vec<Cluster>> {
+/// The mounts by a name or at a directory, for a user who may not list mounts. The mount table names the dataset.
+async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Path) -> Result<Vec<DatasetMount>> {
+    let resolved = mounts::named(directory).unwrap_or_else(|_| directory.to_owned());
+    let line = mounted_at(&resolved).context("reading the mount table")?.filter(|line| line.fs_type == FS_TYPE);
+    let mut names = Vec::new();
+    if let Some((_, dataset)) = line.as_ref().and_then(|line| line.source.split_once('/')) {
+        let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
+        for cluster in local_clusters(client, namespace, dataset).await? {
+            let spec = DatasetMountSpec { dataset: dataset.to_owned(), cluster, ..DatasetMountSpec::default() };
+            names.extend(
+                [plain.clone(), format!("{plain}/")]
+                    .map(|directory| name_of(&DatasetMountSpec { directory, ..spec.clone() })),
+            );
+        }
+    } else if in_path("mount", what).is_ok() {
+        names.push(what.to_owned());
+    }
+    let mut found = Vec::new();
+    for name in names {
+        found.extend(objects::get::<DatasetMount>(client, namespace, &name).await?);
+    }
+    Ok(found)
+}
+
+/// Refuses at once a directory that the agent of this machine would refuse.
+fn check_directory(directory: &Path) -> Result<()> {
+    let resolved = mounts::named(directory).unwrap_or_else(|_| directory.to_owned());
+    if mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
+        return Ok(());
+    }
+    let shown = directory.display();
+    match std::fs::read_dir(directory).map(|mut entries| entries.next()) {
+        Ok(Some(_)) => {
+            bail!("{shown} is not empty, and a mount would hide its files: choose an empty or new directory")
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => bail!("{shown} is not a directory"),
+        _ => Ok(()),
+    }
+}
+
+/// The Ready clusters whose agents see the same mounts as this process.
+async fn local_clusters(client: &Client, namespace: &str, dataset: &str) -> Result<Vec<String>> {
     let machine = platform::host::machine();
-    let mut here = objects::list::<Cluster>(client, "").await?;
+    let mut here = match objects::list::<Cluster>(client, "").await {
+        // Whoever may read a dataset may ask for just these names.
+        Err(error) if client::is_forbidden(&error) => {
+            let path = format!("{}/clusters", super::dataset::path(namespace, dataset)?);
+            let answer = client::get(client, &client::with_query(&path, [("machine", machine.as_str())]), JSON).await;
+            return serde_json::from_value(answer?["items"].take()).context("reading the hub's answer");
+        }
+        clusters => clusters?,
+    };
     here.retain(|cluster| {
         let same = cluster.status.as_ref().is_some_and(|status| !machine.is_empty() && status.machine == machine);
         same && cluster.state() == ClusterState::Ready
     });
-    Ok(here)
+    Ok(here.into_iter().map(|cluster| cluster.metadata.name).collect())
 }
 
-/// A cluster that can mount here: one that has the dataset in its cache, or else the first by name.
-async fn local_cluster(client: &Client, namespace: &str, dataset: &str) -> Result<String> {
-    let here = local_clusters(client).await?;
-    let mut names: Vec<String> = here.into_iter().map(|cluster| cluster.metadata.name).collect();
+/// Of the clusters that can mount here, the one that has most of the dataset cached, or else the first by name.
+async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names: Vec<String>) -> Result<String> {
     names.sort();
     let mut best: Option<(u64, String)> = None;
     for name in names {
-        let location = objects::get::<CacheLocation>(client, namespace, &format!("{dataset}.{name}")).await?;
+        let location = match objects::get::<CacheLocation>(client, namespace, &format!("{dataset}.{name}")).await {
+            Err(error) if client::is_forbidden(&error) => None,
+            location => location?,
+        };
         let cached = location.and_then(|location| location.status).map_or(0, |status| status.cached_bytes);
         if best.as_ref().is_none_or(|(most, _)| cached > *most) {
             best = Some((cached, name));
@@ -194,7 +273,9 @@ async fn local_cluster(client: &Client, namespace: &str, dataset: &str) -> Resul
 
 async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMountSpec) -> Result<()> {
     if let Some(known) = objects::get::<DatasetMount>(client, namespace, name).await? {
-        if known.spec == *spec && known.metadata.deletion_timestamp.is_none() {
+        let shared = known.metadata.annotations.contains_key("fluvial.io/mounted-by");
+        let spec = DatasetMountSpec { read_only: spec.read_only || shared, ..spec.clone() };
+        if known.spec == spec && known.metadata.deletion_timestamp.is_none() {
             return Ok(());
         }
         bail!("DatasetMount {name} is another mount already: delete it with `fluvial unmount {name}`");
@@ -216,7 +297,7 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
 
 /// Waits until readers are served, and says how.
 async fn until_mounted(client: &Client, (namespace, name): (&str, &str), limit: Duration) -> Result<String> {
-    let mut last = String::new();
+    let (mut last, mut waiting) = (String::new(), WaitReason::new());
     let waited = objects::until::<DatasetMount, String>(client, (namespace, name), limit, "the mount", |mount| {
         let Some(mount) = mount else { bail!("DatasetMount {name} was deleted") };
         let status = mount.status.unwrap_or_default();
@@ -224,8 +305,14 @@ async fn until_mounted(client: &Client, (namespace, name): (&str, &str), limit: 
         match status.phase {
             DatasetMountPhase::Mounted if status.message.is_empty() => Ok(Some(status.mode)),
             DatasetMountPhase::Mounted => Ok(Some(format!("{} ({})", status.mode, status.message))),
-            DatasetMountPhase::Failed => bail!("{}", status.message),
-            DatasetMountPhase::Pending | DatasetMountPhase::Mounting => Ok(None),
+            DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
+            phase => {
+                let lasted = waiting.update(&last);
+                if phase == DatasetMountPhase::Mounting && !last.is_empty() && lasted > GIVE_UP_AFTER {
+                    bail!("it has failed like this for {GIVE_UP_AFTER:?}");
+                }
+                Ok(None)
+            }
         }
     })
     .await;

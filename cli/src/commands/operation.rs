@@ -5,19 +5,20 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_model::kinds::{
-    DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, OperationPhase, Progress as Done, Trigger,
+    DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, OperationPhase, Trigger,
 };
 use fluvial_model::resource::{KindInfo, Resource};
 use http::Method;
 use kube::Client;
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::progress::Progress;
+use super::logs;
+use super::progress::{Progress, Standing};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
+use crate::wait::scan_problem;
 use crate::{objects, output};
 
 /// How often an operation is looked at while it is followed.
@@ -34,30 +35,19 @@ pub(crate) const PLAN_KEPT: i64 = 600;
 pub(crate) const KINDS: [&KindInfo; 6] =
     [&DataFlow::INFO, &DataMigrate::INFO, &DataLoad::INFO, &DataBackup::INFO, &DataRestore::INFO, &DataProcess::INFO];
 
-/// What the statuses of all kinds have in common.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Standing {
-    pub phase: OperationPhase,
-    pub reason: String,
-    pub message: String,
-    pub progress: Done,
-    pub duration: String,
-}
-
 /// What every command that begins an operation is told of it: where, under which name, and whether it is followed.
 #[derive(Debug, Args)]
 pub(crate) struct Begin {
-    /// Follow it to its end; exit 0 only if it is complete.
+    /// Wait until it ends; exit with 0 only if it succeeds.
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait; it goes on afterwards. 24h if not given.
+    /// How long to wait; the operation continues afterwards. Default: 24h.
     #[arg(long, value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// The operation's name; made from the dataset's if not given.
+    /// The operation's name. Default: generated from the dataset's.
     #[arg(long)]
     pub name: Option<String>,
-    /// Where it waits for a place at a cluster or a link, the higher number goes first; 0 if not given.
+    /// Priority in the queues of clusters and links; higher goes first. Default: 0.
     #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
     pub priority: Option<i32>,
     #[command(flatten)]
@@ -69,10 +59,10 @@ pub(crate) struct Begin {
 /// When an operation runs, if not now and once.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct When {
-    /// Run it again and again: when, in cron's words, such as "*/2 * * * *".
+    /// Repeat on this cron schedule, such as "*/2 * * * *".
     #[arg(long, value_name = "CRON", conflicts_with_all = ["wait", "dry_run"])]
     schedule: Option<String>,
-    /// Where the clock of --schedule hangs, such as Europe/Berlin; UTC if not given.
+    /// The time zone of --schedule, such as Europe/Berlin. Default: UTC.
     #[arg(long, value_name = "ZONE", requires = "schedule")]
     time_zone: Option<String>,
 }
@@ -128,7 +118,11 @@ pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin
     if !table {
         return output::value(made, begin.output);
     }
-    eprintln!("follow it by: fluvial op wait {name} -n {namespace}");
+    if made["spec"]["schedule"].as_str().is_some_and(|schedule| !schedule.is_empty()) {
+        eprintln!("see its runs: fluvial op list -n {namespace}");
+    } else {
+        eprintln!("follow it by: fluvial op wait {name} -n {namespace}");
+    }
     Ok(())
 }
 
@@ -165,20 +159,72 @@ pub(crate) async fn wait(
     timeout: Option<Duration>,
     form: output::Form,
 ) -> Result<()> {
-    let (_, namespace, name) = named;
-    let mut progress = Progress::stderr();
+    let (info, namespace, name) = named;
+    let (within, is_process) = (timeout.unwrap_or(DAY), info.kind == DataProcess::INFO.kind);
+    let ended = Box::pin(async {
+        if is_process && form == output::Form::Table {
+            follow_with_output(client, named, within).await
+        } else {
+            follow(client, named, within, &mut Progress::stderr()).await
+        }
+    });
     let status = tokio::select! {
-        status = follow(client, named, timeout.unwrap_or(DAY), &mut progress) => status?,
+        status = ended => status?,
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.context("listening for Ctrl-C")?;
             bail!("{}", goes_on(namespace, name, "the waiting was interrupted"));
         }
     };
+    let ended = standing(&status)?;
     match form {
-        output::Form::Table => output::print(&summary(name, &standing(&status)?))?,
+        output::Form::Table => output::print(&format!("{}{}", summary(name, &ended), dry_run_plan(&status)))?,
         form => output::value(&status, form)?,
     }
-    complete(name, &standing(&status)?)
+    match complete(name, &ended) {
+        Err(error) if is_process => bail!("{error}; see its output: `fluvial op logs {name} -n {namespace}`"),
+        outcome => outcome,
+    }
+}
+
+/// Follows a process and prints its output meanwhile. Trouble with the output does not change the outcome.
+async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration) -> Result<Value> {
+    let (info, namespace, name) = named;
+    let (path, mut progress) = (path(info, namespace, name)?, Progress::reasons());
+    let mut printing = Box::pin(logs::follow_from_start(client, &path));
+    let mut following = Box::pin(follow(client, named, within, &mut progress));
+    let (status, printed) = tokio::select! {
+        printed = &mut printing => (following.await?, printed),
+        status = &mut following => {
+            let status = status?;
+            let rest = tokio::time::timeout(client::ANSWER_WITHIN, printing).await;
+            (status, rest.unwrap_or_else(|elapsed| Err(elapsed.into())))
+        }
+    };
+    if let Err(error) = printed {
+        eprintln!("warning: the output may be incomplete: {error:#}");
+    }
+    Ok(status)
+}
+
+/// For the dry run of a backup or restore: lines that say which cluster would write where, and why.
+fn dry_run_plan(status: &Value) -> String {
+    let target = status.get("uri").or_else(|| status.pointer("/infos/BackupLocationPath"));
+    let Some(target) = target.filter(|_| status["reason"] == "DryRun") else { return String::new() };
+    let mut text = format!(
+        "\nCluster:    {}\nTo:         {}\nConsidered:",
+        output::cell(&status["executor"]),
+        output::cell(target)
+    );
+    for reason in status["reasons"].as_array().into_iter().flatten() {
+        text.push_str(&format!("\n  {}", output::cell(reason)));
+    }
+    text
+}
+
+/// The dataset of an operation of any kind; flows have none.
+pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
+    let fields = ["/spec/dataset", "/spec/dataset/name", "/spec/from/dataset/name", "/spec/to/dataset/name"];
+    fields.iter().find_map(|field| operation.pointer(field)?.as_str())
 }
 
 /// Whether an operation ended well.
@@ -212,11 +258,20 @@ pub(crate) async fn follow(
     let (info, namespace, name) = named;
     let path = path(info, namespace, name)?;
     let deadline = Instant::now() + within;
+    let mut reason = String::new();
     let ended = loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
                 let status = object.get("status").cloned().unwrap_or_default();
-                let now = if status.is_null() { Standing::default() } else { standing(&status)? };
+                let mut now = if status.is_null() { Standing::default() } else { standing(&status)? };
+                if now.phase == OperationPhase::Pending
+                    && !now.message.is_empty()
+                    && let Some(dataset) = dataset_of(&object)
+                    && let Some(problem) = scan_problem(client, namespace, dataset).await
+                {
+                    now.message = format!("{}: {problem}", now.message);
+                }
+                reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
                 progress.show(&now);
                 if now.phase.is_final() {
                     break Ok(status);
@@ -229,7 +284,11 @@ pub(crate) async fn follow(
             Err(failure) => break Err(failure.into()),
         }
         if Instant::now() >= deadline {
-            break Err(anyhow::anyhow!(goes_on(namespace, name, &format!("it has not ended within {within:?}"))));
+            break Err(anyhow::anyhow!(goes_on(
+                namespace,
+                name,
+                &format!("it has not ended within {within:?}{reason}")
+            )));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     };
@@ -250,13 +309,11 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: &str) -> Result<Strin
 fn summary(name: &str, status: &Standing) -> String {
     let done = &status.progress;
     let took = if status.duration.is_empty() { String::new() } else { format!(" in {}", status.duration) };
-    format!(
-        "{name}: {}, {}, {}{took}: {}",
-        status.phase.as_str(),
-        output::count(done.files_done, "file", "files"),
-        output::bytes(done.bytes_done),
-        status.message
-    )
+    let moved = match done.files_done {
+        0 => String::new(),
+        files => format!(", {}, {}", output::count(files, "file", "files"), output::bytes(done.bytes_done)),
+    };
+    format!("{name}: {}{moved}{took}: {}", status.phase.as_str(), status.message)
 }
 
 fn standing(status: &Value) -> Result<Standing> {

@@ -30,10 +30,10 @@ const MAX_VALUE: u64 = 64 * 1024;
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct Options {
-    /// An option of the place, such as `endpoint=https://s3.example.com`; what is a secret by its name goes into a Secret.
+    /// A backend option, such as `endpoint=https://s3.example.com`. Known credential options are stored in a Secret.
     #[arg(long = "option", value_name = "KEY=VALUE")]
     options: Vec<String>,
-    /// An option that goes into a Secret. VALUE may be @FILE or env:VARIABLE.
+    /// An option that goes into a Secret. VALUE may be env:NAME, file:PATH or @PATH.
     #[arg(long = "secret-option", value_name = "KEY=VALUE")]
     secret_options: Vec<String>,
 }
@@ -97,7 +97,7 @@ pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, Str
     Ok(sorted)
 }
 
-/// The value of a secret: itself, or what `@FILE` or `env:VARIABLE` names.
+/// The value of a secret: itself, or what `env:NAME`, `file:PATH` or `@PATH` names.
 ///
 /// # Errors
 /// If file or variable cannot be read.
@@ -106,7 +106,7 @@ pub(crate) fn secret_value(text: &str) -> Result<SecretString> {
         let value = std::env::var(variable).ok().with_context(|| format!("the variable {variable} is not set"))?;
         return Ok(value.into());
     }
-    let Some(path) = text.strip_prefix('@') else { return Ok(text.into()) };
+    let Some(path) = text.strip_prefix("file:").or_else(|| text.strip_prefix('@')) else { return Ok(text.into()) };
     let mut value = String::new();
     let file = std::fs::File::open(path).with_context(|| format!("reading {path}"))?;
     let size = file.take(MAX_VALUE + 1).read_to_string(&mut value).with_context(|| format!("reading {path}"))?;
@@ -150,6 +150,28 @@ impl Keeper {
 
     fn path(&self) -> String {
         objects::path(&Secret::INFO, &self.namespace, Some(&self.name))
+    }
+
+    /// The values that are stored for this owner; none if there is no such Secret, or if it is somebody else's.
+    pub(crate) async fn stored(&self, client: &Client) -> Result<BTreeMap<String, SecretString>> {
+        let secret = match client::get(client, &self.path(), JSON).await {
+            Err(failure) if failure.is_not_found() => Value::Null,
+            secret => secret?,
+        };
+        let data = secret["data"].as_object().filter(|_| secret["metadata"]["labels"][OWNER_LABEL] == self.owner);
+        let decode = |(key, value): (&String, &Value)| -> Result<(String, SecretString)> {
+            let text = value.as_str().and_then(|text| String::from_utf8(STANDARD.decode(text).ok()?).ok());
+            Ok((
+                key.clone(),
+                text.with_context(|| format!("key {key} of secret \"{}\" is not text", self.name))?.into(),
+            ))
+        };
+        data.into_iter().flatten().map(decode).collect()
+    }
+
+    /// The name of the Secret.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 
     /// Stores the values. What an earlier attempt for the same owner left behind is replaced.
@@ -254,6 +276,7 @@ mod tests {
         std::fs::write(&file, "hunter2\n").unwrap();
         let value = |text: &str| secret_value(text).map(|value| value.expose_secret().to_owned());
         assert_eq!(value(&format!("@{}", file.display())).unwrap(), "hunter2");
+        assert_eq!(value(&format!("file:{}", file.display())).unwrap(), "hunter2");
         assert_eq!(value("env:CARGO_PKG_NAME").unwrap(), "fluvial");
         assert_eq!(value("plain").unwrap(), "plain");
         assert_eq!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_model::kinds::{
-    CacheLocation, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
+    CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
 };
 use fluvial_model::resource::Resource as _;
 use fluvial_model::selector::LabelSelector;
@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::args::{Namespace, duration};
 use crate::client::{self, Failure, JSON};
 use crate::kinds::in_path;
+use crate::wait::{WaitReason, interruptible, scan_problem};
 use crate::{objects, output};
 
 /// How often caches are looked at while they fill.
@@ -32,31 +33,31 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct Create {
     name: String,
-    /// A dataset of the namespace.
+    /// A dataset to cache; repeat it for more.
     #[arg(long = "dataset", value_name = "NAME", required_unless_present = "dataset_selector")]
     datasets: Vec<String>,
     /// Datasets with these labels, such as tier=hot,team!=a.
     #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
     dataset_selector: Option<LabelSelector>,
-    /// A cluster; every cluster that fits, if neither clusters nor a selector are given.
+    /// A cluster to cache in. Default: all eligible clusters.
     #[arg(long = "cluster", value_name = "NAME")]
     clusters: Vec<String>,
     /// Clusters with these labels, such as fluvial.io/cloud=aws.
     #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
     cluster_selector: Option<LabelSelector>,
-    /// How many of the clusters that fit; all if not given.
+    /// How many of the eligible clusters to use. Default: all.
     #[arg(long)]
     count: Option<u32>,
     /// Spread over cloud, region, zone or the values of a label.
     #[arg(long, value_name = "LABEL")]
     spread_by: Option<String>,
-    /// A taint that does not keep the datasets away.
+    /// A cluster taint to tolerate.
     #[arg(long = "tolerate", value_name = "TAINT")]
     tolerations: Vec<String>,
     /// Only this path of each dataset.
     #[arg(long = "path")]
     paths: Vec<String>,
-    /// How long a cluster must be Unreachable until another one takes its place, such as 5m; never, if not given.
+    /// Replace a cluster that has been Unreachable this long, such as 5m. Default: never.
     #[arg(long, value_name = "DURATION")]
     failover_after: Option<String>,
     /// Never evict.
@@ -64,7 +65,7 @@ pub(crate) struct Create {
     pinned: bool,
     #[command(flatten)]
     namespace: Namespace,
-    /// Wait until every cache that was decided on is filled.
+    /// Wait until all chosen caches are filled.
     #[arg(long)]
     wait: bool,
     /// How long to wait.
@@ -91,6 +92,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         failover_after: arguments.failover_after,
         pinned: arguments.pinned,
     };
+    // Without --wait a placement may be meant for datasets and clusters that come later.
+    match check_matches(&client, &namespace, &spec).await {
+        Err(error) if client::is_forbidden(&error) => {}
+        Err(error) if !arguments.wait => eprintln!("warning: {error:#}"),
+        checked => checked.context("the placement was not created")?,
+    }
     let made = create(&client, &namespace, &arguments.name, spec).await?;
     let created = format!("placement.fluvial.io/{} created", made.metadata.name);
     if !arguments.wait {
@@ -99,7 +106,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     if !arguments.print.is_object() {
         output::print(&created)?;
     }
-    let (status, locations) = filled(&client, &namespace, &arguments.name, arguments.timeout).await?;
+    let filling = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
+    let (status, locations) = interruptible(&format!("placement {} -n {namespace}", arguments.name), filling).await?;
     if arguments.print.is_object() {
         return arguments.print.print("", &Placement { status: Some(status), ..made });
     }
@@ -115,6 +123,25 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             status.phase,
             output::bytes(status.cached_bytes)
         ))?;
+    }
+    Ok(())
+}
+
+/// Fails if the placement names something that does not exist, or if a selector matches nothing.
+async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -> Result<()> {
+    for dataset in &spec.datasets.names {
+        objects::check_exists::<Dataset>(client, namespace, dataset).await?;
+    }
+    if spec.datasets.names.is_empty() && chosen(client, namespace, &spec.datasets).await?.is_empty() {
+        bail!("no dataset matches the selector: label one with `fluvial dataset label NAME KEY=VALUE`");
+    }
+    for cluster in &spec.clusters.names {
+        objects::check_exists::<Cluster>(client, "", cluster).await?;
+    }
+    if let Some(selector) = &spec.clusters.selector
+        && !objects::list::<Cluster>(client, "").await?.iter().any(|cluster| selector.matches(cluster.labels()))
+    {
+        bail!("no cluster matches the selector: label one with `fluvial cluster label NAME KEY=VALUE`");
     }
     Ok(())
 }
@@ -143,6 +170,7 @@ pub(crate) async fn filled(
 ) -> Result<(PlacementStatus, Vec<CacheLocation>)> {
     let path = objects::path(&Placement::INFO, namespace, Some(in_path("placement", name)?));
     let deadline = Instant::now() + within;
+    let mut waiting = WaitReason::new();
     loop {
         let last = match look(client, namespace, &path).await {
             Ok(Ok(done)) => return Ok(done),
@@ -156,6 +184,7 @@ pub(crate) async fn filled(
                  `fluvial describe placement {name} -n {namespace}`"
             );
         }
+        waiting.update(&last);
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
@@ -194,7 +223,8 @@ async fn look(
             Some(location) if status.phase == "Ready" => ready.push(location),
             _ => {
                 let phase = if status.phase.is_empty() { "not begun" } else { status.phase.as_str() };
-                let why = if status.message.is_empty() { String::new() } else { format!(": {}", status.message) };
+                let why = scan_problem(client, namespace, &dataset).await.unwrap_or_else(|| status.message.clone());
+                let why = if why.is_empty() { why } else { format!(": {why}") };
                 return Ok(Err(format!("{dataset} in {cluster} is {phase}{why}")));
             }
         }

@@ -10,45 +10,43 @@ use fluvial_model::kinds::dataprocess::{JobProcessor, MountedDataset, ScriptProc
 use fluvial_model::kinds::embedded::{EnvVar, PodSpec};
 use fluvial_model::kinds::{DataProcess, DataProcessSpec, Processor};
 use fluvial_model::resource::Resource as _;
-use http::Method;
-use http_body_util::BodyExt as _;
 use kube::Client;
 use serde_json::{Value, json};
 
 use super::operation;
 use crate::args::{duration, pair};
-use crate::client::{self, Call};
+use crate::client;
 use crate::kinds::in_path;
 use crate::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     dataset: String,
-    /// Where the process sees the dataset.
+    /// Where the dataset is mounted for the job.
     #[arg(long, value_name = "PATH", default_value = "/data")]
     mount_path: String,
-    /// A file or directory of the dataset to see there, instead of all of it.
+    /// Mount only this file or directory of the dataset.
     #[arg(long, value_name = "PATH")]
     sub_path: Option<String>,
-    /// A file of this machine with the script to run.
+    /// A local script to run.
     #[arg(long, value_name = "FILE", conflicts_with = "command", required_unless_present = "command")]
     script: Option<PathBuf>,
-    /// What the script is given to, such as python3; /bin/sh if not given.
+    /// The script's interpreter, such as python3. Default: /bin/sh.
     #[arg(long, value_name = "PROGRAM", requires = "script")]
     interpreter: Option<String>,
     /// The program to run, and its arguments.
     #[arg(last = true)]
     command: Vec<String>,
-    /// The image that has the program, for a Kubernetes cluster; a machine uses its own programs.
+    /// The container image on Kubernetes; host members use their own programs.
     #[arg(long)]
     image: Option<String>,
-    /// A variable of its environment.
+    /// An environment variable.
     #[arg(long = "env", value_name = "NAME=VALUE", value_parser = pair)]
     environment: Vec<(String, String)>,
-    /// The cluster that runs it; where the dataset is, or comes to soonest, if not given: `fluvial schedule explain`.
+    /// The cluster to run in. Default: the best one by `fluvial schedule explain`.
     #[arg(long)]
     cluster: Option<String>,
-    /// How often it is run again if it fails.
+    /// Retries after a failure.
     #[arg(long, default_value_t = 0)]
     retries: u32,
     /// Stop it after this time.
@@ -156,15 +154,5 @@ pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: b
     if info.kind != DataProcess::INFO.kind {
         bail!("\"{name}\" is a {}: only a DataProcess has a log", info.kind);
     }
-    let query = follow.then_some(("follow", "true"));
-    let path = client::with_query(&format!("{}/log", operation::path(info, namespace, name)?), query);
-    let call = Call { method: Method::GET, path: &path, content: None, accept: "*/*" };
-    let mut body = client::open(client, call).await?.into_body();
-    // However long it is silent: it may have nothing to say.
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.context("the log breaks off")?.into_data() {
-            output::write(&data)?;
-        }
-    }
-    Ok(())
+    super::logs::print(client, &operation::path(info, namespace, name)?, follow).await
 }

@@ -3,32 +3,51 @@
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
+use fluvial_model::kinds::{OperationPhase, Progress as Done};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::operation::Standing;
 use crate::output;
+use crate::wait::WaitReason;
 
 /// The shortest time between two lines.
 const LINE_EVERY: Duration = Duration::from_secs(2);
+
+/// What the statuses of all kinds have in common.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Standing {
+    pub phase: OperationPhase,
+    pub reason: String,
+    pub message: String,
+    pub progress: Done,
+    pub duration: String,
+}
 
 /// Where progress goes.
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     lines: bool,
+    reason: Option<WaitReason>,
     last: Option<(Instant, String)>,
 }
 
 impl Progress {
     /// Nowhere.
     pub(crate) const fn silent() -> Self {
-        Self { bar: None, lines: false, last: None }
+        Self { bar: None, lines: false, reason: None, last: None }
+    }
+
+    /// Only the reasons for waiting, beside a process whose own output is shown.
+    pub(crate) fn reasons() -> Self {
+        Self { reason: Some(WaitReason::new()), ..Self::silent() }
     }
 
     /// A bar if stderr is a terminal, else lines.
     pub(crate) fn stderr() -> Self {
         if !stderr().is_terminal() {
-            return Self { bar: None, lines: true, last: None };
+            return Self { bar: None, lines: true, reason: None, last: None };
         }
         let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
         // The rate and the rest of the time are the agent's own, in the message: this side sees only samples.
@@ -36,7 +55,7 @@ impl Progress {
         if let Ok(style) = style {
             bar.set_style(style);
         }
-        Self { bar: Some(bar), lines: false, last: None }
+        Self { bar: Some(bar), lines: false, reason: None, last: None }
     }
 
     /// Shows a status.
@@ -47,6 +66,8 @@ impl Progress {
             bar.set_message(rest(status));
         } else if self.lines && !status.phase.is_final() {
             self.line(line(status));
+        } else if let Some(reason) = self.reason.as_mut().filter(|_| !status.phase.is_final()) {
+            reason.update(&status.message);
         }
     }
 
@@ -54,7 +75,7 @@ impl Progress {
     pub(crate) fn trouble(&mut self, why: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(why.to_owned()),
-            None if self.lines => self.line(why.to_owned()),
+            None if self.lines || self.reason.is_some() => self.line(why.to_owned()),
             None => {}
         }
     }
@@ -107,8 +128,6 @@ fn line(status: &Standing) -> String {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::kinds::{OperationPhase, Progress as Done};
-
     use super::*;
 
     #[test]

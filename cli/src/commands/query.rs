@@ -100,7 +100,7 @@ pub(crate) fn table(answer: &Value) -> String {
         cells.peek().is_some() && cells.all(Value::is_number)
     };
     let right: Vec<usize> = (0..columns.len()).filter(|index| number(*index)).collect();
-    output::table(&headings, rows.iter().map(|row| row.iter().map(output::cell).collect()).collect(), &right)
+    output::full_table(&headings, rows.iter().map(|row| row.iter().map(output::cell).collect()).collect(), &right)
 }
 
 async fn schema(client: &Client, form: Form) -> Result<()> {

@@ -7,7 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_model::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
-use fluvial_model::kinds::{BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Retention};
+use fluvial_model::kinds::{
+    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, Cluster, DataBackup, Retention,
+};
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::resource::Resource as _;
 use http::Method;
@@ -20,16 +22,19 @@ use super::options::{self, Keeper, Options};
 use crate::args::duration;
 use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
+use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
 /// Repositories stand in no namespace: their Secrets are kept in this one.
 const SECRETS_IN: &str = "default";
+/// How long `snapshots` waits for the listing that follows each backup.
+const CATCH_UP: Duration = Duration::from_secs(30);
 /// The key of the password in the Secret.
 const PASSWORD: &str = "password";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a BackupRepository, and the repository if there is none at the place.
+    /// Register a restic repository, initialize it if needed, and check that it opens.
     Create(Box<Create>),
     /// List BackupRepositories.
     List {
@@ -39,7 +44,7 @@ pub(crate) enum Command {
     /// List the snapshots in a repository, the newest first.
     Snapshots {
         name: String,
-        /// Have the repository listed now: others may have written to it.
+        /// Read the repository again, to see snapshots that others wrote.
         #[arg(long)]
         refresh: bool,
         /// How long to wait for that.
@@ -48,20 +53,20 @@ pub(crate) enum Command {
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Form,
     },
-    /// Check that all that snapshots need is there; exit 0 only if it is.
+    /// Check a repository's integrity; exit with 0 only if it is intact.
     Check {
         name: String,
-        /// Read all contents, and compare them with what was written.
+        /// Also read and verify all data.
         #[arg(long)]
         read_data: bool,
-        /// How long to wait; it goes on afterwards.
+        /// How long to wait; the work continues afterwards.
         #[arg(long, default_value = "24h", value_parser = duration)]
         timeout: Duration,
     },
-    /// Forget what the repository's retention does not keep, and remove what no snapshot needs.
+    /// Apply the retention policy and delete unreferenced data.
     Prune {
         name: String,
-        /// How long to wait; it goes on afterwards.
+        /// How long to wait; the work continues afterwards.
         #[arg(long, default_value = "24h", value_parser = duration)]
         timeout: Duration,
     },
@@ -73,15 +78,15 @@ pub(crate) struct Create {
     /// Where it is: s3://bucket/prefix, file:///dir or a local folder.
     #[arg(long)]
     uri: String,
-    /// The cluster whose agent reaches it; needed for file://.
+    /// The cluster that accesses it; required for file://.
     #[arg(long, default_value = "")]
     cluster: String,
-    /// The repository's password, kept in a Secret; @FILE or env:VARIABLE.
+    /// The repository's password, kept in a Secret: env:NAME, file:PATH or @PATH.
     #[arg(long, value_name = "VALUE")]
     password: String,
     #[command(flatten)]
     options: Options,
-    /// Snapshots of each dataset to keep: the last ones, …
+    /// Keep the last N snapshots of each dataset; the other --keep options work as in restic.
     #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
     #[arg(long, value_name = "N")]
@@ -94,7 +99,7 @@ pub(crate) struct Create {
     keep_monthly: Option<u32>,
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
-    /// … and all of this time before the newest, such as 30d.
+    /// Keep all snapshots within this time of the newest, such as 30d.
     #[arg(long, value_name = "DURATION", default_value = "")]
     keep_within: String,
     /// Do not wait until it can be used.
@@ -118,7 +123,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 let listed = move |status: &BackupRepositoryStatus, text: &str| status.list_handled.ends_with(text);
                 ask(&client, &name, (LIST_REQUESTED, &text), timeout, listed).await?
             } else {
-                read(&client, &name).await?.status.unwrap_or_default()
+                listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
             };
             match output {
                 output::Form::Table => output::print(&table(&status)),
@@ -161,6 +166,9 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
         keep_within: arguments.keep_within,
     };
     let options = arguments.options.sorted()?;
+    if !arguments.no_wait && !arguments.cluster.is_empty() {
+        objects::check_exists::<Cluster>(client, "", &arguments.cluster).await?;
+    }
     let password = options::sort(BTreeMap::new(), BTreeMap::from([(PASSWORD.to_owned(), arguments.password)]))?;
     let mut secret = options.secret;
     secret.extend(password.secret);
@@ -185,18 +193,26 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     if arguments.no_wait {
         return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &made);
     }
+    let mut waiting = WaitReason::new();
     let judge = |found: Option<BackupRepository>| {
         let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
-        match ready.map(|ready| (ready.status, ready.message.clone())) {
-            Some((ConditionStatus::True, _)) => Ok(Some(status)),
-            Some((ConditionStatus::False, message)) if !status.list_handled.is_empty() => {
-                bail!("repository \"{name}\" is created but cannot be used: {message}")
+        let Some(ready) = ready else { return Ok(None) };
+        match ready.status {
+            ConditionStatus::True => Ok(Some(status)),
+            ConditionStatus::False if ready.reason != "Locked" => bail!(
+                "repository \"{name}\" is created but cannot be used: {}; check --uri, --option endpoint=URL, the keys and \
+                 the password. To start over: fluvial repository delete {name}",
+                ready.message
+            ),
+            _ => {
+                waiting.update(&ready.message);
+                Ok(None)
             }
-            _ => Ok(None),
         }
     };
-    let status = objects::until(client, ("", name), arguments.timeout, "opening the repository", judge).await?;
+    let opened = Box::pin(objects::until(client, ("", name), arguments.timeout, "opening the repository", judge));
+    let status = interruptible(&format!("repository {name}"), opened).await?;
     let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
     let made = BackupRepository { status: Some(status), ..made };
     arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &made)
@@ -212,6 +228,34 @@ async fn read(client: &Client, name: &str) -> Result<BackupRepository> {
     found.with_context(|| format!("there is no BackupRepository \"{name}\""))
 }
 
+/// The status, once it includes the last finished backup: an agent lists the repository shortly after each one.
+async fn listed_since_last_backup(client: &Client, name: &str, within: Duration) -> Result<BackupRepositoryStatus> {
+    let known = read(client, name).await?.status.unwrap_or_default();
+    let info = &DataBackup::INFO;
+    let everywhere = format!("/apis/{}/{}/{}", info.group, info.version, info.plural);
+    let backups = match client::get(client, &everywhere, client::JSON).await {
+        Ok(backups) => backups,
+        Err(_) => client::get(client, &objects::path(info, client.default_namespace(), None), client::JSON)
+            .await
+            .unwrap_or_default(),
+    };
+    let ours = backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
+    let written = ours.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
+    let last = written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
+    let caught_up = |found: Option<BackupRepository>| {
+        // A listing is named `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
+        let status = found.and_then(|found| found.status).unwrap_or_default();
+        let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        Ok((covered >= last).then_some(status))
+    };
+    Ok(objects::until(client, ("", name), within, "the listing", caught_up).await.unwrap_or_else(|_| {
+        eprintln!(
+            "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
+        );
+        known
+    }))
+}
+
 /// Sets an annotation, and waits until what it asks for was done.
 async fn ask(
     client: &Client,
@@ -223,11 +267,16 @@ async fn ask(
     let path = objects::path(&BackupRepository::INFO, "", Some(in_path("repository", name)?));
     let patch: Value = json!({ "metadata": { "annotations": { annotation: text } } });
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
+    let mut waiting = WaitReason::new();
     let judge = |found: Option<BackupRepository>| {
         let status = found.with_context(|| format!("repository \"{name}\" was deleted"))?.status.unwrap_or_default();
+        if let Some(problem) = status.conditions.iter().find(|condition| condition.status != ConditionStatus::True) {
+            waiting.update(&problem.message);
+        }
         Ok(handled(&status, text).then_some(status))
     };
-    let status = objects::until(client, ("", name), within, "it", judge).await?;
+    let done = Box::pin(objects::until(client, ("", name), within, "it", judge));
+    let status = interruptible(&format!("repository {name}"), done).await?;
     let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
     // A check says itself what it found.
     if let Some(ready) = ready.filter(|ready| ready.status == ConditionStatus::False && ready.reason != "Damaged") {

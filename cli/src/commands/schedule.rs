@@ -17,7 +17,7 @@ use crate::{client, objects, output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Say which clusters suit a job that reads a dataset, the best first, and why.
+    /// Rank the clusters for a job that reads a dataset, with reasons.
     Explain(Explain),
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Explain {
     /// Only clusters with these labels, such as gpu=yes.
     #[arg(long, value_name = "LABELS", value_parser = LabelSelector::parse)]
     cluster_selector: Option<LabelSelector>,
-    /// A taint that does not keep the job away.
+    /// A cluster taint to tolerate.
     #[arg(long = "tolerate", value_name = "TAINT")]
     tolerations: Vec<String>,
     #[command(flatten)]

@@ -18,26 +18,26 @@ const TOKENS: &str = "/apis/fluvial.io/v1alpha1/tokens";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Print the command that joins with a new token; with `-o name` the token alone.
+    /// Create a join token and print the command that uses it; `-o name` prints the token alone.
     Create {
         /// The cluster that may join.
         #[arg(long, required_unless_present = "hub", conflicts_with = "hub")]
         cluster: Option<String>,
-        /// For another hub.
+        /// Create a token for a hub.
         #[arg(long)]
         hub: bool,
-        /// How long it is good for: seconds, or a number with s, m, h or d.
+        /// Its lifetime: seconds, or a number with s, m, h or d.
         #[arg(long, default_value = "15m", value_parser = seconds)]
         ttl: u64,
         #[command(flatten)]
         print: output::Made,
     },
-    /// List the tokens that were handed out; the tokens themselves are kept nowhere.
+    /// List join tokens; their secret values are not stored.
     List {
         #[arg(short, long, value_enum, default_value_t)]
         output: Form,
     },
-    /// Make a token useless, by the name that `list` shows.
+    /// Revoke a token by the name that `list` shows.
     Revoke { name: String },
 }
 

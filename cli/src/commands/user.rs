@@ -20,16 +20,16 @@ use crate::{client, objects, output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a user, and print a kubeconfig with its first credential. What it may do, roles and their bindings say.
+    /// Create a user and print a kubeconfig. Grant access with `dataset share` or a role binding.
     Create {
         name: String,
-        /// A group that bindings may name; give it again for more.
+        /// A group of the user; repeat it for more.
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
         #[command(flatten)]
         credential: Credential,
     },
-    /// Print a kubeconfig with another credential of a user.
+    /// Issue a new kubeconfig for a user.
     Kubeconfig {
         name: String,
         #[command(flatten)]
@@ -40,7 +40,7 @@ pub(crate) enum Command {
         #[arg(short, long, value_enum, default_value_t)]
         output: Form,
     },
-    /// Make everything useless that a user was given so far; who deletes the user does so, too.
+    /// Revoke all credentials issued to a user so far.
     Revoke { name: String },
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Credential {
     /// A bearer token in place of a certificate.
     #[arg(long)]
     token: bool,
-    /// How long it is good for: seconds, or a number with s, m, h or d.
+    /// Its lifetime: seconds, or a number with s, m, h or d.
     #[arg(long, default_value = "90d", value_parser = seconds)]
     ttl: u64,
     /// Write the kubeconfig to this file, which only its owner may read.

@@ -39,7 +39,7 @@ enum Form {
 pub(crate) struct Arguments {
     /// A kind: plural, singular or short name.
     kind: String,
-    /// One object.
+    /// Only the object with this name.
     name: Option<String>,
     #[command(flatten)]
     namespace: Namespace,
@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
     selector: Option<String>,
     #[arg(short, long, value_enum, default_value_t)]
     output: Form,
-    /// End after this time; without it, when interrupted.
+    /// Stop after this time. Default: run until interrupted.
     #[arg(long, value_parser = duration)]
     timeout: Option<Duration>,
 }

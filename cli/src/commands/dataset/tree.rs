@@ -15,20 +15,20 @@ use crate::client::{self, Call, Failure, JSON};
 use crate::output::{self, Listing};
 
 /// Entries of one answer: the most that a hub gives.
-const PAGE: &str = "10000";
+pub(super) const PAGE: &str = "10000";
 
 #[derive(Debug, Args)]
 pub(crate) struct Ls {
     /// A dataset, and a directory in it.
     #[arg(value_name = "NAME[:PATH]")]
     place: String,
-    /// With mode, size and time.
+    /// Show mode, size and modification time.
     #[arg(short, long)]
     long: bool,
-    /// With everything below.
+    /// Include subdirectories.
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Another version than the current one.
+    /// The version to read instead of the current one.
     #[arg(long)]
     root: Option<String>,
     #[command(flatten)]
@@ -43,7 +43,7 @@ pub(crate) struct Cat {
     name: String,
     /// A file in it.
     path: Option<String>,
-    /// Another version than the current one.
+    /// The version to read instead of the current one.
     #[arg(long)]
     root: Option<String>,
     #[command(flatten)]
@@ -53,10 +53,10 @@ pub(crate) struct Cat {
 #[derive(Debug, Args)]
 pub(crate) struct Diff {
     name: String,
-    /// A version to begin with, or another dataset to compare with.
+    /// The older version, or another dataset to compare with.
     #[arg(value_name = "ROOT|DATASET")]
     first: String,
-    /// The version to end with; the dataset's current one if not given.
+    /// The newer version. Default: the current one.
     #[arg(value_name = "ROOT")]
     second: Option<String>,
     #[command(flatten)]
@@ -65,7 +65,7 @@ pub(crate) struct Diff {
     output: Listing,
 }
 
-fn place(text: &str) -> (&str, &str) {
+pub(super) fn place(text: &str) -> (&str, &str) {
     text.split_once(':').unwrap_or((text, ""))
 }
 
@@ -114,11 +114,11 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     if arguments.output == Listing::Json { output::value(&json!(all), output::Form::Json) } else { Ok(()) }
 }
 
-fn joined(directory: &str, name: &str) -> String {
+pub(super) fn joined(directory: &str, name: &str) -> String {
     if directory.is_empty() || name.is_empty() { format!("{directory}{name}") } else { format!("{directory}/{name}") }
 }
 
-fn text<'a>(item: &'a Value, field: &str) -> &'a str {
+pub(super) fn text<'a>(item: &'a Value, field: &str) -> &'a str {
     item.get(field).and_then(Value::as_str).unwrap_or_default()
 }
 
@@ -163,13 +163,13 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     Ok(())
 }
 
-async fn open(client: &Client, url: &str) -> Result<Body, Failure> {
+pub(super) async fn open(client: &Client, url: &str) -> Result<Body, Failure> {
     let call = Call { method: Method::GET, path: url, content: None, accept: "*/*" };
     Ok(client::open(client, call).await?.into_body())
 }
 
 /// The next bytes of a body; none at its end.
-async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>, Failure> {
+pub(super) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>, Failure> {
     loop {
         let frame = tokio::time::timeout(client::ANSWER_WITHIN, body.frame()).await.map_err(|_| Failure::Silent)?;
         let Some(frame) = frame else { return Ok(None) };

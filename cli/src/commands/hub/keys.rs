@@ -23,19 +23,19 @@ fn named() -> impl TypedValueParser<Value = SharedKey> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Rotate {
-    /// The fleet's certificate authority, or what Secrets are encrypted with.
+    /// The certificate authority, or the key that encrypts Secrets.
     #[arg(value_parser = named())]
     key: SharedKey,
-    /// No user needs the former authority any more: it goes when no machine has a certificate of it.
+    /// Retire the old authority once its machine certificates have expired. Users need new kubeconfigs first.
     #[arg(long, conflicts_with = "undo")]
     finish: bool,
-    /// With --finish: at once. Agents that were away since the rotation began must join again.
+    /// With --finish: retire it immediately. Agents that were offline since the rotation began must join again.
     #[arg(long, requires = "finish")]
     now: bool,
-    /// Go back to the former key.
+    /// Return to the old key.
     #[arg(long)]
     undo: bool,
-    /// How long to wait until the next key is used or, with --finish or for secrets, until the former is gone.
+    /// How long to wait until the new key is in use or, with --finish or for secrets, until the old one is retired.
     #[arg(long, default_value = "2m", value_parser = duration)]
     timeout: Duration,
 }

@@ -30,41 +30,41 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Save everything that the hubs hold, as of now, in an encrypted file.
+    /// Save the hubs' state to an encrypted file.
     Save {
         file: PathBuf,
-        /// The password that opens the file again.
+        /// The password to encrypt the file with.
         #[arg(long, value_name = "env:NAME|file:PATH")]
         password: String,
     },
-    /// Make the first hub of a new federation from such a file, when all hubs are lost; then start it and let others join.
+    /// Create a hub from a snapshot after all hubs were lost.
     Restore {
         file: PathBuf,
         #[arg(long)]
         data_dir: PathBuf,
-        /// Where the hub will listen: agents look for it where hubs were before.
+        /// The address to listen on; agents only try addresses that hubs had before.
         #[arg(long)]
         listen: SocketAddr,
         /// Where to write a new kubeconfig for the administrator.
         #[arg(long)]
         kubeconfig: PathBuf,
-        /// The host:port by which others reach it, if it is not the one it listens on.
+        /// The HOST:PORT that others connect to. Default: the --listen address.
         #[arg(long)]
         advertise: Option<String>,
         /// The password that the file was saved with.
         #[arg(long, value_name = "env:NAME|file:PATH")]
         password: String,
-        /// How long agents keep what was made after the snapshot, from the hub's first start on.
+        /// How long after the hub's first start agents keep caches and mounts that are newer than the snapshot.
         #[arg(long, default_value = "15m", value_parser = duration)]
         settle: Duration,
     },
-    /// Check that a file is whole, and say what it holds. Needs no password.
+    /// Verify a snapshot and show what it holds. Needs no password.
     Inspect {
         file: PathBuf,
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Form,
     },
-    /// End the time after a restore in which agents keep what the hub does not know.
+    /// End the grace period after a restore, so that agents drop what the hub does not know.
     Settle,
 }
 
@@ -111,15 +111,11 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 /// A password that is not on the command line itself. A wrong usage ends the process without repeating what was given,
 /// which may be the password.
 fn given(text: &str) -> Result<SecretString> {
-    let place = match text.split_once(':') {
-        Some(("env", _)) => text.to_owned(),
-        Some(("file", path)) => format!("@{path}"),
-        _ => {
-            let message = "--password: expected env:NAME or file:PATH; others can see what is on a command line\n";
-            clap::Error::raw(ErrorKind::ValueValidation, message).exit()
-        }
-    };
-    secret_value(&place).context("reading the password")
+    if !["env:", "file:", "@"].iter().any(|prefix| text.starts_with(prefix)) {
+        let message = "--password: expected env:NAME or file:PATH; others can see what is on a command line\n";
+        clap::Error::raw(ErrorKind::ValueValidation, message).exit()
+    }
+    secret_value(text).context("reading the password")
 }
 
 /// Has a hub save itself into `file`.

@@ -27,7 +27,7 @@ pub(crate) struct Options {
     /// The file to write, such as fluvial.tar: for `docker load`, `podman load`, `ctr --namespace k8s.io images import`, or to
     /// be pushed by `skopeo copy oci-archive:FILE docker://REGISTRY/…`.
     file: PathBuf,
-    /// What the image is called.
+    /// The image's name and tag.
     #[arg(long, default_value = IMAGE)]
     image: String,
 }

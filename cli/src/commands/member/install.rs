@@ -1,6 +1,7 @@
 //! `fluvial member join --platform kubernetes`: applies the manifest to a cluster, and waits until its agent has joined.
 
 use std::collections::HashMap;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,9 +35,32 @@ async fn client(kubeconfig: Option<PathBuf>) -> Result<Client> {
             let file = Kubeconfig::read_from(&path).with_context(|| format!("reading {}", path.display()))?;
             Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await
         }
-        None => Config::from_kubeconfig(&KubeConfigOptions::default()).await,
+        None => {
+            let config = Config::from_kubeconfig(&KubeConfigOptions::default()).await.context("finding the cluster")?;
+            confirm(&config)?;
+            Ok(config)
+        }
     };
     fluvial_operator::client(config.context("finding the cluster")?).context("preparing to reach the cluster")
+}
+
+/// kubectl's current context may be any cluster. A person confirms it; a script must have set `$KUBECONFIG`.
+fn confirm(config: &Config) -> Result<()> {
+    let server = &config.cluster_url;
+    let confirmed = if std::io::stdin().is_terminal() {
+        eprint!("Install Fluvial into {server}, the current cluster of kubectl? [y/N] ");
+        let mut answer = String::new();
+        std::io::stdin().read_line(&mut answer).context("reading the answer")?;
+        matches!(answer.trim(), "y" | "Y" | "yes")
+    } else {
+        std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty())
+    };
+    if !confirmed {
+        bail!(
+            "nothing was installed into {server}, the current cluster of kubectl: name the cluster with --kubeconfig FILE"
+        );
+    }
+    Ok(())
 }
 
 pub(super) async fn join(

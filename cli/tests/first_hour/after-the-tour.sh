@@ -1,0 +1,89 @@
+# Checks on the fleet that the README and docs/cli.md have built. manual.rs runs them in the same shell.
+
+# prints PATTERN COMMAND…: the command succeeds and its output matches. refuses: it exits with 1 and its output matches.
+expect() {
+    local code=0
+    "${@:3}" > output 2>&1 || code=$?
+    cat output
+    [ "$code" = "$1" ] && grep -qE -- "$2" output
+}
+prints() { expect 0 "$@"; }
+refuses() { expect 1 "$@"; }
+on_terminal() { script -qec "stty cols 80 rows 24; $*" /dev/null | tr -d '\r'; }
+ann() { fluvial --kubeconfig ann.kubeconfig "$@"; }
+
+# A backup is listed as soon as it is complete.
+[ "$(fluvial repository snapshots safe | grep -c numbers)" = 2 ]
+prints 'To: +s3://tour/datasets/default/numbers' fluvial restore numbers --repository safe --to cloud --dry-run
+
+# What `restic unlock` sends. All the rest needs the fleet alive.
+kill -HUP "$(cat fleet/up.pid)"
+refuses 'already running' fluvial up --detach --data-dir fleet
+
+# Mistakes end at once, with the reason.
+refuses 'is not empty' fluvial mount numbers source
+refuses 'no dataset "nothing".*numbers' fluvial mount nothing mounted
+refuses 'no dataset "nothing"' fluvial placement create p --dataset nothing --wait
+refuses 'fluvial cluster label' fluvial placement create p --dataset numbers --cluster-selector tpu=yes --wait
+fluvial storage create s --cluster b --uri s3://tour/s "${s3[@]}"
+AWS_SECRET_ACCESS_KEY=wrong refuses 'cannot be used' fluvial repository create r --uri s3://tour/r --password @password "${s3[@]}"
+refuses 'nothing was installed' fluvial member join --platform kubernetes --hub https://127.0.0.1:7461 --token none
+
+# A failed job shows its output, and appears with its reason.
+refuses 'fluvial op logs broken' fluvial process numbers --name broken --mount-path /mnt --wait -- sh -c 'echo oops; exit 7'
+grep -qx oops output
+prints '^broken +process +numbers +Failed.*exit code 7' fluvial op list
+sed -n 2p output | grep '^broken'
+prints 'Kind: +DataProcess' fluvial op describe broken
+fluvial placement create nowhere --dataset numbers --cluster-selector tpu=yes
+until fluvial status | grep 'nowhere.*labels do not match'; do sleep 0.1; done
+prints 'broken.*exit code 7' fluvial status
+prints '575\.09KiB' fluvial storage list
+prints 588895 fluvial storage list -o wide
+for command in status {op,cluster,dataset,storage,placement,repository}' list'; do
+    prints NAME on_terminal fluvial "$command"
+    [ "$(grep -v '^    ' output | LC_ALL=C.UTF-8 wc -L)" -le 80 ]
+done
+
+# Editing, and output that goes back in.
+EDITOR='sed -i s/tpu/npu/' prints edited fluvial placement edit nowhere
+prints npu fluvial placement get nowhere -o yaml
+EDITOR=true prints unchanged fluvial storage edit s
+EDITOR='sed -i s,tour/s,tour/t,' refuses 'your edit is in' fluvial storage edit s
+fluvial placement list -o yaml | fluvial apply -f -
+fluvial placement list -o yaml | grep -v ' resourceVersion:' | fluvial kubectl apply -f -
+prints deleted fluvial placement delete nowhere
+COMP_WORDS=(fluvial migrate numbers --to ar) COMP_CWORD=4
+until _fluvial_names fluvial ar --to; [ "${COMPREPLY[*]}" = archive ]; do sleep 0.1; done
+prints 'namespace/for-flow created' fluvial flow run --wait --file - <<'END'
+{apiVersion: v1, kind: Namespace, metadata: {name: for-flow}}
+---
+{apiVersion: fluvial.io/v1alpha1, kind: DataFlow, metadata: {name: f}, spec: {steps: [{name: s, kind: DataLoad, spec: {dataset: {name: numbers}}}]}}
+END
+
+# Copies.
+diff -r source/train copy
+refuses 'with --force' fluvial dataset cp numbers:train/numbers.txt copy
+fluvial dataset cp numbers:train/numbers.txt copy --force
+fluvial dataset cp numbers:train/numbers.txt one.txt
+cmp one.txt source/train/numbers.txt
+refuses 'has no "nothing"' fluvial dataset cp numbers:nothing copy
+
+# A rename takes credentials, shares and placements along.
+refuses 'holds a copy' fluvial dataset rename numbers digits
+fluvial dataset create packs --mount s3://tour/restic "${s3[@]}"
+fluvial dataset share packs --with-group vision
+fluvial placement create packs --dataset packs --cluster a
+fluvial dataset rename packs moved
+prints 'moved: 1 file' fluvial dataset set-source moved --mount s3://tour/restic/keys --wait
+prints moved-options fluvial dataset get moved -o yaml
+prints 'group vision' fluvial dataset share moved
+prints '- moved' fluvial placement get packs -o yaml
+
+# A share allows reading that dataset, and no other.
+ann dataset cp numbers whole
+diff -r source whole
+refuses forbidden ann dataset ls moved
+refuses forbidden ann mount moved ./shared --cluster a --detach
+fluvial dataset unshare numbers --with ann
+until refuses forbidden ann dataset ls numbers; do sleep 0.1; done

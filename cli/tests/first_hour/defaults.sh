@@ -1,0 +1,9 @@
+# After `fluvial down`: a fleet that needs no data directory and no variable. Uses the functions of after-the-tour.sh.
+refuses 'cannot be reached' fluvial status
+prints 'no fleet is running' fluvial down
+unset FLUVIAL_KUBECONFIG
+refuses 'did not start: --hubs 9' fluvial up --detach --hubs 9
+prints 'is ready at .*try:' on_terminal fluvial up --detach --listen 127.0.0.1:7441
+prints 'local +Ready' fluvial status
+prints stopped fluvial down
+refuses 'no kubeconfig' fluvial status
