@@ -31,6 +31,7 @@ pub mod protobuf;
 pub mod read;
 pub mod reviews;
 pub mod selection;
+mod shared_mounts;
 pub mod special;
 pub mod status;
 pub mod stored;
@@ -232,7 +233,12 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     let options = Options::parse(parts.uri.query())?;
     let verb = verb(&parts.method, &target, &options)?;
     let name = target.name.as_deref().unwrap_or_default();
-    allowed(&parts.extensions, verb, target.on(), Some(Subject::new(&target.kind.info, name)))?;
+    let body = match allowed(&parts.extensions, verb, target.on(), Some(Subject::new(&target.kind.info, name))) {
+        Ok(()) => body,
+        Err(denied) => {
+            Box::pin(shared_mounts::admit(&state.objects, &parts, &target, verb, body)).await?.ok_or(denied)?
+        }
+    };
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
     let recorded = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
     act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await

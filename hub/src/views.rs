@@ -16,6 +16,8 @@
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=` | a file's bytes ([`mod@file`]) |
 //! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | its copies in Storages are removed ([`copies`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=` | the clusters that can mount on a machine ([`machine`]) |
+//! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
 //!
 //! Invariants: each call needs the right that [`rights`] says; a file's bytes are those of the version that was asked for,
@@ -30,9 +32,11 @@ mod file;
 mod hubs;
 mod keys;
 mod log;
+mod machine;
 mod metrics;
 mod rights;
 mod snapshot;
+mod storage;
 mod tokens;
 mod tree;
 
@@ -124,6 +128,8 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(tree::list)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(tree::diff)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(file::read)),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/clusters", get(machine::clusters)),
+        ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(storage::check)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies", delete(copies::remove)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(log::read)),
     ]

@@ -45,7 +45,8 @@ impl Api {
     pub fn path_storage(&self, name: &str, cluster: &str, folder: &Path) {
         std::fs::create_dir_all(folder).expect("a folder can be made");
         let uri = file_uri(folder);
-        self.fluvial(&["storage", "create", name, "--uri", &uri, "--cluster", cluster]).expect("a storage is made");
+        self.fluvial(&["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"])
+            .expect("a storage is made");
     }
 
     /// A Storage in a bucket; `place` is `BUCKET` or `BUCKET/PREFIX`.
@@ -58,7 +59,7 @@ impl Api {
     #[track_caller]
     pub fn s3_storage_at(&self, name: &str, cluster: &str, place: &str, minio: &Minio, endpoint: &str) {
         let uri = format!("s3://{place}");
-        let arguments = ["storage", "create", name, "--uri", &uri, "--cluster", cluster];
+        let arguments = ["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"];
         self.fluvial_with(&arguments, &s3_options_at(minio, endpoint)).expect("a storage is made");
     }
 

@@ -173,7 +173,11 @@ fn a_storage_that_cannot_take_it_fails_the_migration_with_the_reason() {
     let frozen = Tmpfs::mount(&up.folder().join("frozen"), "ro,size=1m");
     let mut wrong = s3_options(&minio);
     wrong.last_mut().unwrap().push_str("-wrong");
-    api.fluvial_with(&["storage", "create", "refuses", "--uri", "s3://bucket", "--cluster", "cloud"], &wrong).unwrap();
+    api.fluvial_with(
+        &["storage", "create", "refuses", "--uri", "s3://bucket", "--cluster", "cloud", "--no-check"],
+        &wrong,
+    )
+    .unwrap();
     api.path_storage("small", "cloud", &small.0);
     api.path_storage("frozen", "cloud", &frozen.0);
 

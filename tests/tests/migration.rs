@@ -216,7 +216,7 @@ fn a_tree_goes_to_azure_and_back_and_a_wrong_key_is_told_and_not_shown() {
     tree::make(&source, 17, 120, 60_000);
     fs::write(source.join("large.bin"), tree::bytes(6, 20 << 20)).unwrap();
     let storage = |name: &str, uri: &str, key: &str| {
-        let arguments = ["storage", "create", name, "--uri", uri, "--cluster", "cloud"];
+        let arguments = ["storage", "create", name, "--uri", uri, "--cluster", "cloud", "--no-check"];
         api.fluvial_with(&arguments, &azurite.options(key)).unwrap();
     };
     storage("azure", "azblob://container/homes", Azurite::KEY);

@@ -35,21 +35,21 @@ pub(crate) enum Command {
         #[arg(short, long, value_enum, default_value_t)]
         output: Form,
     },
-    /// Give a cluster no new work, and let its caches go elsewhere.
+    /// Stop assigning work to a cluster and move its caches elsewhere.
     Drain {
         name: String,
-        /// Use it again.
+        /// Put the cluster back into service.
         #[arg(long)]
         undo: bool,
     },
-    /// Remove a cluster: its caches are taken away and its certificates revoked.
+    /// Remove a cluster, delete its caches and revoke its certificates.
     Remove(Remove),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
     name: String,
-    /// Return at once; the removal goes on.
+    /// Return without waiting for the removal.
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
     /// Wait until it is gone; this is the default.

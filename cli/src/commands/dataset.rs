@@ -48,7 +48,7 @@ pub(crate) enum Command {
     Rescan(Rescan),
     /// Copy a file or directory of a dataset to this machine.
     Cp(copy::Arguments),
-    /// Let users or groups read a dataset. Without --with or --with-group, show who may.
+    /// Let users or groups read a dataset and mount it read-only. Without --with or --with-group, show who may.
     Share(share::Arguments),
     /// Take back what `share` granted.
     Unshare(share::Arguments),

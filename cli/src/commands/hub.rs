@@ -29,17 +29,17 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make the first hub: its data directory, its CA, and a kubeconfig for its administrator.
+    /// Create the first hub: its data directory, a CA, and an administrator's kubeconfig.
     Init {
         #[arg(long)]
         data_dir: PathBuf,
-        /// Where the hub will listen.
+        /// The address to listen on.
         #[arg(long)]
         listen: SocketAddr,
         /// Where to write the administrator's kubeconfig.
         #[arg(long)]
         kubeconfig: PathBuf,
-        /// The host:port by which others reach it, if it is not the one it listens on.
+        /// The HOST:PORT that others connect to. Default: the --listen address.
         #[arg(long)]
         advertise: Option<String>,
         #[arg(long, default_value = "fluvial.local")]
@@ -47,7 +47,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Make another hub of the same federation, with a token of `fluvial token create --hub`.
+    /// Add a hub to a fleet, with a token from `fluvial token create --hub`.
     Join {
         /// A hub of the federation, https://HOST:PORT.
         #[arg(long)]
@@ -63,11 +63,11 @@ pub(crate) enum Command {
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Run a hub that was made by `init` or `join`, until SIGINT or SIGTERM.
+    /// Run a hub that `init` or `join` created, until SIGINT or SIGTERM.
     Run {
         #[arg(long)]
         data_dir: PathBuf,
-        /// How long certificates are good for that this hub makes; each is renewed at half its life.
+        /// Lifetime of the certificates that this hub issues; they are renewed halfway through.
         #[arg(long, default_value = "24h", value_parser = certificate_lifetime)]
         certificate_lifetime: Duration,
         /// How long after its expiry the certificate of an agent or a node is still renewed; 0 for never.
@@ -80,21 +80,22 @@ pub(crate) enum Command {
         log: Log,
     },
     /// List the hubs of the fleet.
+    #[command(visible_alias = "list")]
     Members {
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Form,
     },
-    /// Show the keys that all hubs share, and how far their rotations are.
+    /// Show the hubs' shared keys and the progress of rotations.
     Keys {
         #[arg(short, long, value_enum, default_value_t)]
         output: output::Form,
     },
-    /// Replace a key that all hubs share, while everything goes on.
+    /// Rotate a shared key without downtime.
     Rotate(keys::Rotate),
-    /// Save the hubs' state in a file, and make a hub from one when all are lost.
+    /// Back up and restore the hubs' state.
     #[command(subcommand)]
     Snapshot(snapshot::Command),
-    /// Take a hub out of the fleet for good, and revoke its certificates.
+    /// Remove a hub permanently and revoke its certificates.
     #[command(alias = "leave")]
     Remove {
         /// Its id or name, as `members` shows them.
@@ -109,10 +110,10 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Advanced")]
 pub(crate) struct Log {
-    /// Log entries after which a snapshot is made and the log is cut.
+    /// Compact the Raft log after this many entries.
     #[arg(long, default_value_t = LogLimits::default().snapshot_after, value_parser = clap::value_parser!(u64).range(1..))]
     snapshot_after: u64,
-    /// Log entries that are kept behind a snapshot: a hub that was away for longer needs the snapshot.
+    /// Entries to keep after compaction; a hub that is further behind receives a snapshot.
     #[arg(long, default_value_t = LogLimits::default().keep)]
     keep_log: u64,
 }

@@ -22,61 +22,58 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Let this machine join as a cluster, or a Kubernetes cluster, with a token of `fluvial token create --cluster`.
+    /// Join this machine or a Kubernetes cluster to the fleet, with a token from `fluvial token create --cluster`.
     Join {
-        /// What joins: this machine, or the cluster that --kubeconfig names. Without that it is the one that kubectl uses.
+        /// What joins: this machine, or the Kubernetes cluster that --kubeconfig names.
         #[arg(long, value_enum, default_value_t)]
         platform: kubernetes::Kind,
         #[command(flatten)]
         manifest: manifest::Options,
-        /// The agent's directory, for a machine.
+        /// The agent's data directory, for --platform host.
         #[arg(long)]
         data_dir: Option<PathBuf>,
-        /// The cluster, if it is to be checked against the token's.
+        /// Fail unless the token is for this cluster.
         #[arg(long)]
         cluster: Option<String>,
-        /// How long a Kubernetes cluster may take.
+        /// How long to wait for a Kubernetes cluster to join.
         #[arg(long, default_value = "5m", value_parser = duration)]
         timeout: Duration,
     },
-    /// Print what makes a Kubernetes cluster a member: `fluvial member manifest … | kubectl apply --server-side -f -`.
+    /// Print the manifest that installs a member into Kubernetes, for `kubectl apply --server-side`.
     Manifest(manifest::Options),
-    /// Write this program as an image, for the machines of Kubernetes clusters.
+    /// Write a container image of this program.
     Image(image::Options),
     /// Run the agent of a cluster that has joined, until SIGINT or SIGTERM.
     Run {
         #[arg(long)]
         data_dir: PathBuf,
-        /// A cache tier, fastest first: MEM, SSD or HDD, its folder, and the most bytes in it. One SSD tier in the data
-        /// directory if not given.
-        /// Above HIGH hundredths of that, files that nobody wants beforehand are given up down to LOW hundredths: 95-90 if
-        /// not given.
+        /// A cache tier: MEM, SSD or HDD, its directory and its size; list the fastest first. Default: one SSD tier in
+        /// the data directory. Above HIGH percent, files cached on demand are evicted down to LOW percent (default
+        /// 95-90).
         #[arg(long = "tier", value_name = "MEDIUM=DIR[:BYTES[:HIGH-LOW]]", value_parser = tier)]
         tiers: Vec<TierConfig>,
-        /// Cache nothing here: the other nodes of the cluster do.
+        /// Leave caching to the other nodes of the cluster.
         #[arg(long, conflicts_with = "tiers")]
         no_cache: bool,
-        /// Most bytes that one writable mount stages on this machine until they are at the home, such as 50Gi.
+        /// Disk space for the pending uploads of each writable mount, such as 50Gi.
         #[arg(long, value_name = "BYTES", value_parser = amount, default_value = "10Gi")]
         staging: u64,
-        /// Most memory of the agent, such as 1Gi; 192Mi at least. Mount processes, and backups while they run, are not
-        /// in it.
+        /// The agent's memory limit, at least 192Mi. It excludes mount processes and running backups.
         #[arg(long, value_name = "BYTES", value_parser = memory, default_value = "640Mi")]
         memory: MemoryLimit,
-        /// The node's name; the machine's if not given.
+        /// The node's name. Default: the host name.
         #[arg(long)]
         node_name: Option<String>,
         /// A label of the node, such as topology.kubernetes.io/zone=a.
         #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = label)]
         node_labels: Vec<(String, String)>,
-        /// Listen here for the agents of other clusters, which read through this one what they do not reach, and for the
-        /// nodes of this cluster.
+        /// Listen address for this cluster's nodes, and for other agents that relay reads through this one.
         #[arg(long, value_name = "IP:PORT")]
         listen: Option<SocketAddr>,
-        /// How others reach that; the address itself if not given.
+        /// The HOST:PORT that others connect to. Default: the --listen address.
         #[arg(long, value_name = "HOST:PORT", requires = "listen")]
         advertise: Option<String>,
-        /// The user, by name or number, nobody if not given, of the jobs and scripts that DataProcesses have run on this machine.
+        /// The user, by name or ID, that jobs run as on this machine.
         #[arg(long, value_name = "USER", value_parser = user, default_value = "65534")]
         process_user: (u32, u32),
         #[command(flatten)]
@@ -86,7 +83,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         kubernetes: Box<kubernetes::Options>,
     },
-    /// Print the kinds as CustomResourceDefinitions: `fluvial member crds | kubectl apply --server-side -f -`.
+    /// Print the CustomResourceDefinitions, for `kubectl apply --server-side`.
     Crds {
         /// Write a file for each into this folder instead.
         #[arg(long, value_name = "DIR")]
@@ -97,17 +94,18 @@ pub(crate) enum Command {
 /// How a kubelet of the machine is given datasets.
 #[derive(Debug, Args)]
 pub(crate) struct Volumes {
-    /// Give a kubelet datasets as volumes, by the Container Storage Interface on this socket.
+    /// Serve the CSI driver on this socket.
     #[arg(long, value_name = "unix:///PATH", value_parser = socket)]
     pub(super) csi_endpoint: Option<PathBuf>,
-    /// Tell the kubelet with this folder, such as /var/lib/kubelet, of the driver; its socket is there too, if none is given.
+    /// Register the CSI driver with the kubelet in this directory, such as /var/lib/kubelet; also the default place of
+    /// the socket.
     #[arg(long, value_name = "DIR")]
     pub(super) kubelet: Option<PathBuf>,
-    /// Have the processes that serve mounts live in a control group of their own, below this folder of the machine
-    /// (/sys/fs/cgroup): they outlive the container that this program is in.
+    /// Run mount processes in their own cgroup below this directory (/sys/fs/cgroup), so that they outlive this
+    /// container.
     #[arg(long, value_name = "DIR")]
     pub(super) control_groups: Option<PathBuf>,
-    /// Of this machine's own files, let datasets have those below this folder, and no others.
+    /// Allow local sources only below this directory.
     #[arg(long, value_name = "DIR")]
     pub(super) local: Option<PathBuf>,
 }

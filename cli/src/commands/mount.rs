@@ -194,7 +194,8 @@ async fn own_mounts(client: &Client, namespace: &str, what: &str, directory: &Pa
     let resolved = mounts::named(directory).unwrap_or_else(|_| directory.to_owned());
     let line = mounted_at(&resolved).context("reading the mount table")?.filter(|line| line.fs_type == FS_TYPE);
     let mut names = Vec::new();
-    if let Some((_, dataset)) = line.as_ref().and_then(|line| line.source.split_once('/')) {
+    // The source is `NAMESPACE/DATASET@UID`.
+    if let Some(dataset) = line.as_ref().and_then(|line| line.source.split(['/', '@']).nth(1)) {
         let plain = directory.to_string_lossy().trim_end_matches('/').to_owned();
         for cluster in local_clusters(client, namespace, dataset).await? {
             let spec = DatasetMountSpec { dataset: dataset.to_owned(), cluster, ..DatasetMountSpec::default() };

@@ -27,7 +27,7 @@ use crate::{objects, output};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Let this machine join a cluster that has an agent, with a token of `fluvial token create --cluster`.
+    /// Add this machine to an existing cluster, with a token from `fluvial token create --cluster`.
     Join {
         /// A hub, https://HOST:PORT.
         #[arg(long)]
@@ -36,30 +36,30 @@ pub(crate) enum Command {
         token: String,
         #[arg(long)]
         data_dir: PathBuf,
-        /// The node's name, of its own in the cluster.
+        /// The node's name, unique in the cluster.
         #[arg(long)]
         node_name: String,
-        /// The cluster, if it is to be checked against the token's.
+        /// Fail unless the token is for this cluster.
         #[arg(long)]
         cluster: Option<String>,
     },
-    /// Take a node out of its cluster: its certificates are revoked.
+    /// Remove a node and revoke its certificates.
     Remove { cluster: String, node: String },
     /// Run the agent of a node that has joined, until SIGINT or SIGTERM.
     Run {
         #[arg(long)]
         data_dir: PathBuf,
-        /// Join first, as a pod of the cluster, with what this folder has of the cluster's agent.
+        /// First join as a pod, with the credentials in this directory.
         #[arg(long, value_name = "DIR", requires = "node_name")]
         pod_identity: Option<PathBuf>,
         /// The node that the pod runs on.
         #[arg(long, requires = "pod_identity")]
         node_name: Option<String>,
-        /// A cache tier, fastest first: MEM, SSD or HDD, its folder, and the most bytes in it. One SSD tier in the data
-        /// directory if not given.
+        /// A cache tier: MEM, SSD or HDD, its directory and its size; list the fastest first. Default: one SSD tier in
+        /// the data directory.
         #[arg(long = "tier", value_name = "MEDIUM=DIR[:BYTES[:HIGH-LOW]]", value_parser = tier)]
         tiers: Vec<TierConfig>,
-        /// Most memory of the agent, such as 1Gi; 192Mi at least.
+        /// The agent's memory limit, at least 192Mi.
         #[arg(long, value_name = "BYTES", value_parser = memory, default_value = "640Mi")]
         memory: MemoryLimit,
         /// A label of the node, such as topology.kubernetes.io/zone=a.
@@ -68,7 +68,7 @@ pub(crate) enum Command {
         /// Listen here for the other nodes of the cluster, to share the cache with them.
         #[arg(long, value_name = "IP:PORT")]
         listen: Option<SocketAddr>,
-        /// How others reach that; the address itself if not given.
+        /// The HOST:PORT that others connect to. Default: the --listen address.
         #[arg(long, value_name = "HOST:PORT", requires = "listen")]
         advertise: Option<String>,
         #[command(flatten)]
@@ -76,15 +76,15 @@ pub(crate) enum Command {
         #[command(flatten)]
         metrics: Box<MetricsOptions>,
     },
-    /// In a pod whose machine has no agent: show the dataset of a claim in a volume of the pod, until SIGTERM.
+    /// Run as a sidecar that mounts a claim's dataset for its pod, until SIGTERM.
     Sidecar {
-        /// The claim, of the pod's namespace.
+        /// The claim, in the pod's namespace.
         #[arg(long)]
         claim: String,
-        /// The folder of the volume that the dataset is to be; it is made if it is not there.
+        /// The directory to mount on; it is created if needed.
         #[arg(long, value_name = "DIR")]
         show: PathBuf,
-        /// A folder with the pod's token and what it needs to know of the cluster's agent.
+        /// A directory with the pod's token and the details of the cluster's agent.
         #[arg(long, value_name = "DIR")]
         pod_identity: PathBuf,
         #[arg(long)]
@@ -92,31 +92,31 @@ pub(crate) enum Command {
         /// The cache, as for `run`.
         #[arg(long = "tier", value_name = "MEDIUM=DIR[:BYTES[:HIGH-LOW]]", value_parser = tier)]
         tiers: Vec<TierConfig>,
-        /// Most memory of the agent, such as 1Gi; 192Mi at least.
+        /// The agent's memory limit, at least 192Mi.
         #[arg(long, value_name = "BYTES", value_parser = memory, default_value = "256Mi")]
         memory: MemoryLimit,
     },
-    /// In a pod with PersistentVolumeClaims: give them to the machines of the cluster to read, until SIGTERM.
+    /// Export this pod's PersistentVolumeClaims read-only to the cluster's nodes, until SIGTERM.
     Claims {
-        /// The folder with the claims, each by its name.
+        /// The directory that has one subdirectory per claim.
         #[arg(long, value_name = "DIR")]
         folder: PathBuf,
-        /// What may be read of them; nothing else is.
+        /// A claim or directory to export.
         #[arg(long, value_name = "CLAIM[/DIR]", required = true)]
         give: Vec<String>,
-        /// A folder with the pod's token and what it needs to know of the cluster's agent.
+        /// A directory with the pod's token and the details of the cluster's agent.
         #[arg(long, value_name = "DIR")]
         pod_identity: PathBuf,
         #[arg(long)]
         data_dir: PathBuf,
-        /// Listen here for the machines.
+        /// The address to listen on.
         #[arg(long, value_name = "IP:PORT")]
         listen: SocketAddr,
-        /// How they reach that.
+        /// The address that the nodes connect to.
         #[arg(long, value_name = "HOST:PORT")]
         advertise: String,
     },
-    /// Succeed if a folder is a dataset.
+    /// Exit with 0 if a dataset is mounted on a directory.
     Shows { folder: PathBuf },
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_model::kinds::{Storage, StorageSpec};
 use fluvial_model::resource::Resource as _;
@@ -11,6 +11,7 @@ use kube::Client;
 use super::dataset::location_uri;
 use super::options::{self, Keeper, Options, Sorted};
 use crate::args::bytes;
+use crate::kinds::in_path;
 use crate::{client, objects, output};
 
 /// Storages stand in no namespace: their Secrets are kept in this one.
@@ -18,8 +19,10 @@ const SECRETS_IN: &str = "default";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a Storage.
-    Create(Create),
+    /// Create a Storage, and check that its cluster can write to it.
+    Create(Box<Create>),
+    /// Have the cluster of a Storage write and delete a small test file in it.
+    Check { name: String },
 }
 
 #[derive(Debug, Args)]
@@ -33,18 +36,29 @@ pub(crate) struct Create {
     cluster: String,
     #[command(flatten)]
     options: Options,
-    /// The most that datasets may take here, such as 20Gi.
+    /// The capacity for datasets, such as 20Gi.
     #[arg(long, value_name = "BYTES", value_parser = bytes)]
     capacity: Option<u64>,
     /// The price of keeping a GB for a month.
     #[arg(long)]
     price_per_gb_month: Option<f64>,
+    /// Do not check the location and the credentials.
+    #[arg(long)]
+    no_check: bool,
     #[command(flatten)]
     print: output::Made,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
-    let Command::Create(arguments) = command;
+    let arguments = match command {
+        Command::Create(arguments) => *arguments,
+        Command::Check { name } => {
+            return match check(&client::connect(kubeconfig).await?, &name).await? {
+                None => output::print(&format!("storage \"{name}\" can be written")),
+                Some(problem) => bail!("storage \"{name}\" cannot be written: {problem}"),
+            };
+        }
+    };
     let spec = StorageSpec {
         uri: location_uri(&arguments.uri).context("--uri")?,
         cluster: arguments.cluster,
@@ -55,7 +69,37 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let options = arguments.options.sorted()?;
     let client = client::connect(kubeconfig).await?;
     let made = create(&client, &arguments.name, spec, options).await?;
-    arguments.print.print(&format!("storage.fluvial.io/{} created", made.metadata.name), &made)
+    let name = &arguments.name;
+    if !arguments.no_check {
+        match check(&client, name).await {
+            Ok(None) => {}
+            Ok(Some(problem)) => {
+                let removed = super::delete::remove(&client, &objects::path(&Storage::INFO, "", Some(name))).await;
+                removed
+                    .with_context(|| format!("storage \"{name}\" cannot be written ({problem}); deleting it again"))?;
+                bail!(
+                    "storage \"{name}\" was not created: {problem}; check --uri, --option endpoint=URL and the keys, or \
+                     create it anyway with --no-check"
+                );
+            }
+            Err(error) => eprintln!("warning: not checked: {error:#}; to try again: fluvial storage check {name}"),
+        }
+    }
+    arguments.print.print(&format!("storage.fluvial.io/{name} created"), &made)
+}
+
+/// Why the Storage's agent cannot write to it, if it cannot.
+///
+/// # Errors
+/// If the check could not be made, for example because the agent is not connected.
+async fn check(client: &Client, name: &str) -> Result<Option<String>> {
+    let path = format!("{}/check", objects::path(&Storage::INFO, "", Some(in_path("storage", name)?)));
+    let answer = client::write(client, http::Method::POST, &path, None).await?;
+    let message = output::cell(&answer["message"]);
+    match answer["writable"].as_bool() {
+        Some(writable) => Ok((!writable).then_some(message)),
+        None => bail!("{message}"),
+    }
 }
 
 /// Creates a Storage, and the Secret with its secret options.

@@ -25,6 +25,8 @@ refuses 'is not empty' fluvial mount numbers source
 refuses 'no dataset "nothing".*numbers' fluvial mount nothing mounted
 refuses 'no dataset "nothing"' fluvial placement create p --dataset nothing --wait
 refuses 'fluvial cluster label' fluvial placement create p --dataset numbers --cluster-selector tpu=yes --wait
+AWS_SECRET_ACCESS_KEY=wrong refuses 'not created: AccessDenied' fluvial storage create s --cluster b --uri s3://tour/s "${s3[@]}"
+refuses 'not created' fluvial storage create s --cluster b --uri s3://no-such-bucket "${s3[@]}"
 fluvial storage create s --cluster b --uri s3://tour/s "${s3[@]}"
 AWS_SECRET_ACCESS_KEY=wrong refuses 'cannot be used' fluvial repository create r --uri s3://tour/r --password @password "${s3[@]}"
 refuses 'nothing was installed' fluvial member join --platform kubernetes --hub https://127.0.0.1:7461 --token none
@@ -80,10 +82,18 @@ prints moved-options fluvial dataset get moved -o yaml
 prints 'group vision' fluvial dataset share moved
 prints '- moved' fluvial placement get packs -o yaml
 
-# A share allows reading that dataset, and no other.
+# A share allows one's own read-only mounts of that dataset, and nothing more.
 ann dataset cp numbers whole
 diff -r source whole
+ann mount numbers ./shared --detach
+cmp shared/train/numbers.txt source/train/numbers.txt
+ann unmount ./shared
 refuses forbidden ann dataset ls moved
 refuses forbidden ann mount moved ./shared --cluster a --detach
+manifest() { echo "{apiVersion: fluvial.io/v1alpha1, kind: DatasetMount, metadata: {name: numbers-x}, spec: {cluster: none, directory: $PWD/x, $1}}"; }
+manifest 'dataset: numbers' | refuses forbidden ann apply -f -
+manifest 'dataset: moved, readOnly: true' | refuses forbidden ann apply -f -
+manifest 'dataset: numbers, readOnly: true' | fluvial apply -f -
+refuses forbidden ann mounts delete numbers-x
 fluvial dataset unshare numbers --with ann
 until refuses forbidden ann dataset ls numbers; do sleep 0.1; done

@@ -145,7 +145,7 @@ fn holding(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) 
     sources
 }
 
-async fn secrets(state: &ViewsState, endpoints: &[Endpoint]) -> Result<HashMap<String, String>, ApiError> {
+pub(super) async fn secrets(state: &ViewsState, endpoints: &[Endpoint]) -> Result<HashMap<String, String>, ApiError> {
     let mut values = HashMap::new();
     for reference in endpoints.iter().flat_map(|endpoint| endpoint.secrets.values()) {
         let value = state.objects.secret_value(&reference.namespace, &reference.name, &reference.key).await?;

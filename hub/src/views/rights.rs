@@ -77,6 +77,16 @@ fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, On<'a>)> {
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
         ) => Some((Verb::Delete, On::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
         (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, On::Path("/metrics"))),
+        (
+            &Method::GET | &Method::HEAD,
+            ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "clusters"],
+        ) => Some((
+            Verb::Get,
+            On::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
+        )),
+        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "check"]) => {
+            Some((Verb::Update, of_fleet("storages", name)))
+        }
         _ => None,
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use fluvial_model::desired::Endpoint;
 use fluvial_model::report::Problem;
 use fluvial_proto::v1::ask::Question;
-use fluvial_proto::v1::{Ask, AskReply, ReadFile, ReadLog, WhichProcess};
+use fluvial_proto::v1::{Ask, AskReply, CheckStorage, ReadFile, ReadLog, WhichProcess};
 
 use crate::ledger::Secrets;
 use crate::platform::kubernetes::Kubernetes;
@@ -18,6 +18,8 @@ use crate::reconciler::report::Trouble;
 pub const LONGEST_READ: u32 = 1 << 20;
 /// How long reading may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Shorter than the hub waits for an answer, so that a silent store is reported as such.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Who has what processes have written.
 #[derive(Clone)]
@@ -47,6 +49,7 @@ pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs) -> AskReply {
         }
         Some(Question::WhichProcess(WhichProcess {})) => Ok(process),
         Some(Question::ReadLog(question)) => read_log(question, logs).await,
+        Some(Question::CheckStorage(question)) => check_storage(question).await,
         None => Err(problem("Unsupported", "answer: this agent does not know the question".to_owned())),
     };
     reply(ask.id, answer)
@@ -101,4 +104,20 @@ async fn read_file(question: ReadFile) -> Result<Bytes, Problem> {
         Trouble::Problem(problem) => Problem { retrying: false, ..problem },
         Trouble::Cancelled => problem("Internal", "read file: the agent is ending".to_owned()),
     })
+}
+
+async fn check_storage(CheckStorage { endpoint, secrets }: CheckStorage) -> Result<Bytes, Problem> {
+    let endpoint: Endpoint =
+        serde_json::from_slice(&endpoint).map_err(|error| problem("Invalid", format!("check storage: {error}")))?;
+    let check = async {
+        let location = locate::location(&endpoint, &Secrets(secrets.into_iter().collect()))?;
+        fluvial_transfer::probe(&location, fluvial_transfer::Access::Write).await?;
+        Ok::<_, Trouble>(())
+    };
+    match tokio::time::timeout(CHECK_TIMEOUT, check).await {
+        Ok(Ok(())) => Ok(Bytes::new()),
+        Ok(Err(Trouble::Problem(problem))) => Err(problem),
+        Ok(Err(Trouble::Cancelled)) => Err(problem("Internal", "check storage: the agent is stopping".to_owned())),
+        Err(_) => Err(problem("Unreachable", format!("{} did not answer within {CHECK_TIMEOUT:?}", endpoint.uri))),
+    }
 }

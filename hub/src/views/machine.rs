@@ -1,0 +1,31 @@
+//! Tells the reader of a dataset which clusters run on their machine, so that mounting needs no right to list clusters.
+
+use axum::Json;
+use axum::extract::{Query, State};
+use fluvial_model::kinds::{Cluster, ClusterState};
+use fluvial_raft::Consistency;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::ViewsState;
+use crate::api::status::ApiError;
+
+#[derive(Deserialize)]
+pub(super) struct MachineQuery {
+    /// Boot ID and mount namespace, as agents report them.
+    machine: String,
+}
+
+/// `GET clusters`.
+pub(super) async fn clusters(
+    State(state): State<ViewsState>,
+    Query(MachineQuery { machine }): Query<MachineQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let is_there = |cluster: &Cluster| {
+        let same = cluster.status.as_ref().is_some_and(|status| !machine.is_empty() && status.machine == machine);
+        same && cluster.state() == ClusterState::Ready
+    };
+    let all = state.objects.list::<Cluster>(Consistency::Stale).await?.into_iter().map(|stored| stored.object);
+    let names: Vec<String> = all.filter(is_there).map(|cluster| cluster.metadata.name).collect();
+    Ok(Json(json!({ "items": names })))
+}
