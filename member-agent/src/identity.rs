@@ -176,3 +176,31 @@ pub fn verified(bundle: &Bundle, trust_domain: &str) -> Result<Verified, Error> 
     let trust_domain = TrustDomain::new(trust_domain).map_err(Error::Leaf)?;
     bundle.verified(&trust_domain).map_err(Error::Leaf)
 }
+
+#[cfg(test)]
+mod tests {
+    use fluvial_certs::Authority;
+    use fluvial_certs::authority::LEAF_LIFETIME;
+    use jiff::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_for_another_identity_replaces_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(folder.path()).unwrap();
+        let agent = r#"{"cluster": "a", "trust_domain": "one.test", "hubs": [], "instance": "i"}"#;
+        let agent: AgentFile = serde_json::from_str(agent).unwrap();
+        let offer = |domain: &str, cluster: &str| {
+            let (now, identity) = (Timestamp::now(), Identity::Cluster { name: cluster.into() });
+            let authority = Authority::generate(TrustDomain::new(domain).unwrap(), now).unwrap();
+            let leaf = authority.issue_for_key(&dir.key().unwrap(), &identity, &[], now, LEAF_LIFETIME).unwrap();
+            dir.set_certificate(&agent, &leaf.cert_pem, &authority.cert_pem())
+        };
+        let good = offer("one.test", "a").unwrap();
+        assert!(matches!(offer("one.test", "b"), Err(Error::OtherIdentity { .. })));
+        assert!(matches!(offer("other.test", "a"), Err(Error::Leaf(_))));
+        let stored = dir.bundle().unwrap();
+        assert_eq!((stored.chain(), stored.roots()), (good.chain(), good.roots()));
+    }
+}

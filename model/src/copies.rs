@@ -108,3 +108,62 @@ pub fn remove(dataset: &mut Dataset, filter: Filter<'_>) -> Result<Vec<Home>, Re
     status.homes.iter_mut().filter(|home| filter.matches(home)).for_each(|home| home.state = HomeState::Removing);
     Ok(chosen)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::kinds::{DatasetSpec, StorageSpec};
+
+    /// A status as earlier versions wrote it.
+    fn status(storages: &[&str]) -> DatasetStatus {
+        let home = |storage: &&str| {
+            let home = json!({
+                "storage": storage, "cluster": "a", "uri": format!("file:///{storage}/default/d/1"), "root": "r",
+                "bytes": 1, "files": 1, "state": "Ready", "verifiedTime": "2026-01-01T00:00:00Z",
+            });
+            serde_json::from_value(home).unwrap()
+        };
+        DatasetStatus { root: Some("r".into()), homes: storages.iter().map(home).collect(), ..Default::default() }
+    }
+
+    fn storages(uid: &str, cluster: &str, uri: &str) -> BTreeMap<String, Storage> {
+        let spec = StorageSpec { uri: uri.into(), cluster: cluster.into(), ..StorageSpec::default() };
+        let mut storage = Storage::new("", "st", spec);
+        storage.metadata.uid = uid.into();
+        BTreeMap::from([("st".to_owned(), storage)])
+    }
+
+    #[test]
+    fn a_copy_counts_for_its_own_storage_and_old_records_stay_valid() {
+        let mut bound = status(&["st"]);
+        reconcile(&mut bound, &storages("one", "a", "file:///st/"), Timestamp::UNIX_EPOCH);
+        assert_eq!((bound.homes[0].storage_uid.as_str(), bound.conditions.len()), ("one", 0));
+        for (mut status, storages) in [
+            (bound.clone(), storages("two", "a", "file:///st")),
+            (bound, BTreeMap::new()),
+            (status(&["st"]), storages("two", "a", "file:///elsewhere")),
+            (status(&["st"]), storages("two", "b", "file:///st")),
+        ] {
+            for _ in 0..2 {
+                reconcile(&mut status, &storages, Timestamp::UNIX_EPOCH);
+                assert!(status.homes.is_empty(), "{storages:?}");
+                assert_eq!(status.conditions[0].message, "file:///st/default/d/1 (Storage st, cluster a)");
+            }
+        }
+    }
+
+    #[test]
+    fn the_only_copy_and_copies_in_use_are_not_removed() {
+        let mut dataset = Dataset::new("default", "d", DatasetSpec::default());
+        dataset.status = Some(status(&["one", "two"]));
+        let of = |storage| Filter { storage: Some(storage), cluster: None };
+        assert_eq!(remove(&mut dataset, of("other")), Ok(Vec::new()));
+        assert_eq!(remove(&mut dataset, of("one")).unwrap().len(), 1);
+        assert_eq!(remove(&mut dataset, of("two")), Err(Refusal::OnlyCopy("file:///two/default/d/1".into())));
+        assert_eq!(remove(&mut dataset.clone(), Filter::default()).unwrap().len(), 2);
+        dataset.status.as_mut().unwrap().operation_ref.insert("DataMigrate".into(), "m".into());
+        assert_eq!(remove(&mut dataset, Filter::default()), Err(Refusal::InUse("DataMigrate m".into())));
+    }
+}

@@ -117,3 +117,28 @@ impl Scrape {
         self.text
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn label_values_are_escaped_and_buckets_are_cumulative() {
+        let (mut scrape, mut histogram) = (Scrape::default(), Histogram::default());
+        [0.25, 0.5, 60.0].into_iter().for_each(|seconds| histogram.observe(seconds));
+        scrape.sample(&families::CACHES, &["a\"b\\c\nd"], 2);
+        scrape.histogram(&families::REQUEST_DURATION, &["rest"], &histogram);
+        let text = scrape.into_text();
+        assert_eq!(text.matches("# TYPE").count(), 2);
+        for expected in [
+            r#"fluvial_caches{phase="a\"b\\c\nd"} 2"#,
+            r#"_bucket{protocol="rest",le="0.1"} 0"#,
+            r#"_bucket{protocol="rest",le="0.25"} 1"#,
+            r#"_bucket{protocol="rest",le="10"} 2"#,
+            r#"_bucket{protocol="rest",le="+Inf"} 3"#,
+            r#"_sum{protocol="rest"} 60.75"#,
+        ] {
+            assert!(text.lines().any(|line| line.ends_with(expected)), "{expected} is not in {text}");
+        }
+    }
+}

@@ -131,3 +131,17 @@ impl Endpoint {
         token(file).await.is_ok_and(|expected| expected == sent)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn beyond_loopback_a_token_is_required_and_an_empty_one_is_refused() {
+        let config = |listen: &str, token_file| Config { listen: listen.parse().unwrap(), token_file };
+        config("127.0.0.1:0", None).check().await.unwrap();
+        assert!(matches!(config("0.0.0.0:0", None).check().await, Err(Error::NoToken(_))));
+        let empty = tempfile::NamedTempFile::new().unwrap();
+        assert!(matches!(config("127.0.0.1:0", Some(empty.path().into())).check().await, Err(Error::Token(..))));
+    }
+}

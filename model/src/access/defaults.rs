@@ -219,6 +219,8 @@ mod tests {
             ("view", "get", DATA_GROUP, "datasets/tree", "n", true),
             ("view", "list", FLUVIAL_GROUP, "clusters", "", false),
             ("edit", "create", DATA_GROUP, "datamigrates", "n", true),
+            ("view", "delete", DATA_GROUP, "datasets/copies", "n", false),
+            ("edit", "delete", DATA_GROUP, "datasets/copies", "n", true),
             ("edit", "get", "", "secrets", "n", true),
             ("edit", "get", DATA_GROUP, "datasets/file", "n", true),
             ("edit", "create", DATA_GROUP, "datasets", "m", false),
