@@ -376,6 +376,17 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
         fs::write(at("fits"), &contents).unwrap();
         assert!(fs::read(at("fits")).unwrap() == contents, "round {round}");
     }
+    // Reads that straddle chunks of an object larger than the staging area, which has to drop chunks on the way.
+    let large = [&contents[..], &contents[..20 << 20]].concat();
+    minio.put_object("home", "set/large", &large);
+    let file = File::open(at("large")).unwrap();
+    for boundary in (1..68_usize).map(|mebibytes| mebibytes << 20) {
+        let mut read = vec![0; 16 << 10];
+        let from = boundary - read.len() / 2;
+        file.read_exact_at(&mut read, from as u64).unwrap();
+        assert!(read == large[from..from + read.len()], "wrong bytes around {boundary}");
+    }
+    drop(file);
     // Holes take no room; and none of it is in memory.
     let sparse = File::create(at("sparse")).unwrap();
     sparse.set_len(1 << 30).unwrap();

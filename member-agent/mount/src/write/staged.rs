@@ -214,20 +214,27 @@ impl Staged {
         self.content().base.is_some()
     }
 
-    /// Puts a chunk into the file. What was only read makes room, if there is none.
+    /// Makes room for a read or a write by dropping this file's chunks, if all of them can be fetched again. It comes before the
+    /// first chunk is staged: later it would drop chunks that the same call relies on.
+    fn make_room(&self, content: &mut Content, needed: std::ops::Range<u64>) -> io::Result<()> {
+        if content.dirty || content.gone || content.base.is_none() {
+            return Ok(());
+        }
+        let missing = needed.filter(|chunk| !content.has(*chunk)).count() as u64;
+        if !self.context.staging.has_room(missing * CHUNK_BYTES) {
+            content.forget_from(0, &self.context.staging);
+            content.file.set_len(0)?;
+        }
+        Ok(())
+    }
+
+    /// Puts a chunk into the staging file.
     fn stage(&self, content: &mut Content, chunk: u64) -> io::Result<()> {
         if content.has(chunk) {
             return Ok(());
         }
         let staging = &self.context.staging;
-        if let Err(full) = staging.take(CHUNK_BYTES) {
-            if content.dirty || content.base.is_none() || content.staged_chunks == 0 {
-                return Err(full);
-            }
-            content.forget_from(0, staging);
-            content.file.set_len(0)?;
-            staging.take(CHUNK_BYTES)?;
-        }
+        staging.take(CHUNK_BYTES)?;
         let staged = self.fetch(content, chunk).and_then(|data| match data {
             Some((data, offset)) => content.file.write_all_at(&data, offset),
             None => Ok(()),
@@ -250,6 +257,7 @@ impl Staged {
     }
 
     fn read_staged(&self, content: &mut Content, offset: u64, end: u64) -> io::Result<Vec<u8>> {
+        self.make_room(content, chunks(offset, end))?;
         let mut unstaged = Vec::new();
         for chunk in chunks(offset, end) {
             match self.stage(content, chunk) {
@@ -303,7 +311,11 @@ impl Staged {
         let mut content = self.content();
         for chunk in chunks(0, content.size) {
             if content.wanting(chunk).is_some() {
-                self.stage(&mut content, chunk)?;
+                match self.stage(&mut content, chunk) {
+                    // A file larger than the staging area can still be removed. Reading the rest of it fails afterwards.
+                    Err(full) if full.raw_os_error() == Some(libc::ENOSPC) && !content.dirty => break,
+                    staged => staged?,
+                }
             }
         }
         content.gone = true;
@@ -445,16 +457,23 @@ impl OpenFile for Staged {
         let mut content = self.content();
         let offset = if append { content.size } else { offset };
         let end = offset.checked_add(data.len() as u64).ok_or_else(|| errno(libc::EFBIG))?;
+        self.make_room(&mut content, chunks(offset, end))?;
+        // Chunks that are overwritten whole need not be fetched. They count as staged only once the write has succeeded.
+        let mut replaced = Vec::new();
         for chunk in chunks(offset, end) {
             let whole = offset <= chunk * CHUNK_BYTES && (chunk + 1) * CHUNK_BYTES <= end;
-            if !whole || content.wanting(chunk).is_none() {
+            if whole && content.wanting(chunk).is_some() {
+                replaced.push(chunk);
+            } else {
                 self.stage(&mut content, chunk)?;
-            } else if !content.has(chunk) {
-                self.context.staging.take(CHUNK_BYTES)?;
-                content.note(chunk);
             }
         }
-        content.file.write_all_at(data, offset)?;
+        let (staging, reserved) = (&self.context.staging, replaced.len() as u64 * CHUNK_BYTES);
+        staging.take(reserved)?;
+        content.file.write_all_at(data, offset).inspect_err(|_| staging.give(reserved))?;
+        for chunk in replaced {
+            content.note(chunk);
+        }
         content.size = content.size.max(end);
         content.modified = SystemTime::now();
         content.dirty = true;

@@ -100,6 +100,12 @@ impl Staging {
         taken.map(drop).map_err(|_| errno(libc::ENOSPC))
     }
 
+    /// Whether [`Self::take`] would succeed now.
+    #[must_use]
+    pub fn has_room(&self, bytes: u64) -> bool {
+        self.used().saturating_add(bytes) <= self.0.most
+    }
+
     /// Gives room back.
     pub fn give(&self, bytes: u64) {
         self.0.used.fetch_sub(bytes, Ordering::AcqRel);
