@@ -8,6 +8,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -15,7 +16,8 @@ use std::time::{Duration, Instant};
 
 use fluvial_certs::files::write_secret;
 use fluvial_model::report::{MOST_RESULT, Problem, ProcessPhase, ProcessReport};
-use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
+use nix::libc;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl::set_no_new_privs;
@@ -188,12 +190,19 @@ fn follow(folder: &Path, orders: &Orders) -> io::Result<Option<ProcessReport>> {
     }
 }
 
-/// What it wants to have said.
+/// What the job wrote to `$FLUVIAL_RESULT`. The job controls that path and this process is root, so only a regular file without
+/// other names counts: a link could lead to the agent's key, and a FIFO would block.
 fn result(folder: &Path) -> io::Result<String> {
-    let mut text = Vec::new();
-    match File::open(folder.join(OWN).join(RESULT)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        opened => drop(opened?.take(MOST_RESULT).read_to_end(&mut text)?),
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+    let file = match File::options().read(true).custom_flags(flags.bits()).open(folder.join(OWN).join(RESULT)) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ELOOP | libc::ENXIO)) => {
+            return Ok(String::new());
+        }
+        opened => opened?,
+    };
+    let (metadata, mut text) = (file.metadata()?, Vec::new());
+    if metadata.is_file() && metadata.nlink() == 1 {
+        file.take(MOST_RESULT).read_to_end(&mut text)?;
     }
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())
 }
@@ -228,7 +237,9 @@ fn enter(folder: &Path, orders: &Orders) -> io::Result<()> {
     let own = folder.join(OWN);
     fs::create_dir_all(&own)?;
     if let Some(script) = &orders.script {
-        fs::write(own.join(SCRIPT), script)?;
+        // Renamed into place: an earlier run may have left a link there, which writing would follow.
+        fs::write(folder.join(SCRIPT), script)?;
+        fs::rename(folder.join(SCRIPT), own.join(SCRIPT))?;
     }
     if let Some((user, group)) = orders.user {
         chown(&own, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)))?;
@@ -317,4 +328,30 @@ fn end(child: &mut Child) -> io::Result<()> {
     }
     signal(child, Signal::SIGKILL);
     child.wait().map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_regular_file_counts_as_the_result_of_a_job() {
+        let folder = tempfile::tempdir().unwrap();
+        let (key, path) = (folder.path().join("key.pem"), folder.path().join(OWN).join(RESULT));
+        fs::create_dir(folder.path().join(OWN)).unwrap();
+        fs::write(&key, "secret").unwrap();
+        let take = || {
+            let text = result(folder.path()).unwrap();
+            fs::remove_file(&path).unwrap();
+            text
+        };
+        fs::write(&path, "42\n").unwrap();
+        assert_eq!(take(), "42");
+        std::os::unix::fs::symlink(&key, &path).unwrap();
+        assert_eq!(take(), "");
+        fs::hard_link(&key, &path).unwrap();
+        assert_eq!(take(), "");
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        assert_eq!(take(), "");
+    }
 }
