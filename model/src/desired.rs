@@ -73,6 +73,11 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// The Secrets that the hub resolves. It must skip those of a member cluster: its own Secret of that name is another one.
+    pub fn hub_secrets(&self) -> impl Iterator<Item = &SecretKeySelector> {
+        self.secrets.values().filter(|reference| reference.cluster.is_empty())
+    }
+
     /// The name under which a secret's value travels beside the assignment.
     #[must_use]
     pub fn secret_id(reference: &SecretKeySelector) -> String {

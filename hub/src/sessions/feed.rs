@@ -206,9 +206,7 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     };
     let mut resolved = Resolved { generation: kv.mod_revision, values: HashMap::new(), secrets: BTreeSet::new() };
     let mut read: HashMap<String, Option<Stored<Secret>>> = HashMap::new();
-    let named = work.endpoints().flat_map(|endpoint| endpoint.secrets.values());
-    // What a cluster keeps itself is not looked for here: it might be another secret of the same name.
-    for reference in named.filter(|reference| reference.cluster.is_empty()) {
+    for reference in work.endpoints().flat_map(Endpoint::hub_secrets) {
         let key = Secret::INFO.key(&reference.namespace, &reference.name);
         if !read.contains_key(&key) {
             let secret = objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await?;

@@ -147,7 +147,7 @@ fn holding(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) 
 
 pub(super) async fn secrets(state: &ViewsState, endpoints: &[Endpoint]) -> Result<HashMap<String, String>, ApiError> {
     let mut values = HashMap::new();
-    for reference in endpoints.iter().flat_map(|endpoint| endpoint.secrets.values()) {
+    for reference in endpoints.iter().flat_map(Endpoint::hub_secrets) {
         let value = state.objects.secret_value(&reference.namespace, &reference.name, &reference.key).await?;
         if let Some(value) = value {
             values.insert(Endpoint::secret_id(reference), value);
