@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use crate::bandwidth;
+use crate::budget::OVER_BUDGET;
 use crate::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use crate::following::Turn;
 use crate::kinds::datamigrate::MigratePlan;
@@ -28,9 +29,6 @@ pub mod outside;
 
 /// Streams of a copy, a migration's or a restore's, for which no number is asked.
 pub const DEFAULT_STREAMS: u32 = 16;
-
-/// The reason of a migration that would cost too much.
-const OVER_BUDGET: &str = "OverBudget";
 
 /// Everything that the next step depends on.
 #[derive(Debug, Clone, Copy)]
@@ -230,23 +228,6 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
 fn closed(facts: &Facts<'_>, status: &DataMigrateStatus) -> Option<String> {
     let plan = status.plan.as_ref()?;
     bandwidth::closed(facts.links, facts.clusters, (&plan.from_cluster, &plan.to_cluster), facts.now)
-}
-
-/// A migration that was to begin, and waits for a place instead.
-#[must_use]
-pub fn without_place(planned: Next, why: String) -> Next {
-    let mut status = planned.status;
-    status.operation.hold_back(why);
-    Next { status, assignment: None, serving: None, cut_over: None, release: false }
-}
-
-/// The end of a migration that the namespace has no money for, before anything was done.
-#[must_use]
-pub fn without_budget(planned: Next, why: &str, now: Timestamp) -> Next {
-    let mut status = planned.status;
-    status.operation.started_time = None;
-    status.operation.end(OperationPhase::Failed, OVER_BUDGET, why, now);
-    Next { status, assignment: None, serving: None, cut_over: None, release: true }
 }
 
 /// What the agent must serve through which `executor`'s agent does `work`.

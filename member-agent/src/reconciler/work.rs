@@ -400,9 +400,6 @@ impl Works {
         let Some(assignment) = self.ledger.assignment(id) else { return Ok(()) };
         match assignment.work.itself() {
             Work::Cache(work) => {
-                // Pods that read it keep what they read.
-                self.volumes.until_unused(&work.dataset.uid).await;
-                self.peers.nodes.until_unread(&work.dataset.uid).await;
                 self.engine.evict(&work.dataset.uid).await?;
                 self.peers.workers.forget(&work.dataset.uid);
             }

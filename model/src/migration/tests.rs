@@ -138,8 +138,9 @@ fn what_would_cost_too_much_is_not_begun() {
     world.operation.spec.max_cost = Some(10.0);
     let begun = step(&world.facts(None, None));
     assert!(begun.assignment.is_some());
-    let refused = without_budget(begun, "nothing is left", NOW);
-    assert_eq!((refused.status.operation.phase, refused.assignment), (OperationPhase::Failed, None));
+    let mut refused = begun.status.operation;
+    crate::budget::refuse(&mut refused, "nothing is left", NOW);
+    assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "OverBudget"));
 }
 
 #[test]
