@@ -1,4 +1,4 @@
-//! Has the program know what it is made of: the packages that are linked into it, for the bill of materials of its image.
+//! Records the packages linked into the binary, for the SBOM of its container image.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=../Cargo.lock");
     println!("cargo:rerun-if-changed=Cargo.toml");
     let mut tree = Command::new(env::var("CARGO")?);
-    // Macros run in the compiler, with all that they need. Whoever builds this has the rest already.
+    // Proc macros and their dependencies are not linked. The rest is already downloaded, so this works offline.
     tree.args(["tree", "--package=fluvial", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}\t{l}"]);
     tree.args(["--locked", "--offline", "--target", &env::var("TARGET")?]);
     if env::var_os("CARGO_FEATURE_ETCD").is_some() {

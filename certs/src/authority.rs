@@ -1,11 +1,11 @@
-//! The certificate authority of one trust domain.
+//! The certificate authority (CA) of one trust domain.
 //!
-//! It decides everything in a leaf: identity, names, purposes, validity, serial. From a request it takes the public key
-//! and nothing else. Invariants: a leaf never outlives its authority; a leaf carries exactly one SPIFFE URI; only a hub
-//! carries DNS names or addresses, so no member's certificate can pose as a server.
-//! While one authority replaces another, [`Authority::vouch_for`] lets those who know the old one alone believe leaves of
-//! the new one.
-//! Deliberately absent: who may ask (tokens, renewal by an existing certificate) and where the key is kept.
+//! The CA sets every field of a leaf: identity, names, key usages, validity, serial. It takes only the public key from
+//! a CSR. Invariants: a leaf never outlives its CA; a leaf has exactly one SPIFFE URI; only hubs get DNS names or IP
+//! addresses, so a member's certificate cannot impersonate a server. During a rotation, [`Authority::vouch_for`]
+//! cross-signs the new CA, so that peers that trust only the old one accept its leaves.
+//!
+//! Deliberately absent: authorization of requests (tokens, renewal with an existing certificate) and key storage.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -29,16 +29,16 @@ use crate::keys::{self, KeyPair};
 use crate::pin::SpkiPin;
 use crate::subject;
 
-/// Life of an authority: ten years of 365 days. It is replaced by rotation, not by waiting.
+/// The lifetime of a CA: ten years of 365 days. CAs are replaced by rotation, not by expiry.
 pub const AUTHORITY_LIFETIME: SignedDuration = SignedDuration::from_hours(10 * 365 * 24);
 /// How far before the present a certificate starts to be valid, for peers whose clock is behind.
 pub const BACKDATE: SignedDuration = SignedDuration::from_secs(60);
 /// Default life of hub and cluster leaves.
 pub const LEAF_LIFETIME: Duration = Duration::from_secs(24 * 3600);
-/// Most extra names on one hub's certificate: listen addresses, host names and a few aliases.
+/// Maximum extra SANs in a hub's certificate: listen addresses, host names and a few aliases.
 pub const EXTRA_NAMES_MAX: usize = 64;
 
-/// Why the authority could not be made, loaded or would not issue.
+/// Why generating or loading a CA, or issuing a certificate, failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -139,7 +139,7 @@ impl Authority {
         params.serial_number = Some(serial(now)?);
         params.not_before = to_time(backdated(now)?)?;
         params.not_after = to_time(end)?;
-        // Leaves, and leaves of the authority that replaces it.
+        // Path length 1 allows cross-signing the successor CA.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         describe(&mut params, &key, &trust_domain)?;
 
@@ -147,8 +147,8 @@ impl Authority {
         Self::assemble(certificate.der().clone(), key)
     }
 
-    /// A certificate by this authority, in PEM, that says that `other` is one too: whoever trusts this one alone believes
-    /// the leaves of `other` when it is shown to him with them. It ends with the first of the two.
+    /// Cross-signs `other` and returns the certificate in PEM. With it in the chain, peers that trust only this CA
+    /// accept leaves of `other`. It expires with the earlier of the two CAs.
     ///
     /// # Errors
     /// [`Error::OtherTrustDomain`], [`Error::OutsideValidity`], [`Error::Sign`] or [`Error::Time`].
@@ -168,11 +168,12 @@ impl Authority {
         Ok(certificate_pem(certificate.der()))
     }
 
-    /// Loads an authority written with [`Authority::cert_pem`] and [`Authority::key_pem`]; of several certificates, the
-    /// one that belongs to the key and is signed by it.
+    /// Loads a CA written with [`Authority::cert_pem`] and [`Authority::key_pem`]. Of several certificates, it uses the
+    /// self-signed one that matches the key.
     ///
     /// # Errors
-    /// Anything but authority certificates, one of them of one trust domain and with this key.
+    /// If any certificate is not a CA, none matches the key, or the matching one does not name exactly one trust
+    /// domain.
     pub fn from_pem(certs_pem: &str, key_pem: &SecretString) -> Result<Self, Error> {
         let key = KeyPair::from_pem(key_pem).map_err(Error::Key)?;
         let mut roots = parse_roots(certs_pem).map_err(|_| Error::Malformed)?;
@@ -197,7 +198,7 @@ impl Authority {
         Ok(Self { trust_domain, not_before, not_after, issuer, der })
     }
 
-    /// The domain it vouches for.
+    /// The CA's trust domain.
     pub fn trust_domain(&self) -> &TrustDomain {
         &self.trust_domain
     }
@@ -217,18 +218,18 @@ impl Authority {
         self.issuer.key().to_pem()
     }
 
-    /// What join tokens pin.
+    /// The public key pin that join tokens carry.
     pub fn spki_pin(&self) -> SpkiPin {
         self.issuer.key().pin()
     }
 
-    /// Issues a leaf for the key of a verified request. Every other field is decided here.
+    /// Issues a leaf for the key of a verified CSR. All other fields are set here.
     ///
-    /// `lifetime` counts from `now` and is cut at the authority's own end.
+    /// `lifetime` counts from `now` and is capped at the CA's expiry.
     ///
     /// # Errors
-    /// An identity that cannot be written, extra names where none may be or that are no names, a lifetime under one
-    /// second, or a time outside the authority's validity.
+    /// If the identity is invalid, extra names are invalid or not allowed, the lifetime is under one second, or `now`
+    /// is outside the CA's validity.
     pub fn issue(
         &self,
         csr: &Csr,
@@ -319,7 +320,7 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// What every certificate of an authority says of it.
+/// Sets the fields common to self-signed and cross-signed CA certificates.
 fn describe(params: &mut CertificateParams, key: &KeyPair, trust_domain: &TrustDomain) -> Result<(), Error> {
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.distinguished_name = DistinguishedName::new();
@@ -330,7 +331,8 @@ fn describe(params: &mut CertificateParams, key: &KeyPair, trust_domain: &TrustD
     Ok(())
 }
 
-/// What a leaf may be used for: hubs, clusters, nodes and who gives claims speak both ways among each other, the others only call.
+/// The extended key usages of a leaf. Hubs, clusters, nodes and PVC exporters are clients and servers; the others are
+/// only clients.
 fn purposes(identity: &Identity) -> Vec<ExtendedKeyUsagePurpose> {
     match identity {
         Identity::Hub { .. } | Identity::Cluster { .. } | Identity::Node { .. } | Identity::Claims { .. } => {

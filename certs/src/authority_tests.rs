@@ -1,4 +1,4 @@
-//! What the authority issues, and what it refuses to.
+//! Tests of certificate issuance and its validation.
 
 use x509_parser::prelude::ParsedExtension;
 
@@ -18,7 +18,7 @@ fn csr() -> Csr {
 }
 
 #[test]
-fn every_identity_survives_issue_and_reading() {
+fn every_identity_round_trips_through_a_certificate() {
     let authority = authority();
     // 0.5 s past the second, to see what is cut and what is kept.
     let now = at(100).checked_add(SignedDuration::from_millis(500)).unwrap();
@@ -76,7 +76,7 @@ fn a_request_cannot_choose_anything_but_its_key() {
 }
 
 #[test]
-fn hubs_and_clusters_speak_both_ways_and_users_only_call() {
+fn hubs_and_clusters_get_server_auth_and_users_only_client_auth() {
     let authority = authority();
     let reader = Identity::Reader { cluster: "a".into(), dataset: "u".into() };
     let giver = Identity::Claims { cluster: "a".into(), namespace: "n".into() };
@@ -99,7 +99,7 @@ fn hubs_and_clusters_speak_both_ways_and_users_only_call() {
 }
 
 #[test]
-fn only_hubs_have_extra_names_and_only_real_ones() {
+fn extra_names_must_be_valid_and_are_only_for_hubs() {
     let authority = authority();
     let issue = |identity: &Identity, names: &[&str]| {
         let names: Vec<_> = names.iter().map(|&n| SubjectAltName::Dns(n.into())).collect();
@@ -116,7 +116,7 @@ fn only_hubs_have_extra_names_and_only_real_ones() {
 }
 
 #[test]
-fn a_host_is_an_address_if_it_reads_as_one() {
+fn host_is_parsed_as_ip_address_or_dns_name() {
     assert_eq!(SubjectAltName::from_host("127.0.0.1"), SubjectAltName::Ip([127, 0, 0, 1].into()));
     assert_eq!(SubjectAltName::from_host("[::1]"), SubjectAltName::Ip("::1".parse().unwrap()));
     assert_eq!(SubjectAltName::from_host("Hub.Example"), SubjectAltName::Dns("hub.example".into()));
@@ -155,14 +155,14 @@ fn two_leaves_for_one_key_have_two_serials() {
 }
 
 #[test]
-fn an_authority_survives_its_pem() {
+fn authority_round_trips_through_pem() {
     let first = authority();
     let second = Authority::from_pem(&first.cert_pem(), &first.key_pem()).unwrap();
     assert_eq!(second.cert_pem(), first.cert_pem());
     assert_eq!(second.spki_pin(), first.spki_pin());
     assert_eq!(Some(second.spki_pin()), SpkiPin::of_certificate(first.certificate()));
     assert_eq!(second.trust_domain(), &trust_domain());
-    // What the loaded one issues, the first one's certificate vouches for.
+    // A leaf from the loaded CA verifies against the original certificate.
     let leaf = second.issue(&csr(), &hub(1), &[], at(0), DAY).unwrap();
     let bytes = der(&leaf.cert_pem);
     let (_, leaf) = X509Certificate::from_der(&bytes).unwrap();

@@ -1,8 +1,8 @@
-//! What one side of a connection presents and trusts: its chain, its key, the roots.
+//! The TLS credentials of one side of a connection: certificate chain, key and trusted roots.
 //!
-//! Invariant: the chain is the leaf followed by the authorities that lead to it. The root belongs there although TLS does
-//! not need it: a newcomer knows only its pin and has to see it. During a rotation there are two roots, and a certificate
-//! by which the former vouches for the next: then the chain leads from either, for those who know only one.
+//! Invariant: the chain is the leaf followed by its CAs. It includes the root, which TLS does not need, because a
+//! joining peer has only the root's pin. During a rotation there are two roots and a cross-signed certificate, and the
+//! chain verifies against either root.
 
 use std::fmt;
 
@@ -36,11 +36,11 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// Puts together an issued leaf, its key and the authorities in PEM: one root or, during a rotation, several, and what
-    /// they say of each other.
+    /// Combines a leaf, its key and the CA certificates in PEM: one root or, during a rotation, several roots and their
+    /// cross-signed certificates.
     ///
     /// # Errors
-    /// Parts that cannot be read or do not belong together.
+    /// If a part cannot be parsed, or the parts do not match.
     pub fn new(leaf_pem: &str, key: &KeyPair, roots_pem: &str) -> Result<Self, Error> {
         let authorities = parse_roots(roots_pem)?;
         let leaf = CertificateDer::from_pem_slice(leaf_pem.as_bytes()).map_err(|_| Error::Leaf)?;
@@ -78,7 +78,8 @@ impl Bundle {
         self.key.clone_key()
     }
 
-    /// The root that issued `leaf`, if it is one of these. A handshake has verified the leaf, and found its root by this name.
+    /// The trusted root that issued `leaf`, matched by issuer name. The TLS handshake must already have verified the
+    /// leaf.
     pub fn root_of(&self, leaf: &[u8]) -> Option<SpkiPin> {
         let (_, leaf) = X509Certificate::from_der(leaf).ok()?;
         let named = |root: &&CertificateDer<'_>| {
@@ -87,12 +88,12 @@ impl Bundle {
         self.roots.iter().find(named).and_then(|root| SpkiPin::of_certificate(root))
     }
 
-    /// The root that issued the own leaf.
+    /// The root that issued this bundle's leaf.
     pub fn issuer(&self) -> Option<SpkiPin> {
         self.root_of(&self.chain[0])
     }
 
-    /// Who this bundle speaks for.
+    /// The identity in this bundle's leaf.
     ///
     /// # Errors
     /// As [`Identity::from_leaf`].
@@ -134,7 +135,7 @@ fn signed(authority: &[u8], certificate: &[u8]) -> bool {
     certificate.issuer() == authority.subject() && certificate.verify_signature(Some(authority.public_key())).is_ok()
 }
 
-/// Whether a certificate is a root, and no word of one authority about another.
+/// Whether a certificate is a self-signed root, as opposed to a cross-signed one.
 pub(crate) fn is_self_signed(der: &[u8]) -> bool {
     signed(der, der)
 }
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn during_a_rotation_the_chain_leads_from_either_root() {
+    fn chain_verifies_against_either_root_during_rotation() {
         let (old, new) = (Site::new(), Site::new());
         let key = KeyPair::generate().unwrap();
         let vouched = old.authority.vouch_for(&new.authority, old.now).unwrap();
@@ -170,7 +171,7 @@ mod tests {
         let of_old = Bundle::new(&old.leaf(&key, &testing::hub(1)).cert_pem, &key, &all).unwrap();
         assert_eq!(of_old.chain()[1..], parsed[2..]);
         assert_eq!(of_old.issuer(), Some(old.authority.spki_pin()));
-        // Whoever came by a handshake from before the former root went is nobody's here.
+        // Once the old root is removed, a leaf from an earlier handshake has no trusted root.
         let after = new.bundle(&testing::hub(1));
         assert_eq!(after.root_of(&of_new.chain()[0]), Some(new.authority.spki_pin()));
         assert_eq!(after.root_of(&of_old.chain()[0]), None);

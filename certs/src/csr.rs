@@ -1,6 +1,6 @@
-//! What the authority reads from a signing request: a public key whose private half the sender holds.
+//! Parses a certificate signing request (CSR) into a public key with proof of possession.
 //!
-//! Names, extensions and wishes in the request are not even parsed into values; [`crate::authority`] decides them.
+//! Requested names and extensions are ignored; [`crate::authority`] sets them.
 
 use rcgen::{PublicKeyData, SubjectPublicKeyInfo};
 use rustls_pki_types::CertificateSigningRequestDer;
@@ -63,7 +63,7 @@ impl Csr {
         Ok(Self { key })
     }
 
-    /// SHA-256 of the SubjectPublicKeyInfo, lower-case hex: what a used join token remembers.
+    /// SHA-256 of the SubjectPublicKeyInfo, lower-case hex. Recorded when a join token is used.
     pub fn key_hash(&self) -> String {
         hex::encode(Sha256::digest(self.key.subject_public_key_info()))
     }
@@ -106,14 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_request_is_refused() {
+    fn malformed_csr_is_rejected() {
         assert_eq!(Csr::from_pem("hello"), Err(Error::Malformed));
         assert_eq!(Csr::from_der(&[request_der(), vec![0]].concat()), Err(Error::Malformed));
     }
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_reader_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        fn csr_parser_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
             let _ = Csr::from_der(&bytes);
         }
 

@@ -1,6 +1,6 @@
-//! The words of the trust domain: who a certificate speaks for.
+//! Trust domains and the identities in certificates.
 //!
-//! An identity is carried as exactly one SPIFFE URI in a leaf's subject alternative names and repeated in the subject:
+//! An identity is exactly one SPIFFE URI in a leaf's subject alternative names, repeated in the subject:
 //!
 //! | identity | URI | subject |
 //! |---|---|---|
@@ -8,12 +8,14 @@
 //! | cluster a | `spiffe://TRUST/cluster/a` | `CN=cluster-a` |
 //! | node n of cluster a | `spiffe://TRUST/cluster/a/node/n` | `CN=node-n` |
 //! | a pod of cluster a that reads the dataset with uid u | `spiffe://TRUST/cluster/a/reader/u` | `CN=reader-u` |
-//! | a pod of cluster a that has claims of namespace n | `spiffe://TRUST/cluster/a/claims/n` | `CN=claims-n` |
-//! | user ann | `spiffe://TRUST/user/ann` | `CN=ann`, one `O` per group, as Kubernetes has it |
+//! | a PVC exporter pod of cluster a in namespace n | `spiffe://TRUST/cluster/a/claims/n` | `CN=claims-n` |
+//! | user ann | `spiffe://TRUST/user/ann` | `CN=ann`, one `O` per group, as in Kubernetes |
 //!
-//! Invariant: parsing is exact. One text names one identity and one identity has one text, so comparing identities and
-//! comparing texts agree; anything else (another case, another domain, one segment more) is an error and never a guess.
-//! Deliberately absent: signatures and validity. [`Identity::from_leaf`] reads a leaf that TLS has already verified.
+//! Invariant: parsing is strict. Identities and URIs map one to one, so comparing either gives the same result. Any
+//! deviation (case, domain, an extra segment) is an error.
+//!
+//! Deliberately absent: checks of signatures and validity. [`Identity::from_leaf`] reads a leaf that TLS has already
+//! verified.
 
 use std::fmt;
 use std::str::FromStr;
@@ -33,7 +35,7 @@ const NAME_MAX: usize = 63;
 const COMMON_NAME_MAX: usize = 64;
 /// Longest group name: X.509's upper bound for an organization.
 const GROUP_MAX: usize = 64;
-/// Most groups of one user. 32 groups of 64 bytes are 2 KiB of certificate, well under one TLS record.
+/// Maximum groups per user. 32 groups of 64 bytes add 2 KiB to a certificate, well under one TLS record.
 pub const GROUPS_MAX: usize = 32;
 /// Serial numbers are 8 bytes of issue time (Unix nanoseconds) and 8 random bytes.
 pub(crate) const SERIAL_BYTES: usize = 16;
@@ -89,7 +91,7 @@ pub enum Error {
     Validity,
 }
 
-/// The name of a trust domain: everything one authority vouches for, for example `fluvial.example`.
+/// The name of a trust domain, the scope of one CA, for example `fluvial.example`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TrustDomain(String);
 
@@ -129,7 +131,7 @@ impl FromStr for TrustDomain {
     }
 }
 
-/// Who a certificate speaks for.
+/// The identity that a certificate authenticates.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Identity {
     /// One hub replica.
@@ -142,7 +144,7 @@ pub enum Identity {
         /// The Cluster object's name.
         name: String,
     },
-    /// One more machine of a cluster, beside the one whose agent speaks for it.
+    /// An additional machine of a cluster, besides the one that runs the cluster's agent.
     Node {
         /// The Cluster object's name.
         cluster: String,
@@ -156,7 +158,7 @@ pub enum Identity {
         /// The dataset's uid.
         dataset: String,
     },
-    /// A pod of a cluster that gives its machines what claims of the pod's namespace have, and may do nothing else.
+    /// A PVC exporter: a pod that serves its namespace's PVCs to the cluster's nodes, and may do nothing else.
     Claims {
         /// The Cluster object's name.
         cluster: String,
@@ -167,7 +169,7 @@ pub enum Identity {
     User {
         /// The user's name.
         name: String,
-        /// The groups that the authority vouches for; not part of the URI.
+        /// The groups certified by the CA; not part of the URI.
         groups: Vec<String>,
     },
 }
@@ -290,10 +292,11 @@ impl Identity {
         }
     }
 
-    /// Reads who a leaf speaks for. The caller has verified the leaf's signature, purpose and validity in a handshake.
+    /// Extracts the identity from a leaf. The caller must have verified its signature, purpose and validity in a
+    /// handshake.
     ///
     /// # Errors
-    /// Anything that an authority of this trust domain would not have issued. Never panics, whatever the bytes.
+    /// If this trust domain's CA would not have issued the leaf. Never panics on any input.
     pub fn from_leaf(der: &[u8], trust_domain: &TrustDomain) -> Result<Verified, Error> {
         let (rest, leaf) = X509Certificate::from_der(der).map_err(|_| Error::Malformed)?;
         if !rest.is_empty() {
@@ -329,10 +332,10 @@ impl Identity {
     }
 }
 
-/// What a verified leaf says.
+/// The contents of a verified leaf.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// Who speaks.
+    /// The authenticated identity.
     pub identity: Identity,
     /// The serial number, lower-case hex.
     pub serial: String,
@@ -344,7 +347,7 @@ pub struct Verified {
     pub not_after: Timestamp,
     /// SHA-256 of the certificate, lower-case hex.
     pub fingerprint: String,
-    /// The root that issued it, where the reader knows its roots.
+    /// The issuing root, if the caller has resolved it.
     pub authority: Option<SpkiPin>,
 }
 
@@ -447,7 +450,7 @@ fn check_group(group: &str) -> Result<(), Error> {
     if good { Ok(()) } else { Err(Error::Group { value: shorten(group) }) }
 }
 
-/// The start of a text, so that a hostile one cannot fill a log.
+/// Truncates untrusted input so that it cannot flood a log.
 fn shorten(text: &str) -> String {
     const KEPT: usize = 120;
     text.chars().take(KEPT).collect()

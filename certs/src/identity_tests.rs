@@ -1,4 +1,4 @@
-//! Which names are identities, and which are not.
+//! Tests of identity parsing and validation.
 
 use proptest::prelude::*;
 
@@ -31,7 +31,7 @@ fn each_identity_has_one_uri_and_each_uri_one_identity() {
 }
 
 #[test]
-fn any_other_text_is_refused_with_its_reason() {
+fn malformed_uris_are_rejected_with_the_reason() {
     let form = |uri: &str| Error::Form { uri: uri.into() };
     let other = |uri: &str| Error::OtherTrustDomain { uri: uri.into(), expected: "fluvial.test".into() };
     let hub_id = |value: &str| Error::HubId { value: value.into() };
@@ -107,7 +107,7 @@ fn identities_that_no_certificate_may_carry_are_refused() {
     assert_eq!(user("ann", &["system:masters"]).check(), Ok(()));
 }
 
-/// A leaf with the given alternative names and common name, from a hand that is free to do wrong.
+/// A self-signed certificate with arbitrary SANs and common name, bypassing the CA's checks.
 fn foreign_leaf(uris: &[&str], common_name: &str, authority: bool) -> Vec<u8> {
     let mut params = rcgen::CertificateParams::default();
     params.subject_alt_names = uris.iter().map(|&uri| rcgen::SanType::URI(uri.try_into().unwrap())).collect();
@@ -147,7 +147,7 @@ fn a_leaf_of_another_trust_domain_is_refused() {
 
 proptest! {
     #[test]
-    fn no_text_makes_the_parser_panic_and_what_it_accepts_it_writes(uri in "(spiffe://fluvial\\.test/(hub|cluster|user)/)?\\PC{0,80}") {
+    fn uri_parser_never_panics_and_round_trips(uri in "(spiffe://fluvial\\.test/(hub|cluster|user)/)?\\PC{0,80}") {
         if let Ok(identity) = Identity::parse(&uri, &trust_domain()) {
             prop_assert_eq!(identity.uri(&trust_domain()), uri);
             prop_assert_eq!(identity.check(), Ok(()));
@@ -155,12 +155,12 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_leaf_reader_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
+    fn leaf_parser_never_panics_on_random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
         prop_assert!(Identity::from_leaf(&bytes, &trust_domain()).is_err());
     }
 
     #[test]
-    fn no_damage_to_a_leaf_makes_the_reader_panic(
+    fn leaf_parser_never_panics_on_corrupted_leaves(
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
         cut in any::<prop::sample::Index>(),
     ) {

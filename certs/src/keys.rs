@@ -12,7 +12,8 @@ use zeroize::{Zeroize, Zeroizing};
 
 use crate::pin::SpkiPin;
 
-/// Why a key could not be made, read or used. The library's own words are left out: they may quote its input.
+/// Why a key could not be generated, parsed or used. The library's messages are omitted because they may quote the
+/// input.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
@@ -112,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_survives_its_pem() {
+    fn key_round_trips_through_pem() {
         let key = KeyPair::generate().unwrap();
         let read = KeyPair::from_pem(&key.to_pem()).unwrap();
         assert_eq!((read.spki(), read.to_der()), (key.spki(), key.to_der()));
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_refused_without_being_quoted() {
+    fn invalid_key_is_rejected_without_being_quoted() {
         let error = KeyPair::from_pem(&"-----BEGIN PRIVATE KEY-----\nhunter2\n".into()).unwrap_err();
         assert_eq!(error, Error::Parse);
         assert!(!error.to_string().contains("hunter2"));

@@ -1,37 +1,37 @@
-//! The trust domain of Fluvial: who may speak, how a newcomer gets to speak, and how that is taken back.
+//! Fluvial's PKI: identities, joining, and revocation.
 //!
-//! One certificate authority per trust domain signs short-lived leaves for four kinds of identity (hub, cluster, node of
-//! a cluster, user). A newcomer presents a single-use join token whose text pins the authority's key, so that both sides know
-//! each other before the first application byte. On the path this crate stands under step ④ (sessions ⇄ uplink) and
-//! under the front door ①; it depends on nothing else of Fluvial.
+//! One certificate authority (CA) per trust domain signs short-lived leaves for hubs, clusters, their nodes and pods,
+//! and users. A joining peer presents a single-use token that pins the CA's key, so that both sides know each other
+//! before any application data is sent. This crate underlies step ④ (sessions ⇄ uplink) and the API ①; of Fluvial's
+//! crates it depends only on the runtime abstraction.
 //!
 //! Contents, in reading order:
 //!
-//! | module | what it holds |
+//! | module | contents |
 //! |---|---|
-//! | [`identity`] | the words: trust domain, identity, its SPIFFE form, what a verified leaf says |
-//! | [`pin`] | the fingerprint of an authority's public key, and finding it in a presented chain |
-//! | [`keys`] | private keys and the signing requests made with them |
-//! | [`csr`] | what the authority reads from a request: the public key and nothing else |
+//! | [`identity`] | trust domains, identities, their SPIFFE form, the contents of a verified leaf |
+//! | [`pin`] | the fingerprint of a CA's public key, and finding it in a presented chain |
+//! | [`keys`] | private keys and their signing requests |
+//! | [`csr`] | extracting the public key from a signing request |
 //! | [`authority`] | the CA: generate, load, issue |
-//! | [`token`] | join tokens and the pure decision whether one may be used |
+//! | [`token`] | join tokens and their pure validation |
 //! | [`user_token`] | bearer tokens of users |
 //! | [`renewal`] | when a leaf is due for renewal |
 //! | [`revocation`] | the deny list, checked at every handshake, call and push |
-//! | [`bundle`] | what one side presents and trusts: chain, key, roots |
+//! | [`bundle`] | one side's credentials: chain, key, roots |
 //! | [`tls`] | rustls configurations: server, client, first contact by pin |
-//! | [`reload`] | credentials replaced while connections keep coming |
+//! | [`reload`] | hot reloading of credentials |
 //! | [`listen`] | the listener that hubs and agents share |
 //! | [`files`] | secret and public files on disk, written atomically |
 //!
 //! Invariants:
-//! - No decision reads a clock or a random source: times and random bytes are arguments. Only key and serial
-//!   generation draw randomness, and only `rustls` and the listener read the clock, for how long a certificate lives.
+//! - No decision reads a clock or a random source: times and random bytes are arguments. Only key and serial generation
+//!   use randomness, and only `rustls` and the listener read the clock, to check certificate expiry.
 //! - No secret appears in `Debug`, in an error or in a log line.
-//! - Every TLS configuration names its `ring` provider, speaks TLS 1.3 only and never resumes a session: a resumed
-//!   session would skip the check of the client's certificate.
+//! - Every TLS configuration names its `ring` provider, uses only TLS 1.3 and never resumes a session, which would skip
+//!   the check of the client's certificate.
 //!
-//! Deliberately absent: CRLs and OCSP (the deny list is replicated by the hub and takes effect at once), services, and
+//! Deliberately absent: CRLs and OCSP (the hub replicates the deny list, which takes effect at once), services, and
 //! storage of tokens and deny lists, which belongs to the hub.
 
 pub mod authority;

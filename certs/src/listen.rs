@@ -1,12 +1,13 @@
-//! The listener that hubs and agents share: TLS first, then who it is, then whether he may still speak.
+//! The TLS listener that hubs and agents share: handshake, authentication, revocation.
 //!
-//! A connection passes, in this order: the limits on connections and on strangers ([`strangers`]), the TLS handshake
-//! ([`accept`]), the reading of who it is; then its requests come to a [`Front`], which has the rules and the services.
+//! A connection passes, in order: the limits on all and on unauthenticated connections ([`strangers`]), the TLS
+//! handshake ([`accept`]), and identity extraction. Its requests then go to a [`Front`], which authorizes and serves
+//! them.
 //!
-//! Invariants: a connection ends when its certificate does, and within a second after its certificate is revoked; every
-//! task that a connection started ends with the server.
+//! Invariants: a connection closes when its certificate expires, and within a second of its revocation; every task that
+//! a connection started ends with the server.
 //!
-//! Deliberately absent: rules and services, and sessions of TLS (a resumed one would skip the certificate's check).
+//! Deliberately absent: access rules, services, and TLS session resumption (which would skip the certificate check).
 
 pub mod accept;
 mod connection;
@@ -30,57 +31,58 @@ use crate::identity::{TrustDomain, Verified};
 use crate::reload::Reloadable;
 use crate::revocation::DenyList;
 
-/// Who is at the other end of a connection; in every request's extensions.
+/// The remote end of a connection; available in every request's extensions.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    /// Where it calls from.
+    /// The remote address.
     pub address: SocketAddr,
-    /// What its certificate says, if it showed one.
+    /// The peer's verified certificate, if it presented one.
     pub verified: Option<Arc<Verified>>,
     /// Set in place of `verified` if the certificate is genuine but had expired at the handshake. Such a connection has the
     /// limits of an unauthenticated one, and is good for a renewal only.
     pub expired: Option<Arc<Verified>>,
-    /// Set by the front once a request proved by itself who is there: the connection may then last without a certificate.
+    /// Set by the request handler once a request has authenticated by token. The connection may then stay open without
+    /// a certificate.
     pub known: Arc<AtomicBool>,
 }
 
-/// What every connection is judged by.
+/// The credentials and deny list used to authenticate connections.
 #[derive(Debug, Clone)]
 pub struct Guard {
-    /// What the server presents.
+    /// The server's TLS credentials.
     pub credentials: Arc<Reloadable>,
-    /// Whose certificates mean anything.
+    /// The trust domain whose certificates are accepted.
     pub trust_domain: TrustDomain,
-    /// Who is not welcome any more.
+    /// The revoked certificates and identities.
     pub denied: Arc<DenyList>,
     /// Changes whenever `denied` does; 0 until it was read for the first time.
     pub denied_changed: watch::Receiver<u64>,
 }
 
-/// What one connection may take.
+/// Per-connection resource limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests at a time.
+    /// Maximum concurrent requests.
     pub streams: u32,
-    /// Bytes that a peer may send unread on one stream.
+    /// The flow-control window per stream, in bytes.
     pub stream_window: u32,
-    /// The same on all streams together.
+    /// The flow-control window per connection, in bytes.
     pub connection_window: u32,
 }
 
-/// An answer on its way.
+/// The future of a response.
 pub type Answer = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
-/// What stands before the services: the rules. Whatever no rule allows it refuses.
+/// The request handler: authorizes requests, denying by default, and passes them to the services.
 pub trait Front: Send + Sync + 'static {
-    /// What a connection of this peer may take.
+    /// The limits for this peer's connection.
     fn limits(&self, peer: &Peer) -> Limits;
 
     /// Answers one request.
     fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer;
 
-    /// Takes a connection whose other end wants to be asked, for the purpose that it names ([`reverse`]): what carries its
-    /// bytes. Nothing if nobody waits for it.
+    /// Accepts a [`reverse`] connection for the given purpose, and returns the stream to connect it to. `None` if no
+    /// such connection is expected.
     fn reversed(&self, _peer: &Peer, _purpose: &str) -> Option<DuplexStream> {
         None
     }

@@ -9,7 +9,7 @@ use rustls_pki_types::CertificateDer;
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// Why a text is not a pin.
+/// Why a pin could not be parsed.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("parse pin: expected \"sha256:\" and 64 lower-case hexadecimal digits")]
 pub struct Error;
@@ -37,7 +37,7 @@ impl SpkiPin {
     pub fn from_hex(text: &str) -> Result<Self, Error> {
         let mut bytes = [0; 32];
         hex::decode_to_slice(text, &mut bytes).map_err(|_| Error)?;
-        // One pin has one text: hex accepts upper case, we do not.
+        // Keep the format canonical: `hex` accepts upper case, but pins do not.
         if hex::encode(bytes) == text { Ok(Self(bytes)) } else { Err(Error) }
     }
 
@@ -46,9 +46,9 @@ impl SpkiPin {
         hex::encode(self.0)
     }
 
-    /// The first certificate authority in `chain` whose key has this pin.
+    /// The first CA certificate in `chain` whose key matches this pin.
     ///
-    /// A newcomer trusts that certificate, and no other, from then on.
+    /// A joining peer trusts only that certificate from then on.
     pub fn find_in<'a>(self, chain: &[CertificateDer<'a>]) -> Option<CertificateDer<'a>> {
         chain.iter().find(|der| self.matches_authority(der)).cloned()
     }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pin_and_its_text_are_one() {
+    fn pin_round_trips_through_its_string() {
         let pin = SpkiPin::of_spki(b"key");
         assert_eq!(pin.to_string().parse(), Ok(pin));
     }

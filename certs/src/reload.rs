@@ -1,11 +1,11 @@
-//! Credentials that are replaced while connections keep coming.
+//! Hot reloading of TLS credentials.
 //!
-//! An acceptor asks for the current server configuration at every connection, a dialler for the current client
-//! configuration; renewal replaces both at once. Connections that exist keep what they were made with and end at their
-//! certificate's `not_after`, which their owner watches.
+//! Acceptors and diallers fetch the current configuration for each connection; renewal replaces both configurations
+//! atomically. Existing connections keep their credentials, and their owner closes them at the certificate's
+//! `not_after`.
 //!
-//! Invariants: chain, key and roots always change together; a bundle from which no configuration can be built changes
-//! nothing. Deliberately absent: waking anybody. Watchers compare [`Current::generation`].
+//! Invariants: chain, key and roots always change together; an unusable bundle changes nothing. Deliberately absent:
+//! change notifications. Watchers compare [`Current::generation`].
 
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ impl Reloadable {
         self.renews.is_some()
     }
 
-    /// Puts another bundle in force and returns its generation. On an error the old one stays.
+    /// Installs a new bundle and returns its generation. On an error the old one is kept.
     ///
     /// # Errors
     /// As [`tls::server_config`].
@@ -73,7 +73,7 @@ impl Reloadable {
         Ok(old.generation + 1)
     }
 
-    /// The current generation, consistent in itself.
+    /// A consistent snapshot of the current credentials.
     pub fn current(&self) -> Arc<Current> {
         self.current.load_full()
     }

@@ -1,11 +1,11 @@
-//! When a leaf is due for renewal: at half its life, spread by ±10 % so that a fleet started together does not come
-//! back together.
+//! When a leaf is due for renewal: at half its lifetime, with ±10 % jitter so that a fleet started together does not
+//! renew together.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
 
-/// Part of the half life by which the moment is moved either way.
+/// The jitter in either direction, as a fraction of half the lifetime.
 const SPREAD: f64 = 0.10;
 
 /// How long after its expiry the certificate of an agent or a node can still be renewed, by default.

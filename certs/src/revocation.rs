@@ -1,10 +1,10 @@
-//! The deny list: certificates that are still valid but no longer welcome.
+//! The deny list: certificates that are unexpired but revoked.
 //!
-//! The hub fills it from the replicated store and asks it at every handshake, call and push. A removed cluster is
-//! denied by time: every certificate issued to it up to the removal is refused, whoever holds it, so a cluster of the
-//! same name that joins later is welcome. Reading takes no lock.
+//! The hub fills it from the replicated store and checks it at every handshake, call and push. A removed cluster is
+//! denied by issue time: all certificates issued to it up to the removal are rejected, so a later cluster of the same
+//! name is accepted. Reads are lock-free.
 //!
-//! Deliberately absent: closing streams that are open, which the hub's sessions do when the list changes.
+//! Deliberately absent: closing open streams, which the hub's sessions do when the list changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,9 +35,9 @@ pub struct Denied {
     pub serials: BTreeSet<String>,
     /// For an [`Identity::path`]: every certificate issued at or before this time.
     pub identities: BTreeMap<String, Timestamp>,
-    /// Hubs with a smaller number, whatever they were issued and when: they can issue for themselves.
+    /// Denies hubs with a lower id regardless of issue time, since hubs can issue their own certificates.
     pub hubs_below: u64,
-    /// Authorities that were replaced: everything that they issued, while connections that were made with it last.
+    /// Replaced CAs. All their certificates are denied, which matters while connections made with them are open.
     pub authorities: BTreeSet<SpkiPin>,
 }
 
@@ -48,7 +48,7 @@ impl Denied {
         *entry = until.max(*entry);
     }
 
-    /// Decides about one certificate.
+    /// Checks one certificate.
     ///
     /// # Errors
     /// Why it is denied.
@@ -66,7 +66,7 @@ impl Denied {
         }
         // A hub issues its own certificates, so the date of one proves nothing; and hub ids are never reused.
         let is_hub = matches!(leaf.identity, Identity::Hub { .. });
-        // Whoever denies a cluster denies its nodes, and its pods.
+        // Denying a cluster also denies its nodes and pods.
         let whole = leaf.identity.cluster().map(|cluster| Identity::Cluster { name: cluster.to_owned() }.path());
         for identity in std::iter::once(leaf.identity.path()).chain(whole) {
             if let Some(&until) = self.identities.get(&identity)
@@ -80,17 +80,17 @@ impl Denied {
     }
 }
 
-/// The deny list in force, shared by everything that checks it.
+/// The active deny list, shared by everything that checks it.
 #[derive(Debug, Default)]
 pub struct DenyList(ArcSwap<Denied>);
 
 impl DenyList {
-    /// A list in force.
+    /// Creates a deny list with these entries.
     pub fn new(denied: Denied) -> Self {
         Self(ArcSwap::from_pointee(denied))
     }
 
-    /// Puts another list in force, for example the one in the store after a snapshot.
+    /// Replaces all entries, for example with those in the store after a snapshot.
     pub fn replace(&self, denied: Denied) {
         self.0.store(denied.into());
     }
@@ -113,12 +113,12 @@ impl DenyList {
         });
     }
 
-    /// The list in force.
+    /// The current entries.
     pub fn current(&self) -> Arc<Denied> {
         self.0.load_full()
     }
 
-    /// Decides about one certificate.
+    /// Checks one certificate.
     ///
     /// # Errors
     /// Why it is denied.
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_replaced_authority_issued_is_denied() {
+    fn certificates_from_a_replaced_ca_are_denied() {
         let (old, new) = (SpkiPin::of_spki(b"old"), SpkiPin::of_spki(b"new"));
         let list = DenyList::new(Denied { authorities: BTreeSet::from([old]), ..Denied::default() });
         let of = |authority| Verified { authority, ..leaf("a", 0) };

@@ -1,12 +1,12 @@
-//! rustls configurations, all in one place so that all have the same rules.
+//! All rustls configurations, kept together so that they follow the same rules.
 //!
 //! TLS 1.3 only, provider `ring`, no session resumption: a resumed session skips the check of the client's certificate,
-//! and with it expiry and revocation. A server lets clients without a certificate in, because a newcomer has only its
-//! token and a user may have only a bearer token; who may do what is decided per call.
+//! including expiry and revocation. Servers accept clients without a certificate, because a joining peer has only its
+//! join token and a user may have only a bearer token; each call is authorized separately.
 //!
-//! First contact: [`pinned_client_config`] trusts nothing but a pin. It takes from the presented chain the authority
-//! whose key has that pin and then verifies the leaf up to it as usual: signature, purpose, validity, server name. The
-//! handshake fails before the first application byte, so a token is never shown to the wrong hub.
+//! First contact: [`pinned_client_config`] trusts only a pin. It finds the CA with that pin in the presented chain and
+//! verifies the leaf against it as usual: signature, purpose, validity, server name. A mismatch fails the handshake
+//! before any application data is sent, so a token never reaches the wrong hub.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use crate::revocation::DenyList;
 
 /// ALPN of HTTP/2: what gRPC speaks.
 pub const ALPN_H2: &[u8] = b"h2";
-/// ALPN of a connection whose other end asks: HTTP/2 in which who was dialled is the client ([`crate::listen::reverse`]).
+/// ALPN of a reverse connection: HTTP/2 with the accepting side as the client ([`crate::listen::reverse`]).
 pub const ALPN_REVERSE: &[u8] = b"fluvial-reverse";
 /// ALPN of HTTP/1.1: browsers and scripts.
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
@@ -119,9 +119,9 @@ pub fn client_config(
     Ok(finished(config, alpn))
 }
 
-/// For a newcomer with a join token: trusts the authority with this pin and nothing else.
+/// For a peer with a join token: trusts only the CA with this pin.
 ///
-/// After the handshake the authority's certificate is in the peer's chain: [`SpkiPin::find_in`].
+/// After the handshake, get the CA's certificate from the server's chain with [`SpkiPin::find_in`].
 ///
 /// # Errors
 /// [`Error::Versions`] if the provider lacks TLS 1.3.
@@ -136,8 +136,8 @@ pub fn pinned_client_config(pin: SpkiPin, alpn: &[&[u8]]) -> Result<ClientConfig
     Ok(finished(config, alpn))
 }
 
-/// For a newcomer who knows the authorities already: presents nothing, trusts `roots`, and speaks to nobody but `expected`,
-/// whatever the address is called.
+/// For a joining peer that already has the roots: presents no certificate, trusts `roots`, and accepts only the
+/// identity `expected`, ignoring the host name.
 ///
 /// # Errors
 /// Roots that rustls cannot use.
@@ -159,8 +159,8 @@ pub fn newcomer_client_config(
     Ok(finished(config, &[alpn]))
 }
 
-/// For one agent that calls another: presents the bundle, trusts its roots, and speaks to nobody but `expected`, whatever
-/// the address is called, by the protocol `alpn`. Agents' certificates name no host: who they are is their identity.
+/// For agent-to-agent calls over `alpn`: presents the bundle, trusts its roots, and accepts only the identity
+/// `expected`. The host name is ignored, since agent certificates have none.
 ///
 /// # Errors
 /// Credentials or roots that rustls cannot use.
@@ -206,7 +206,7 @@ fn root_store(roots: &[CertificateDer<'static>]) -> Result<RootCertStore, Error>
     Ok(store)
 }
 
-/// What every verifier leaves to its provider: whether the other end has the key of the certificate that it shows.
+/// The handshake signature checks, which every verifier delegates to the crypto provider.
 macro_rules! signatures_of_provider {
     () => {
         fn verify_tls12_signature(
@@ -289,7 +289,7 @@ impl PinnedAuthority {
         let (_, parsed) = X509Certificate::from_der(&authority).map_err(|_| CertificateError::BadEncoding)?;
         let seconds = i64::try_from(now.as_secs()).map_err(|_| rustls::Error::FailedToGetCurrentTime)?;
         let now = ASN1Time::from_timestamp(seconds).map_err(|_| rustls::Error::FailedToGetCurrentTime)?;
-        // A trust anchor's validity is nobody else's business to check.
+        // Chain verification does not check a trust anchor's validity, so check it here.
         if !parsed.validity().is_valid_at(now) {
             return Err(CertificateError::Expired.into());
         }
@@ -317,17 +317,17 @@ impl ServerCertVerifier for PinnedAuthority {
     signatures_of_provider!();
 }
 
-/// Why a peer is not the one that was called.
+/// The peer has a different identity than expected.
 #[derive(Debug, thiserror::Error)]
 #[error("the certificate is that of {found}, expected {expected}")]
 pub struct OtherPeer {
-    /// Who answered.
+    /// The identity that the peer presented.
     pub found: String,
-    /// Who was called.
+    /// The expected identity.
     pub expected: String,
 }
 
-/// Trusts a leaf of the roots that is one identity's.
+/// Accepts only a leaf that chains to the roots and has the expected identity.
 #[derive(Debug)]
 struct PeerIdentity {
     roots: RootCertStore,

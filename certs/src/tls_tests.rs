@@ -1,4 +1,4 @@
-//! Real handshakes in memory: who gets through, and who does not.
+//! In-memory TLS handshakes that test which peers are accepted.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 
@@ -9,7 +9,7 @@ use crate::identity::Identity;
 use crate::reload::Reloadable;
 use crate::testing::{DAY, HUB_NAME, Site, cluster, hub, node, trust_domain, user};
 
-/// What came of a connection on which the client had something to say.
+/// The result of a connection on which the client tried to send a message.
 #[derive(Debug)]
 struct Outcome {
     client: Result<(), rustls::Error>,
@@ -96,7 +96,7 @@ fn identity(chain: &[CertificateDer<'_>]) -> Identity {
 }
 
 #[test]
-fn hub_and_member_know_each_other_by_certificate() {
+fn hub_and_member_authenticate_each_other() {
     let site = Site::new();
     for caller in [cluster("a"), hub(2), user("ann", &["one", "two"])] {
         let outcome = connect(client(Some(&site.bundle(&caller)), &site), server(&site.bundle(&hub(1))), HUB_NAME);
@@ -109,7 +109,7 @@ fn hub_and_member_know_each_other_by_certificate() {
 }
 
 #[test]
-fn a_client_without_a_certificate_is_let_in_unnamed() {
+fn client_without_a_certificate_connects_anonymously() {
     let site = Site::new();
     let outcome = connect(client(None, &site), server(&site.bundle(&hub(1))), "127.0.0.1");
     assert_eq!((&outcome.client, &outcome.server), (&Ok(()), &Ok(())));
@@ -117,7 +117,7 @@ fn a_client_without_a_certificate_is_let_in_unnamed() {
 }
 
 #[test]
-fn a_client_of_another_authority_is_refused_unheard() {
+fn client_from_another_ca_is_rejected_before_any_data() {
     let (site, other) = (Site::new(), Site::new());
     // It trusts our hub, but its own certificate comes from elsewhere.
     let outcome = connect(client(Some(&other.bundle(&cluster("a"))), &site), server(&site.bundle(&hub(1))), HUB_NAME);
@@ -126,7 +126,7 @@ fn a_client_of_another_authority_is_refused_unheard() {
 }
 
 #[test]
-fn an_expired_client_is_refused_unheard() {
+fn expired_client_is_rejected_before_any_data() {
     let site = Site::new();
     let past = site.now.checked_sub(2 * DAY).unwrap();
     let expired = site.bundle_at(&cluster("a"), past);
@@ -136,7 +136,7 @@ fn an_expired_client_is_refused_unheard() {
 }
 
 #[test]
-fn an_expired_hub_is_refused_before_anything_is_said() {
+fn expired_hub_is_rejected_before_any_data() {
     let site = Site::new();
     let past = site.now.checked_sub(2 * DAY).unwrap();
     for client in [client(None, &site), newcomer(site.authority.spki_pin())] {
@@ -147,7 +147,7 @@ fn an_expired_hub_is_refused_before_anything_is_said() {
 }
 
 #[test]
-fn a_hub_of_another_authority_or_name_is_refused_before_anything_is_said() {
+fn hub_with_wrong_ca_or_name_is_rejected_before_any_data() {
     let (site, other) = (Site::new(), Site::new());
     let outcome = connect(client(None, &site), server(&other.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::UnknownIssuer);
@@ -171,7 +171,7 @@ fn a_member_or_a_user_cannot_pose_as_a_hub() {
 }
 
 #[test]
-fn a_newcomer_with_the_right_pin_meets_the_hub_and_learns_its_authority() {
+fn matching_pin_connects_and_yields_the_ca() {
     let site = Site::new();
     let pin = site.authority.spki_pin();
     let outcome = connect(newcomer(pin), server(&site.bundle(&hub(1))), HUB_NAME);
@@ -181,7 +181,7 @@ fn a_newcomer_with_the_right_pin_meets_the_hub_and_learns_its_authority() {
 }
 
 #[test]
-fn a_newcomer_with_another_pin_says_nothing() {
+fn client_with_a_wrong_pin_sends_nothing() {
     let (site, other) = (Site::new(), Site::new());
     let pin = other.authority.spki_pin();
     let outcome = connect(newcomer(pin), server(&site.bundle(&hub(1))), HUB_NAME);
@@ -193,7 +193,7 @@ fn a_newcomer_with_another_pin_says_nothing() {
 }
 
 #[test]
-fn showing_the_pinned_authority_beside_a_foreign_leaf_helps_nobody() {
+fn pinned_ca_next_to_a_foreign_leaf_is_rejected() {
     let (site, attacker) = (Site::new(), Site::new());
     let own = attacker.bundle(&hub(1));
     // The authority's certificate is public: the attacker sends it along, after a leaf that it did not sign.
@@ -210,7 +210,7 @@ fn showing_the_pinned_authority_beside_a_foreign_leaf_helps_nobody() {
 }
 
 #[test]
-fn a_newcomer_checks_the_name_of_the_hub() {
+fn pinned_client_checks_the_server_name() {
     let site = Site::new();
     let outcome = connect(newcomer(site.authority.spki_pin()), server(&site.bundle(&hub(1))), "other.example");
     assert!(matches!(refused(&outcome.client), CertificateError::NotValidForNameContext { .. }));
@@ -218,7 +218,7 @@ fn a_newcomer_checks_the_name_of_the_hub() {
 }
 
 #[test]
-fn a_newcomer_refuses_an_expired_authority_even_with_the_right_pin() {
+fn pinned_client_rejects_an_expired_ca() {
     let long_ago = jiff::Timestamp::now().checked_sub(11 * 365 * DAY).unwrap();
     let authority = crate::Authority::generate(trust_domain(), long_ago).unwrap();
     let site = Site { authority, now: long_ago };
@@ -228,7 +228,7 @@ fn a_newcomer_refuses_an_expired_authority_even_with_the_right_pin() {
 }
 
 #[test]
-fn a_second_connection_shows_its_certificate_again() {
+fn tls_sessions_are_not_resumed() {
     let site = Site::new();
     let (client, server) = (client(Some(&site.bundle(&cluster("a"))), &site), server(&site.bundle(&hub(1))));
     for _ in 0..2 {
@@ -285,7 +285,7 @@ fn an_authority_is_rotated_without_a_failed_handshake() {
 }
 
 #[test]
-fn who_knows_the_former_authority_alone_believes_the_next_one_that_it_vouches_for() {
+fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
     let (old, new, stranger) = (Site::new(), Site::new(), Site::new());
     let key = crate::KeyPair::generate().unwrap();
     let word = old.authority.vouch_for(&new.authority, old.now).unwrap();
@@ -307,7 +307,7 @@ fn who_knows_the_former_authority_alone_believes_the_next_one_that_it_vouches_fo
 }
 
 #[test]
-fn an_agent_speaks_to_the_agent_that_it_called_and_to_nobody_else() {
+fn agent_accepts_only_the_expected_peer_identity() {
     let (site, other) = (Site::new(), Site::new());
     let denied = Arc::new(DenyList::default());
     let call = |expected: &Identity, answers: Bundle| {
@@ -326,7 +326,7 @@ fn an_agent_speaks_to_the_agent_that_it_called_and_to_nobody_else() {
         }
     }
     let known = site.bundle(&node("a", "n"));
-    // Whoever denies a cluster denies its nodes.
+    // Denying a cluster also denies its nodes.
     denied.deny_identity(&cluster("a"), site.now.checked_add(DAY).unwrap());
     assert!(call(&node("a", "n"), known).client.is_err(), "it was revoked");
 }

@@ -1,11 +1,11 @@
-//! Join tokens: one use, a few minutes, one purpose, and the authority's pin.
+//! Join tokens: single-use, short-lived, for one purpose, and pinned to the CA.
 //!
-//! The text is `fluvial.<id>.<secret>.<pin>`: a public id by which the hub finds its record, 32 secret bytes in
-//! base64url, and the hexadecimal pin with which the newcomer recognises the hub *before* it sends the secret.
-//! The hub stores [`JoinToken::secret_hash`] only; 256 random bits need no slow hash.
+//! The format is `fluvial.<id>.<secret>.<pin>`: a public id by which the hub finds its record, 32 secret bytes in
+//! base64url, and the hex pin with which the joining peer verifies the hub *before* sending the secret. The hub stores
+//! only [`JoinToken::secret_hash`]; 256 random bits need no slow hash.
 //!
-//! [`verdict`] is the whole decision and is pure: the hub runs it where changes are applied, with the time that the
-//! leader wrote into the change, so that every replica decides alike. Deliberately absent: rate limits and storage.
+//! [`verdict`] is the complete, pure validation. The hub runs it when changes are applied, with the leader's timestamp
+//! from the change, so that all replicas agree. Deliberately absent: rate limits and storage.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 
 use crate::pin::SpkiPin;
 
-/// How long after first use the same key may ask again, because the first reply was lost.
+/// How long after first use the same key may retry, in case the reply was lost.
 pub const REISSUE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 /// Default life of a token.
 pub const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
@@ -35,7 +35,7 @@ const SECRET_BYTES: usize = 32;
 /// `fluvial` + `.` + `t` and 16 digits + `.` + 43 characters + `.` + 64 digits.
 const TEXT_BYTES: usize = 7 + 1 + 17 + 1 + 43 + 1 + 64;
 
-/// Why a text is no join token. No variant quotes the text: it may be a real one with a slip of the pen.
+/// Why a join token could not be parsed. No variant quotes the input, which may be a real token with a typo.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
@@ -55,7 +55,7 @@ pub enum Error {
     Pin,
 }
 
-/// A token as its bearer holds it.
+/// A join token, including its secret.
 pub struct JoinToken {
     id: String,
     secret: SecretBox<[u8; SECRET_BYTES]>,
@@ -79,12 +79,12 @@ impl JoinToken {
         &self.id
     }
 
-    /// The pin of the authority that the bearer must meet.
+    /// The pin of the CA that the hub must present.
     pub fn pin(&self) -> SpkiPin {
         self.pin
     }
 
-    /// The text to hand to the newcomer.
+    /// The token string for the joining peer.
     pub fn text(&self) -> SecretString {
         let secret = Zeroizing::new(URL_SAFE_NO_PAD.encode(self.secret.expose_secret()));
         format!("{PREFIX}.{}.{}.{}", self.id, *secret, self.pin.to_hex()).into()
@@ -161,15 +161,15 @@ pub struct Use {
 pub struct TokenRecord {
     /// [`JoinToken::secret_hash`] at creation.
     pub secret_hash: String,
-    /// What it is good for.
+    /// What the token may be used for.
     pub purpose: Purpose,
-    /// The first moment at which it is no longer good.
+    /// The first instant at which the token is expired.
     pub expires_at: Timestamp,
     /// Its first use, if any.
     pub used: Option<Use>,
 }
 
-/// A token is good.
+/// The action to take for a valid token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// First use: record it, then issue.
@@ -178,7 +178,7 @@ pub enum Verdict {
     Reissue,
 }
 
-/// Why a token is not good.
+/// Why a token was rejected.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Refusal {
     #[error("join token is not known to this hub; create a new one with `fluvial token create`")]
@@ -191,12 +191,12 @@ pub enum Refusal {
     Expired { at: Timestamp },
 }
 
-/// Decides whether `presented` may be used by the key `csr_key_hash` to become `requested`.
+/// Decides whether the key `csr_key_hash` may use `presented` to join as `requested`.
 ///
-/// The secret is judged first and in constant time, so a stranger learns nothing else about the record.
+/// The secret is compared first and in constant time, so a caller without it learns nothing about the record.
 ///
 /// # Errors
-/// The refusal to hand to the bearer; its text holds nothing of the secret.
+/// The rejection to return to the caller; it reveals nothing of the secret.
 pub fn verdict(
     record: &TokenRecord,
     presented: &JoinToken,

@@ -1,4 +1,4 @@
-//! What becomes of a token, case by case.
+//! Tests of join token parsing and validation.
 
 use proptest::prelude::*;
 
@@ -21,7 +21,7 @@ fn text(token: &JoinToken) -> String {
 }
 
 #[test]
-fn a_token_survives_its_text() {
+fn token_round_trips_through_its_string() {
     let minted = token(0xa7);
     let text = text(&minted);
     let read: JoinToken = text.parse().unwrap();
@@ -34,7 +34,7 @@ fn a_token_survives_its_text() {
 }
 
 #[test]
-fn a_damaged_text_is_refused_with_its_reason() {
+fn malformed_token_is_rejected_with_the_reason() {
     let good = text(&token(1));
     let parts: Vec<&str> = good.split('.').collect();
     let with = |at: usize, part: &str| {
@@ -64,7 +64,7 @@ fn a_damaged_text_is_refused_with_its_reason() {
 }
 
 #[test]
-fn the_hub_stores_a_hash_from_which_the_secret_does_not_follow() {
+fn hub_stores_only_a_hash_of_the_secret() {
     let token = token(1);
     assert_eq!(token.secret_hash(), hex::encode(Sha256::digest([1u8; 32])));
     assert!(!text(&token).contains(&token.secret_hash()));
@@ -138,7 +138,7 @@ fn a_hub_token_admits_hubs_and_no_cluster() {
 }
 
 #[test]
-fn refusals_help_and_hold_nothing_of_the_secret() {
+fn rejections_are_actionable_and_reveal_no_secret() {
     let cases = [
         (Refusal::WrongSecret, "join token is not known to this hub; create a new one with `fluvial token create`"),
         (
@@ -161,7 +161,7 @@ fn refusals_help_and_hold_nothing_of_the_secret() {
 
 proptest! {
     #[test]
-    fn no_text_makes_the_parser_panic(text in "(fluvial\\.)?\\PC*") {
+    fn token_parser_never_panics(text in "(fluvial\\.)?\\PC*") {
         let _ = text.parse::<JoinToken>();
     }
 
@@ -182,7 +182,7 @@ proptest! {
         let record = TokenRecord { secret_hash: good.secret_hash(), purpose: onprem(), expires_at: at(60), used: None };
         if let Ok(read) = changed.parse::<JoinToken>() {
             let accepted = verdict(&record, &read, "k", &onprem(), at(0)).is_ok();
-            // The hub finds the record by id and the bearer checks the pin; the secret is the verdict's part.
+            // `verdict` checks only the secret. The hub looks up the id, and the client checks the pin.
             prop_assert!(!accepted || read.id() != good.id() || read.pin() != good.pin());
         }
     }

@@ -19,15 +19,15 @@ pub const USER_SECRET_BYTES: usize = ID_BYTES + SECRET_BYTES;
 const PREFIX: &str = "fluvialu";
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;
-/// The longest text that is looked at: `fluvialu.u` and 16 digits, a dot, 43 characters.
+/// The exact length of a token: `fluvialu.u` and 16 digits, a dot, 43 characters.
 const TEXT_BYTES: usize = 8 + 1 + 17 + 1 + 43;
 
-/// The text is no user's token. It is not quoted: it may be a real one with a slip of the pen.
+/// The input is not a valid user token. It is not quoted, since it may be a real token with a typo.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("parse user token: expected fluvialu.ID.SECRET, {TEXT_BYTES} characters; was it copied whole?")]
 pub struct Malformed;
 
-/// A user's token as its bearer holds it.
+/// A user token, including its secret.
 pub struct UserSecret {
     id: String,
     secret: SecretBox<[u8; SECRET_BYTES]>,
@@ -45,7 +45,7 @@ impl UserSecret {
         }
     }
 
-    /// Whether a bearer token means to be one of these, whole or not.
+    /// Whether a bearer token has the user token prefix, even if it is malformed.
     #[must_use]
     pub fn is_meant_by(text: &str) -> bool {
         text.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with('.'))
@@ -57,7 +57,7 @@ impl UserSecret {
         &self.id
     }
 
-    /// The text for its bearer.
+    /// The token string for the user.
     #[must_use]
     pub fn text(&self) -> SecretString {
         let secret = Zeroizing::new(URL_SAFE_NO_PAD.encode(self.secret.expose_secret()));
@@ -70,7 +70,7 @@ impl UserSecret {
         hex::encode(Sha256::digest(self.secret.expose_secret()))
     }
 
-    /// Whether the hub stored this hash, compared in a time that tells nothing.
+    /// Compares the secret's hash with the stored one in constant time.
     #[must_use]
     pub fn has_hash(&self, stored: &str) -> bool {
         self.secret_hash().as_bytes().ct_eq(stored.as_bytes()).into()
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_back_and_every_slip_of_the_pen_is_noticed() {
+    fn token_round_trips_and_typos_are_rejected() {
         let token = UserSecret::mint(&[0xab; USER_SECRET_BYTES]);
         let text = token.text().expose_secret().to_owned();
         assert_eq!(text.len(), TEXT_BYTES);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use kube::Client;
 
-/// A namespace, if it is not the kubeconfig's.
+/// The `--namespace` argument.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Namespace {
     /// The namespace. Default: the kubeconfig's.
@@ -20,7 +20,7 @@ impl Namespace {
     }
 }
 
-/// Seconds of a text such as `90`, `90s`, `15m` or `1h`.
+/// Parses a duration such as `90`, `90s`, `15m` or `1h` into seconds.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
     let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
@@ -31,7 +31,7 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
 
 /// See [`seconds`].
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    // A hundred years: deadlines must be times that a clock can show.
+    // A hundred years, so that computing a deadline cannot overflow.
     const LONGEST: u64 = 100 * 365 * 86_400;
     let seconds = seconds(text)?;
     if seconds > LONGEST {
@@ -41,7 +41,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Bytes of a text such as `1048576`, `512Mi`, `20Gi` or `5G`; at least one.
+/// Parses a positive size such as `1048576`, `512Mi`, `20Gi` or `5G` into bytes.
 pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     let units = [
         ("Ki", 1 << 10),
@@ -62,8 +62,8 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
 }
 
-/// A join token, alone or in the command that `fluvial token create` prints. What is none is left to who uses it: an error of
-/// the arguments would repeat it, and it may be a secret.
+/// Extracts a join token, given alone or inside the command that `fluvial token create` prints. Invalid input is passed
+/// through, because an argument error would echo a possible secret.
 pub(crate) fn join_token(text: &str) -> Result<String, Infallible> {
     let words = text.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
     let mut tokens = words.filter(|word| word.starts_with("fluvial."));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_read_as_it_was_printed() {
+    fn token_is_extracted_from_the_printed_command() {
         for text in [
             "fluvial.a.b",
             " fluvial.a.b\n",

@@ -1,7 +1,7 @@
-//! The hub's API, as the kubeconfig opens it: one call and its answer, and in which words it fails.
+//! The client for the hub's API, configured from the kubeconfig: requests, retries and error messages.
 //!
-//! Invariants: a call that changes something is sent again only if the hub says that nothing was changed; no answer is
-//! waited for without end; what a call carried is never part of an error.
+//! Invariants: a write is retried only if the hub reports that nothing was changed; every request has a timeout; errors
+//! never include the request body.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,9 +20,9 @@ use tokio::time::Instant;
 use tower::BoxError;
 use tower::util::MapErrLayer;
 
-/// How long one answer may take: the longest question that a hub allows, and the way.
+/// The response timeout: the hub's longest allowed query plus network time.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// How long a hub that is busy, or has no leader, is asked again: a few elections.
+/// How long to retry while the hub is busy or has no leader: a few elections.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// The longest pause between two attempts.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
@@ -34,10 +34,10 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 pub(crate) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 
-/// Why a call came to nothing.
+/// Why an API call failed.
 #[derive(Debug, Error)]
 pub(crate) enum Failure {
-    /// The hub says no, and why.
+    /// The hub returned an error status.
     #[error("{}", refusal(.0))]
     Refused(Box<Status>),
     #[error("{what}: {why}; is it running? To use another hub: fluvial kubeconfig --set-server URL")]
@@ -61,7 +61,7 @@ impl Failure {
         self.code() == Some(404)
     }
 
-    /// Whether the same question may be answered later.
+    /// Whether the failure may be transient.
     pub(crate) fn may_pass(&self) -> bool {
         match self {
             Self::Refused(status) => matches!(status.code, 429 | 503 | 504),
@@ -76,7 +76,7 @@ pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Failure>().and_then(Failure::code) == Some(403)
 }
 
-/// A refusal in the hub's words; several broken fields stand on a line each.
+/// Formats the hub's error. Multiple field errors get a line each.
 fn refusal(status: &Status) -> String {
     let causes = status.details.as_ref().map(|details| details.causes.as_slice()).unwrap_or_default();
     let fields: Vec<_> = causes.iter().filter(|cause| !cause.field.is_empty()).collect();
@@ -136,7 +136,7 @@ pub(crate) async fn connect_to(named: Option<PathBuf>, server: Option<&str>) -> 
     if let Some(server) = server {
         config.cluster_url = server.parse().with_context(|| format!("\"{server}\" is not a URL"))?;
     }
-    // It would repeat calls whose outcome is unknown: [`call`] knows which may be.
+    // The built-in retry would repeat calls with unknown outcomes; [`call`] knows which are safe to retry.
     config.default_retry = false;
     fluvial_operator::choose_proxy(&mut config);
     let url = config.cluster_url.to_string().trim_end_matches('/').to_owned();
@@ -173,7 +173,7 @@ fn failed(path: &str, error: kube::Error) -> Failure {
     }
 }
 
-/// Sends one request as it is; the answer's body is still on its way.
+/// Sends one request without retries. The response body is not read yet.
 async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Response<Body>, Failure> {
     let path = request.uri().path().to_owned();
     let answer = tokio::time::timeout(ANSWER_WITHIN, client.send(request.map(Body::from))).await;
@@ -186,7 +186,7 @@ async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Response<Bod
     Err(Failure::Refused(Box::new(read_status(code, &text))))
 }
 
-/// What a refusal says; a proxy's answer may be no `Status`.
+/// Parses an error response, which may not be a `Status` if it comes from a proxy.
 fn read_status(code: StatusCode, text: &[u8]) -> Status {
     match serde_json::from_slice::<Status>(text) {
         Ok(status) if !status.message.is_empty() => status.with_code(code.as_u16()),
@@ -220,7 +220,7 @@ impl Call<'_> {
         request.body(body).map_err(|error| Failure::Answer { path: self.path.to_owned(), source: error.into() })
     }
 
-    /// How long to pause before the call may be sent again, if it may: reads always, writes where nothing was changed.
+    /// The delay before a retry, if a retry is safe: always for reads, and for writes that changed nothing.
     fn pause(&self, failure: &Failure, attempt: u32) -> Option<Duration> {
         let Failure::Refused(status) = failure else { return None };
         let again = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
@@ -230,7 +230,7 @@ impl Call<'_> {
     }
 }
 
-/// Makes a call and opens its answer, which is still to be read.
+/// Makes a call with retries, and returns the response with its body unread.
 ///
 /// # Errors
 /// See [`Failure`].
@@ -284,10 +284,10 @@ pub(crate) async fn write(
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
-/// Sends a JSON body and gives the answer's text.
+/// Posts a JSON body and returns the response text.
 ///
 /// # Errors
-/// With what the hub says of it.
+/// With the hub's error message.
 pub(crate) async fn post(client: &Client, path: &str, body: &Value) -> Result<String> {
     let content = Some((JSON, serde_json::to_vec(body).context("writing the request")?));
     let text = bytes(client, Call { method: Method::POST, path, content, accept: "*/*" }).await?;
@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kubeconfig_named_comes_before_the_users_own() {
+    fn explicit_kubeconfig_overrides_the_default() {
         let folder = std::env::temp_dir().join(format!("fluvial-settings-{}", std::process::id()));
         let own = folder.join(".config/fluvial/kubeconfig");
         std::fs::create_dir_all(own.parent().unwrap()).unwrap();
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn several_broken_fields_stand_on_a_line_each() {
+    fn multiple_field_errors_get_a_line_each() {
         let cause = |field: &str, message: &str| json!({ "field": field, "message": message });
         let status = |causes: Value| json!({ "code": 422, "message": "Storage.fluvial.io \"s\" is invalid: all of it", "details": { "causes": causes } });
         let one = refused(status(json!([cause("spec.uri", "no")])));
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_no_status_is_named_by_its_code() {
+    fn non_status_response_is_reported_by_its_http_code() {
         let status = read_status(StatusCode::BAD_GATEWAY, b"<html>");
         assert_eq!((status.code, status.message.as_str()), (502, "the hub answered 502 Bad Gateway"));
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// Where `kubectl apply` notes what it applied.
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// The most that is read: far above what a hub takes in one object, for files of many.
+/// The input size limit: far above the hub's limit per object, to allow files with many objects.
 const MAX_INPUT: u64 = 64 * 1024 * 1024;
 
 /// The objects in a file, in stdin (`-`) or in the manifests of a directory, each with its position for errors.

@@ -1,4 +1,4 @@
-//! Which kinds the hub serves, and which of them the user means.
+//! API discovery, and resolving the kind names that users type.
 
 use anyhow::{Result, bail};
 use fluvial_model::access::RBAC_GROUP;
@@ -27,10 +27,10 @@ pub(crate) struct Kind {
 pub(crate) struct Kinds(Vec<Kind>);
 
 impl Kinds {
-    /// Asks the hub.
+    /// Runs API discovery.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the API call fails.
     pub(crate) async fn discover(client: &Client) -> Result<Self, Failure> {
         let mut lists = vec![client::get(client, "/api/v1", JSON).await?];
         let groups = client::get(client, "/apis", JSON).await?;
@@ -40,10 +40,10 @@ impl Kinds {
         Ok(Self(lists.iter().flat_map(read).collect()))
     }
 
-    /// The kind of a word: plural, singular, kind or short name, with its group behind a dot or without.
+    /// Resolves a plural, singular, kind or short name, with an optional `.GROUP` suffix.
     ///
     /// # Errors
-    /// If there is none, or several; says which there are.
+    /// If the name is unknown or ambiguous; the message lists the choices.
     pub(crate) fn named(&self, word: &str) -> Result<&Kind> {
         let lower = word.to_ascii_lowercase();
         let (name, group) = lower.split_once('.').map_or((lower.as_str(), None), |(name, group)| (name, Some(group)));
@@ -88,7 +88,7 @@ impl Kind {
         if self.group.is_empty() { self.plural.clone() } else { format!("{}.{}", self.plural, self.group) }
     }
 
-    /// An object in one word: `dataset.data.fluid.io/d`.
+    /// An object's qualified name: `dataset.data.fluid.io/d`.
     pub(crate) fn object(&self, name: &str) -> String {
         let group = if self.group.is_empty() { String::new() } else { format!(".{}", self.group) };
         format!("{}{group}/{name}", self.singular)
@@ -98,7 +98,7 @@ impl Kind {
         self.group.is_empty() && self.kind == "Secret"
     }
 
-    /// Where the objects are, in one namespace or in all.
+    /// The API path of the collection, in one namespace or in all.
     pub(crate) fn collection(&self, namespace: Option<&str>) -> Result<String> {
         let root = if self.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", self.group) };
         let space = match namespace.filter(|_| self.namespaced) {
@@ -108,7 +108,7 @@ impl Kind {
         Ok(format!("{root}/{}{space}/{}", self.version, self.plural))
     }
 
-    /// Where one object is.
+    /// The API path of one object.
     pub(crate) fn one(&self, namespace: &str, name: &str) -> Result<String> {
         let collection = self.collection(Some(namespace))?;
         if self.group != RBAC_GROUP {
@@ -122,10 +122,10 @@ impl Kind {
     }
 }
 
-/// A name that may stand in a path as it is.
+/// Checks that a name is safe to use in a URL path without escaping.
 ///
 /// # Errors
-/// If no object can have it.
+/// If it is not a valid object name.
 pub(crate) fn in_path<'a>(what: &str, name: &'a str) -> Result<&'a str> {
     match NameRule::Dns1123Subdomain.problem(name) {
         Some(problem) => bail!("{what} \"{}\": {problem}", printable(name)),
@@ -160,7 +160,7 @@ fn read(list: &Value) -> Vec<Kind> {
             .collect(),
         namespaced: item.get("namespaced").and_then(Value::as_bool).unwrap_or_default(),
     };
-    // `datasets/status` is a part of a kind.
+    // Skip subresources such as `datasets/status`.
     items.map(kind).filter(|kind| !kind.plural.is_empty() && !kind.plural.contains('/')).collect()
 }
 
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_hold_only_names() {
+    fn api_paths_accept_only_valid_names() {
         let kinds = kinds();
         let dataset = kinds.named("ds").unwrap();
         assert_eq!(dataset.one("n", "d").unwrap(), "/apis/data.fluid.io/v1alpha1/namespaces/n/datasets/d");

@@ -29,7 +29,7 @@ use tokio::net::TcpListener;
 
 use crate::{client, objects};
 
-/// How long all hubs together may take until they answer: replay, an election and some.
+/// The timeout for hubs to become ready: log replay, an election and a margin.
 const HUBS_READY: Duration = Duration::from_secs(60);
 /// How long a member may take to reach a hub.
 const MEMBER_READY: Duration = Duration::from_secs(30);
@@ -37,12 +37,12 @@ const MEMBER_READY: Duration = Duration::from_secs(30);
 const VOTERS_READY: Duration = Duration::from_secs(60);
 /// More hubs would only make each write slower.
 const MAX_HUBS: usize = 7;
-/// Where the first hub of a new folder listens if nothing is said.
+/// The default listen address of the first hub.
 const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7461);
-/// Tokens of this process are used at once.
+/// The lifetime of join tokens, which this process uses immediately.
 const TOKEN_SECONDS: u64 = 60;
 
-/// What is asked for; what is not said stays as the folder has it.
+/// The requested federation. Unset fields keep what the data directory has.
 #[derive(Debug, Default)]
 pub(crate) struct Wish {
     pub data_dir: PathBuf,
@@ -51,7 +51,7 @@ pub(crate) struct Wish {
     pub listen: Option<SocketAddr>,
 }
 
-/// Hubs and members that run.
+/// The running hubs and members.
 pub(crate) struct Federation {
     data_dir: PathBuf,
     hubs: Vec<RunningHub>,
@@ -60,10 +60,10 @@ pub(crate) struct Federation {
 }
 
 impl Federation {
-    /// Starts what the folder holds, makes what is missing, and returns once every hub and every member answers.
+    /// Starts the hubs and members in the data directory, creates missing ones, and returns when all are ready.
     ///
     /// # Errors
-    /// With the part that did not come up; everything else is stopped.
+    /// If a component fails to start; the others are then stopped.
     pub(crate) async fn start(wish: Wish) -> Result<Self> {
         let Wish { data_dir, hubs, members, listen } = wish;
         let names = members.unwrap_or_else(|| member_names(&data_dir));
@@ -78,10 +78,10 @@ impl Federation {
         Ok(federation)
     }
 
-    /// The hubs alone.
+    /// Starts only the hubs.
     ///
     /// # Errors
-    /// As of [`Federation::start`].
+    /// As [`Federation::start`].
     pub(crate) async fn start_hubs(
         data_dir: PathBuf,
         count: Option<usize>,
@@ -129,7 +129,7 @@ impl Federation {
         }
     }
 
-    /// Waits for the hubs that run, and lets in those that are missing.
+    /// Waits for the running hubs, and joins the missing ones.
     async fn complete(data_dir: &Path, hubs: &mut Vec<RunningHub>, wanted: usize) -> Result<Client> {
         ready(hubs).await?;
         let url = url(hubs);
@@ -249,7 +249,7 @@ impl Federation {
         self.members.keys().map(String::as_str).collect()
     }
 
-    /// Ends members, then hubs, in order; everything goes on at the next start.
+    /// Stops the members, then the hubs. Their work resumes at the next start.
     pub(crate) async fn shutdown(self) {
         let mut ending: tokio::task::JoinSet<()> = self.members.into_values().map(RunningAgent::shutdown).collect();
         while ending.join_next().await.is_some() {}
@@ -285,7 +285,7 @@ fn member_names(data_dir: &Path) -> Vec<String> {
     names
 }
 
-/// Before anything is made: names that the hub would refuse, or that would be one member twice.
+/// Rejects invalid and duplicate member names before anything is created.
 fn check_names(names: &[String]) -> Result<()> {
     for (at, name) in names.iter().enumerate() {
         if let Some(problem) = NameRule::Dns1035Label.problem(name) {
@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_named_once_and_well() {
+    fn member_names_must_be_valid_and_unique() {
         let names = |names: &[&str]| names.iter().map(|n| (*n).to_owned()).collect::<Vec<_>>();
         assert!(check_names(&names(&["a", "b-1"])).is_ok());
         assert_eq!(check_names(&names(&["a", "a"])).unwrap_err().to_string(), "--members: \"a\" is named twice");
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_that_does_not_fit_what_is_asked_is_refused_before_anything_is_made() {
+    async fn options_that_conflict_with_the_data_directory_are_rejected_early() {
         let folder = tempfile::tempdir().unwrap();
         let start = async |hubs, listen| {
             Federation::start_hubs(folder.path().into(), hubs, listen).await.map(|_| ()).unwrap_err().to_string()

@@ -167,14 +167,14 @@ fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
     Ok(Arguments { kubeconfig: matches.get_one("kubeconfig").cloned(), command })
 }
 
-/// The demo ends hubs that talk with each other, and an agent that was removed and says so: neither is news.
+/// The demo's log filter. Errors from stopping hubs and from the removed agent are expected.
 const QUIET_DEMO: &str = "error,openraft=off,fluvial_member_agent::uplink=off";
 
 fn main() -> ExitCode {
     let arguments = parse(&command().get_matches()).unwrap_or_else(|error| error.exit());
     fluvial_mount::bound_heaps();
-    // The client library logs what its callers are told anyway: a failure is one line. A heartbeat that came late
-    // is nothing that anybody could act on.
+    // The client library logs errors that it also returns, and a failure should print one line. Late heartbeats are not
+    // actionable.
     let default = if matches!(arguments.command, Command::Demo(_)) {
         QUIET_DEMO
     } else {
@@ -185,7 +185,7 @@ fn main() -> ExitCode {
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(default));
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
-    // Several libraries bring a provider: the choice must be made once, before any of them is asked.
+    // Several libraries include a crypto provider, so choose one before any of them uses TLS.
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         eprintln!("error: a TLS provider was installed before ours");
         return ExitCode::FAILURE;
@@ -251,7 +251,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Caches and mounts have many files open: what the system allows is used. What it does not is not.
+/// Raises the open file limit to the hard limit, since caches and mounts keep many files open.
 fn raise_open_files() {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     let raised =
@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_arguments_of_every_command_fit_together() {
+    fn argument_definitions_are_consistent() {
         command().debug_assert();
     }
 }

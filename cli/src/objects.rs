@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
 
-/// How often an object is looked at while waiting for it.
+/// The poll interval while waiting for an object.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The API path of all objects of a kind in a namespace, or of one.
@@ -25,10 +25,10 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> Stri
     format!("{root}/{}{space}/{}{name}", info.version, info.plural)
 }
 
-/// Reads an object; none if there is no such one.
+/// Reads an object; `None` if it does not exist.
 ///
 /// # Errors
-/// With what the hub says of it.
+/// If the API call fails.
 pub(crate) async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<Option<R>> {
     match client::get(client, &path(&R::INFO, namespace, Some(name)), JSON).await {
         Ok(object) => serde_json::from_value(object).map(Some).context("reading the hub's answer"),
@@ -37,20 +37,20 @@ pub(crate) async fn get<R: Resource>(client: &Client, namespace: &str, name: &st
     }
 }
 
-/// Every object of a kind in a namespace.
+/// Lists all objects of a kind in a namespace.
 ///
 /// # Errors
-/// With what the hub says.
+/// If the API call fails.
 pub(crate) async fn list<R: Resource>(client: &Client, namespace: &str) -> Result<Vec<R>> {
     let all = client::get(client, &path(&R::INFO, namespace, None), JSON).await?;
     let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
     items.map(R::from_value).collect::<Result<_, _>>().with_context(|| format!("reading the {}", R::INFO.plural))
 }
 
-/// Looks at an object until `judge` gives something, at most for `limit`.
+/// Polls an object until `judge` returns a value, for at most `limit`.
 ///
 /// # Errors
-/// What `judge` says, or that `what` took too long.
+/// The error from `judge`, or a timeout that names `what`.
 pub(crate) async fn until<R: Resource, T>(
     client: &Client,
     (namespace, name): (&str, &str),

@@ -1,7 +1,7 @@
-//! What commands print: tables, JSON, YAML, and bytes for people.
+//! Command output: tables, JSON, YAML and human-readable sizes.
 //!
-//! Invariants: a reader that goes away (`| head`) ends the command without an error; text of others reaches a terminal
-//! without control characters; the values of a Secret are never printed.
+//! Invariants: a closed pipe (`| head`) ends the command without an error; control characters in untrusted text are
+//! escaped; the values of a Secret are never printed.
 
 mod table;
 
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::table::{full_table, table};
 
-/// In which form an answer is printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Form {
     #[default]
@@ -23,7 +23,7 @@ pub(crate) enum Form {
     Yaml,
 }
 
-/// The forms of a long list, which is no object: lines of a table, or JSON.
+/// The output formats for long listings that are not API objects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Listing {
     #[default]
@@ -31,10 +31,10 @@ pub(crate) enum Listing {
     Json,
 }
 
-/// Writes to stdout as it is.
+/// Writes raw bytes to stdout.
 ///
 /// # Errors
-/// If that fails, other than because nobody reads any more.
+/// If writing fails for a reason other than a closed pipe.
 pub(crate) fn write(bytes: &[u8]) -> Result<()> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -52,7 +52,7 @@ pub(crate) fn print(text: &str) -> Result<()> {
     write(format!("{text}{end}").as_bytes())
 }
 
-/// How a command that made an object prints it.
+/// The output option of commands that create an object.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Made {
     /// Print the object instead of a message.
@@ -60,7 +60,7 @@ pub(crate) struct Made {
     form: Option<ObjectForm>,
 }
 
-/// The forms of one object.
+/// The output formats for one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ObjectForm {
     Json,
@@ -70,7 +70,7 @@ pub(crate) enum ObjectForm {
 }
 
 impl Made {
-    /// Whether the object itself is asked for, not what people are told on the way.
+    /// Whether to print the object instead of status messages.
     pub(crate) const fn is_object(self) -> bool {
         self.form.is_some()
     }
@@ -85,7 +85,7 @@ impl Made {
         })
     }
 
-    /// The same for what is no object.
+    /// Like `print`, for a value that is not an API object.
     ///
     /// # Errors
     /// See [`write()`].
@@ -115,10 +115,10 @@ pub(crate) fn value(value: &Value, form: Form) -> Result<()> {
     }
 }
 
-/// A value as YAML.
+/// Formats a value as YAML.
 ///
 /// # Errors
-/// If YAML cannot say it.
+/// If serialization fails.
 pub(crate) fn yaml(value: &Value) -> Result<String> {
     // The library writes YAML 1.2 and cannot be told to quote a string, while kubectl reads YAML 1.1, where `yes` is a
     // boolean. Such strings are written between two markers, which then become quotes.
@@ -165,8 +165,8 @@ pub(crate) fn cell(value: &Value) -> String {
     }
 }
 
-/// Replaces the values of a Secret, and copies of them that other clients leave in annotations. What is left is no
-/// base64, so that the hub refuses it if it is written back.
+/// Redacts a Secret's values, and the copies that other clients leave in annotations. The placeholder is not base64, so
+/// the hub rejects it if it is written back.
 pub(crate) fn hide_secrets(object: &mut Value) {
     let Some(fields) = object.as_object_mut() else { return };
     for data in ["data", "stringData"] {
@@ -179,7 +179,7 @@ pub(crate) fn hide_secrets(object: &mut Value) {
     }
 }
 
-/// Bytes for people: `1.50 GiB`.
+/// Formats a human-readable size: `1.50 GiB`.
 pub(crate) fn bytes(count: u64) -> String {
     indicatif::HumanBytes(count).to_string()
 }

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use support::{DATASET, DEADLINE, Hub, first_hub, fluvial, said};
 
-/// A hub that answers, and the settings that reach it.
+/// A running hub and its kubeconfig.
 struct Bed {
     folder: TempDir,
     hub: Hub,
@@ -61,7 +61,7 @@ impl Bed {
 const CLUSTER: &str = "apiVersion: fluvial.io/v1alpha1\nkind: Cluster\nmetadata: {name: a}\n";
 
 #[test]
-fn apply_creates_changes_and_leaves_alone_what_documents_say() {
+fn apply_reports_created_configured_and_unchanged() {
     let bed = Bed::start();
     let created = format!("{DATASET}---\n# nothing\n---\n{CLUSTER}");
     assert_eq!(bed.apply(&created).unwrap(), "dataset.data.fluid.io/d created\ncluster.fluvial.io/a created\n");
@@ -84,7 +84,7 @@ fn apply_creates_changes_and_leaves_alone_what_documents_say() {
         "namespace/n created (dry run)\nsecret/s created (dry run)\n"
     );
     assert!(bed.run(&["get", "namespace", "n"]).is_err());
-    // The namespace of the second document is the first one's to make.
+    // The first document creates the namespace of the second.
     assert_eq!(bed.run(&["apply", "-f", file]).unwrap(), "namespace/n created\nsecret/s created\n");
     assert_eq!(bed.run(&["apply", "-f", file]).unwrap(), "namespace/n unchanged\nsecret/s unchanged\n");
 }
@@ -108,14 +108,14 @@ fn a_mistake_in_any_document_leaves_everything_as_it_was() {
         let error = bed.apply(&bad).unwrap_err();
         assert!(error.starts_with("error: ") && error.contains(word), "{word}: {error}");
     }
-    // What a document refers to may be an earlier one's to make, and only then.
+    // A document may refer to an object created by an earlier document, but not by a later one.
     let good = storage.replace("ftp://x", "s3://bucket").replace("cluster: A", "cluster: a");
     assert!(bed.apply(&format!("{good}---\n{CLUSTER}")).unwrap_err().contains("no Cluster named a"));
     assert!(bed.apply(&format!("{CLUSTER}---\n{good}")).unwrap().ends_with("storage.fluvial.io/s created\n"));
 }
 
 #[test]
-fn objects_are_shown_in_every_form_by_every_name_of_their_kind() {
+fn get_supports_every_format_and_kind_alias() {
     let bed = Bed::start();
     bed.apply(&format!("{DATASET}---\n{}---\n{CLUSTER}", DATASET.replace("name: d, labels: {team: a}", "name: e")))
         .unwrap();
@@ -163,7 +163,7 @@ fn objects_are_shown_in_every_form_by_every_name_of_their_kind() {
 }
 
 #[test]
-fn what_is_deleted_is_gone_and_what_is_watched_is_told() {
+fn delete_removes_objects_and_watch_reports_changes() {
     let bed = Bed::start();
     bed.apply(DATASET).unwrap();
     let watch = |form: &str| {
@@ -175,7 +175,7 @@ fn what_is_deleted_is_gone_and_what_is_watched_is_told() {
             .unwrap()
     };
     let (lines, objects) = (watch("table"), watch("json"));
-    // Whether they began before or after this, both must come to know of the second dataset.
+    // Both watches must see the second dataset, whether they started before or after this.
     bed.run(&["delete", "dataset", "d", "--wait"]).unwrap();
     bed.apply(&DATASET.replace("name: d", "name: e")).unwrap();
     let shown = said(lines.wait_with_output().unwrap()).unwrap();
@@ -188,7 +188,7 @@ fn what_is_deleted_is_gone_and_what_is_watched_is_told() {
 }
 
 #[test]
-fn a_watch_goes_on_after_its_hub_was_killed() {
+fn watch_resumes_after_its_hub_is_killed() {
     let mut bed = Bed::start();
     let file = bed.folder.path().join("watched");
     let mut watch = fluvial()
@@ -215,7 +215,7 @@ fn a_watch_goes_on_after_its_hub_was_killed() {
     assert_eq!(text.matches("ADDED      dataset.data.fluid.io/d ").count(), 1, "{text}");
 }
 
-/// That a secret is in nothing that a command printed.
+/// Asserts that the secret appears in neither stdout nor stderr.
 fn says_nothing_of(secret: &str, output: &Output) {
     for text in [&output.stdout, &output.stderr] {
         assert!(!String::from_utf8_lossy(text).contains(secret), "{}", String::from_utf8_lossy(text));
@@ -223,7 +223,7 @@ fn says_nothing_of(secret: &str, output: &Output) {
 }
 
 #[test]
-fn secret_options_go_into_a_secret_that_is_never_shown_and_goes_with_its_owner() {
+fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
     let bed = Bed::start();
     bed.apply(CLUSTER).unwrap();
     let file = bed.folder.path().join("session");
@@ -275,7 +275,7 @@ fn secret_options_go_into_a_secret_that_is_never_shown_and_goes_with_its_owner()
     // Created again, it fails and leaves the Secret of the first one alone.
     assert!(bed.run(&create).unwrap_err().contains("already exists"));
     assert!(bed.run(&["get", "secret", "s-storage-options"]).is_ok());
-    // A mistake leaves no Secret behind, and none is said of it.
+    // A failed command leaves no Secret behind and prints no secret value.
     let bad = ["dataset", "create", "d", "--mount", "s3://B", "--secret-option", "token=hunter2"];
     let output = bed.output(&bad);
     says_nothing_of("hunter2", &output);
@@ -391,7 +391,7 @@ fn a_cluster_is_drained_used_again_and_removed() {
 }
 
 #[test]
-fn questions_are_answered_in_every_form() {
+fn query_supports_every_output_format() {
     let bed = Bed::start();
     bed.apply(DATASET).unwrap();
     let sql = "select name, total_bytes as n, root from datasets";
@@ -413,7 +413,7 @@ fn questions_are_answered_in_every_form() {
 }
 
 #[test]
-fn tokens_hubs_and_settings_are_shown_and_taken_back() {
+fn token_hub_and_kubeconfig_commands_work() {
     let bed = Bed::start();
     let line = bed.run(&["token", "create", "--cluster", "a", "--ttl", "5m"]).unwrap();
     let secret = line.split_whitespace().skip_while(|word| *word != "--token").nth(1).unwrap();
@@ -452,7 +452,7 @@ fn every_shell_gets_a_script_that_knows_the_commands() {
 }
 
 #[test]
-fn a_hub_that_is_away_is_named_in_one_line() {
+fn unreachable_hub_gives_a_one_line_error() {
     let bed = Bed::start();
     let Bed { folder, hub, kubeconfig } = bed;
     drop(hub);

@@ -1,4 +1,4 @@
-//! What users meet first: commands in offices with proxies, output that scripts read, tokens as they are printed, logs in files.
+//! Tests of first-use scenarios: corporate proxies, output for scripts, pasted tokens, logs in files.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's")]
 
@@ -84,7 +84,7 @@ fn a_member_joins_with_a_token_as_it_is_printed() {
 }
 
 #[test]
-fn a_proxy_of_the_environment_is_not_asked_for_a_hub_on_this_machine() {
+fn proxy_is_bypassed_for_a_local_hub() {
     let folder = tempfile::tempdir().unwrap();
     let (_hub, kubeconfig) = first_hub(folder.path());
     // Nobody listens at the proxy's port.

@@ -95,7 +95,7 @@ fn three_hubs_lose_nothing_acknowledged_when_one_is_killed_under_writes() {
         hubs.push(Hub::run(data_dir));
         urls.push(format!("https://{listen}"));
     }
-    // Three voters: only then may one of them go.
+    // Wait for three voters, so that losing one keeps a quorum.
     wait_for(DEADLINE, "three voters", || {
         let members = kubectl(&kubeconfig, &["get", "--raw", "/apis/fluvial.io/v1alpha1/hubs"])?;
         if members.matches("\"voter\"").count() == 3 { Ok(()) } else { Err(members) }
@@ -109,12 +109,12 @@ fn three_hubs_lose_nothing_acknowledged_when_one_is_killed_under_writes() {
     let mut first = Some(first);
     for n in 0..24 {
         if n == 8 {
-            // The one that began leads: nobody else could have been elected before the others joined.
+            // The first hub is the leader, since it was elected before the others joined.
             first = first.map(Hub::killed_and_run_again);
         }
         let name = format!("n{n}");
         let via = &urls[1 + n % 2];
-        // A write in the election may be refused or have an unknown fate: only what was acknowledged counts.
+        // A write during the election may fail or have an unknown outcome; only acknowledged writes count.
         let file = folder.path().join("object.yaml");
         std::fs::write(&file, DATASET.replace("name: d,", &format!("name: {name},"))).unwrap();
         match on(via, &["create", "-f", file.to_str().unwrap()]) {

@@ -1,9 +1,9 @@
-//! ① Admission: what must hold of other objects before an object is written, and what the hub adds to it.
+//! ① Admission: checks an object against other objects before it is written, and adds the hub's defaults.
 //!
-//! Follows the kind's own rules (`model`), which look at one object alone. Each check returns the compares that keep
-//! it true until the write happens: they join the write's transaction, so that nothing can slip between.
+//! Runs after the kind's own validation (`model`), which sees one object in isolation. Each check returns preconditions
+//! that join the write's transaction, so a concurrent write cannot invalidate it.
 //!
-//! Deliberately absent: what a route needs (the planner's), and access rules ([`crate::api`]).
+//! Deliberately absent: route requirements (checked by the planner) and authorization ([`crate::api`]).
 
 use fluvial_model::access::{RoleRef, Subject};
 use fluvial_model::field::{FieldErrors, Path};
@@ -28,7 +28,7 @@ use crate::objects::{ObjectError, Objects};
 
 /// Held by every namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";
-/// How many names an error offers at most.
+/// Maximum number of names suggested in an error.
 const MOST_NAMES: usize = 10;
 
 /// Why an object was not admitted.
@@ -46,7 +46,7 @@ pub enum AdmissionError {
     Decode(#[from] DecodeError),
 }
 
-/// What must still hold when the object is written, and what is written with it.
+/// Preconditions and additional writes for the transaction that stores the object.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Admitted {
     pub compares: Vec<Compare>,
@@ -57,8 +57,8 @@ fn is<R: Resource>(info: &KindInfo) -> bool {
     info.group == R::INFO.group && info.plural == R::INFO.plural
 }
 
-/// Adds what every object of the kind carries. An object that is being deleted gets nothing, except that a namespace
-/// keeps its finalizer until the hub has emptied it.
+/// Adds the kind's finalizers and defaults. An object being deleted gets no finalizers, except that a namespace keeps
+/// its own until the hub has emptied it.
 pub fn complete(info: &KindInfo, object: &mut Value, old: Option<&Value>) {
     let deleting = old.is_some_and(|old| old.pointer("/metadata/deletionTimestamp").is_some_and(Value::is_string));
     if is::<Namespace>(info) {
@@ -119,7 +119,7 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// What is written when an object of the kind goes: the certificates of a user that is gone are denied.
+/// The additional write for a deletion, if any: deleting a user revokes their certificates.
 #[must_use]
 pub fn with_its_deletion(info: &KindInfo, name: &str, now: Timestamp) -> Option<Op> {
     is::<User>(info).then(|| {
@@ -128,11 +128,11 @@ pub fn with_its_deletion(info: &KindInfo, name: &str, now: Timestamp) -> Option<
     })
 }
 
-/// Checks what a new object refers to.
+/// Validates the references of a new object.
 ///
 /// # Errors
-/// [`AdmissionError::Invalid`] names the field and what there is instead; [`AdmissionError::Conflict`] names the
-/// object that is in the way.
+/// [`AdmissionError::Invalid`] names the field and the existing alternatives; [`AdmissionError::Conflict`] names the
+/// conflicting object.
 pub async fn check_create(objects: &Objects, info: &KindInfo, object: &Value) -> Result<Admitted, AdmissionError> {
     if is::<DataMigrate>(info) {
         return check_migrate(objects, &DataMigrate::from_value(object)?).await;
@@ -143,7 +143,7 @@ pub async fn check_create(objects: &Objects, info: &KindInfo, object: &Value) ->
         let namespace = &backup.metadata.namespace;
         let (dataset, repository) = (&backup.spec.dataset, &backup.spec.repository);
         require::<Dataset>(objects, namespace, dataset, &spec.key("dataset"), &mut errors, &mut admitted).await?;
-        // One of Fluid's paths is told of by the operation's end, as Fluid does.
+        // As in Fluid, a problem with a Fluid backup path is reported in the operation's final status.
         if !repository.is_empty() {
             let at = spec.key("repository");
             require::<BackupRepository>(objects, "", repository, &at, &mut errors, &mut admitted).await?;
@@ -186,7 +186,7 @@ async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, Admi
         let at = spec.key("cluster");
         require::<Cluster>(objects, "", &load.spec.cluster, &at, &mut errors, &mut admitted).await?;
     }
-    // The dataset may change while it is loaded: the load is of what it is then.
+    // No preconditions: the dataset may change, and the load uses its state at that time.
     admitted.compares.clear();
     if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
@@ -215,13 +215,14 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     if !errors.is_empty() {
         return Err(AdmissionError::Invalid(errors));
     }
-    // The dataset was read before the operations: whoever adds one in between writes the dataset too, see below.
+    // The dataset was read before the operations. A concurrent create also writes the dataset (see below), so it
+    // conflicts.
     let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
     let request = ListRequest { prefix, ..ListRequest::default() };
     for kv in objects.store.list(request).await?.items {
         let other = objects.decode::<DataMigrate>(&kv)?.object;
         let same = other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
-        // Those that follow others, and the runs of those that repeat, take their turns.
+        // Dependent and scheduled migrations are queued instead of rejected.
         let waits = migrate.spec.run_after.is_some()
             || migrate.repetition().is_some()
             || other.waits_for_its_turn()
@@ -236,7 +237,7 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
             return Err(AdmissionError::Conflict { message });
         }
     }
-    // Writing the dataset back as it is makes two operations of one dataset conflict, so that one sees the other.
+    // Rewriting the dataset unchanged makes concurrent creates for it conflict, so one sees the other.
     if let Some(dataset) = dataset {
         let key = dataset.key();
         let value = objects.encode(&dataset)?;
@@ -245,7 +246,7 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     Ok(admitted)
 }
 
-/// The object that a field names; it must exist and stay, unchanged, until the write.
+/// Reads a referenced object, which must exist, and adds a precondition that it is unchanged.
 async fn require<R: Resource>(
     objects: &Objects,
     namespace: &str,

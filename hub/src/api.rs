@@ -1,14 +1,13 @@
-//! ① The Kubernetes-style REST API: discovery, create, read, update, delete and watch for every kind of the table of
-//! kinds, and questions to the catalog.
+//! ① The Kubernetes-style REST API: discovery, CRUD and watch for every registered kind, and catalog queries.
 //!
-//! Reading order: [`path`] says what a URL means, [`access`] who may, [`body`] what was sent; [`read`], [`watch`],
-//! [`mod@write`] and [`delete`] do it; [`status`] says how it failed. [`discovery`], [`openapi`] and [`table`] describe the
+//! Reading order: [`path`] parses the URL, [`access`] authorizes, [`body`] decodes; [`read`], [`watch`], [`mod@write`]
+//! and [`delete`] implement the verbs; [`status`] renders errors. [`discovery`], [`openapi`] and [`table`] describe the
 //! kinds to clients.
 //!
-//! Invariants: nothing is answered to a caller without an identity but probes and the version; every replica serves
-//! every call; every error is a `Status`.
+//! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
+//! a `Status`.
 //!
-//! Deliberately absent: TLS and who the caller is (the server puts a [`Caller`] and the [`Rights`] in force into the
+//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`Rights`] to the
 //! request), server-side apply.
 
 pub mod access;
@@ -70,7 +69,7 @@ use crate::clock::SharedClock;
 use crate::objects::Objects;
 use crate::rights::Rights;
 
-/// What every call needs.
+/// State shared by all handlers.
 #[derive(Clone)]
 pub struct ApiState {
     pub objects: Objects,
@@ -81,7 +80,7 @@ pub struct ApiState {
 }
 
 impl ApiState {
-    /// The same for one call; what it changes is recorded as `verb` on `target`.
+    /// A per-request copy whose writes are audited as `verb` on `target`.
     fn recorded(&self, extensions: &Extensions, verb: Verb, target: &Target) -> Self {
         let origin = Origin::of(extensions);
         let part = if target.part == Part::Status { "/status" } else { "" };
@@ -98,13 +97,13 @@ impl ApiState {
     }
 }
 
-/// The API's routes. Other routers may be merged beside it; what nobody serves ends in [`not_found`].
+/// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
 pub fn router(state: ApiState) -> Router {
     let router = routes().into_iter().fold(Router::new(), |router, (path, handler)| router.route(path, handler));
     router.fallback(not_found).with_state(state)
 }
 
-/// Every route, so that none is without a test of who may call it.
+/// Lists every route, so that tests can check the authorization of each.
 pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
     vec![
         ("/healthz", any(|| async { "ok" })),
@@ -123,7 +122,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
     ]
 }
 
-/// The answer to a path that nobody serves.
+/// Handles unmatched paths.
 pub async fn not_found(request: Request) -> Response {
     if let Err(error) = allowed(request.extensions(), Verb::Get, On::Path(request.uri().path()), None) {
         return error.into_response();
@@ -146,15 +145,15 @@ async fn version() -> Response {
     json_response(StatusCode::OK, &discovery::version())
 }
 
-/// Who sent a request, and the rights in force: nobody and none if the server did not say.
+/// The request's caller and current access rules; anonymous and empty if the server attached none.
 pub(crate) fn caller(extensions: &Extensions) -> (Caller, Rights) {
     (extensions.get().cloned().unwrap_or_default(), extensions.get().cloned().unwrap_or_default())
 }
 
-/// Whether the caller of a request may do `verb` to what `on` names, which `subject` says to people.
+/// Authorizes the caller for `verb` on `on`. `subject` names the object in the error.
 ///
 /// # Errors
-/// 401 without an identity, 403 for what no rule allows.
+/// 401 if unauthenticated, 403 if no rule allows the request.
 pub(crate) fn allowed(
     extensions: &Extensions,
     verb: Verb,
@@ -173,7 +172,7 @@ pub(crate) fn allowed(
     })
 }
 
-/// Who may ask the catalog anything sees the rows that they may list.
+/// The RBAC resource for catalog queries. Callers see only the rows that they may list.
 const QUESTIONS: On<'_> =
     On::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
 
@@ -210,7 +209,7 @@ async fn serve(State(state): State<ApiState>, request: Request) -> Response {
 async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path().to_owned();
-    // Before the path is looked at: a stranger learns nothing of what there is.
+    // Checked before parsing the path, so unauthenticated callers cannot learn which paths exist.
     if parts.extensions.get::<Caller>().is_none_or(|caller| caller.0.is_none()) {
         return Err(ApiError::Unauthorized);
     }
@@ -244,7 +243,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await
 }
 
-/// What a method means on a target.
+/// Maps an HTTP method and target to a verb.
 fn verb(method: &Method, target: &Target, options: &Options) -> Result<Verb, ApiError> {
     let whole = target.part == Part::Whole;
     Ok(match (method, target.name.is_some()) {

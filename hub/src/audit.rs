@@ -1,17 +1,17 @@
-//! Who did what: how a call becomes a record of the audit trail (`model::audit`).
+//! Turns requests into audit log entries (`model::audit`).
 //!
-//! A call that changes something carries its record in the transaction that does: [`Objects::recorded`] gives a store
-//! that adds it, so that neither stands without the other. What changes nothing and is recorded all the same (refusals,
-//! failed changes, readings of Secrets) is put into [`Notes`], which appends them within seconds, so many alike as one.
+//! A mutation carries its entry in its own transaction, so both commit or neither: [`Objects::recorded`] returns a
+//! store that adds it. Audited requests that change nothing (denials, failed writes, Secret reads) go to [`Notes`],
+//! which coalesces similar entries and appends them within seconds.
 //!
-//! Invariants: a record says who, from where, to what and with what outcome, never a value; what waits in [`Notes`] and
-//! how fast it is written are bounded, whoever calls how often; all records of one call have one request number.
+//! Invariants: an entry holds the caller, address, target and outcome, never a value; the buffer size and write rate of
+//! [`Notes`] are bounded under any load; all entries of one request share a request id.
 //!
-//! What [`Notes`] may write: `Rate`s of 2 records a second for callers with a certificate and 1 every 4 seconds for those
-//! without, after bursts. A flood for a whole day is then at most 194,400 records, a fifth of what the trail keeps, and a
-//! hub's note costs one write a second.
+//! After a burst, [`Notes`] writes 2 entries a second for callers with a certificate and 1 every 4 seconds for those
+//! without (see `Rate`). A day-long flood thus yields at most 194,400 entries, a fifth of the log's capacity, and costs
+//! a hub one write a second.
 //!
-//! Deliberately absent: what agents report of their own work, and the hub's own housekeeping: these are no calls.
+//! Deliberately absent: agents' work reports and the hub's housekeeping, which are not API requests.
 
 pub(crate) mod call;
 mod notes;
@@ -32,27 +32,27 @@ use crate::api::Caller;
 use crate::clock::SharedClock;
 use crate::objects::Objects;
 
-/// Whose call it is, and from where; in every request's extensions.
+/// The caller and source address of a request. Present in every request's extensions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origin {
     pub user: String,
     pub groups: Vec<String>,
-    /// As whom the caller acts, if as somebody else.
+    /// The impersonated identity, if any.
     pub acting: String,
     /// `IP:PORT`.
     pub address: String,
-    /// The number of the call.
+    /// The request id.
     pub request: String,
 }
 
 impl Origin {
-    /// A call over the network, of nobody yet.
+    /// The origin of a network request, before authentication.
     #[must_use]
     pub fn new(peer: &Peer) -> Self {
         Self { address: peer.address.to_string(), request: fresh_request(), ..Self::default() }
     }
 
-    /// Notes who calls.
+    /// Records the authenticated caller.
     pub fn is(&mut self, identity: Option<&Identity>) {
         self.user = identity.map(Identity::path).unwrap_or_default();
         self.groups = identity.map(|identity| identity.groups().to_vec()).unwrap_or_default();
@@ -64,7 +64,7 @@ impl Origin {
         extensions.get().cloned().unwrap_or_default()
     }
 
-    /// Notes that the call is made in the name of `caller`, if that is somebody else.
+    /// Records `caller` as impersonated if it differs from the authenticated identity.
     pub fn acts_as(&mut self, caller: &Caller) {
         let acting =
             caller.0.as_ref().filter(|identity| identity.path() != self.user || identity.groups() != self.groups);
@@ -75,13 +75,13 @@ impl Origin {
         self.acting = acting.map(said).unwrap_or_default();
     }
 
-    /// What a part of the hub does by itself.
+    /// The origin of a hub component's own actions.
     #[must_use]
     pub fn system(part: &str) -> Self {
         Self { user: format!("system:{part}"), request: fresh_request(), ..Self::default() }
     }
 
-    /// The record of `act`.
+    /// Builds the audit entry for `act`.
     #[must_use]
     pub fn entry(&self, act: &Act, code: u32, time: Timestamp) -> Entry {
         let Self { user, groups, acting, address, request } = self.clone();
@@ -104,12 +104,12 @@ impl Origin {
     }
 }
 
-/// 64 random bits in hexadecimal: two calls of a trail of a million have the same with a chance of one in 10^7.
+/// A request id of 64 random bits in hex: the chance of a collision among a million requests is one in 10^7.
 fn fresh_request() -> String {
     format!("{:016x}", rand::random::<u64>())
 }
 
-/// What is done to what, in Kubernetes' words.
+/// An audited verb and its target, in Kubernetes terms.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Act {
     pub verb: String,
@@ -121,7 +121,7 @@ pub struct Act {
 }
 
 impl Act {
-    /// Something of Fluvial's own that is no object.
+    /// An action on a Fluvial resource that is not an API object.
     #[must_use]
     pub fn of_fleet(verb: &str, resource: &str, name: &str) -> Self {
         Self {
@@ -135,8 +135,8 @@ impl Act {
 }
 
 impl Objects {
-    /// The same objects; every change through them is recorded as `act` of `origin`. If the change is of an object, the
-    /// record names that object, whatever `act` names.
+    /// Returns a handle whose writes are audited as `act` by `origin`. If a write touches an object, the entry names
+    /// that object instead of the target of `act`.
     #[must_use]
     pub fn recorded(&self, origin: &Origin, act: Act, code: u32, clock: &SharedClock) -> Self {
         let (inner, origin, clock) = (self.store.clone(), origin.clone(), clock.clone());
@@ -144,7 +144,7 @@ impl Objects {
     }
 }
 
-/// A store that records every transaction that writes.
+/// A store wrapper that adds an audit entry to every writing transaction.
 struct Recorded {
     inner: Arc<dyn Store>,
     origin: Origin,
@@ -154,7 +154,7 @@ struct Recorded {
 }
 
 impl Recorded {
-    /// The record of a transaction: of its first object, if it has one.
+    /// The audit entry for a transaction, naming its first object if any.
     fn entry(&self, txn: &Txn) -> Entry {
         let mut act = self.act.clone();
         if let Some((kind, rest)) = txn.ops.iter().map(Op::key).find_map(|key| Some((kind_of_key(key)?, key))) {

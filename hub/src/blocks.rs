@@ -1,11 +1,10 @@
-//! Manifest blocks on this hub's disk, and, on a miss, on the other hubs'.
+//! The manifest block store: this hub's disk, falling back to other hubs on a miss.
 //!
-//! Agents push the blocks of a version before they report its root; `views` lists and compares trees from them; [`keep`]
-//! copies them from hub to hub, and removes what no version needs any more.
+//! Agents push a version's blocks before reporting its root; `views` lists and compares trees from them; [`keep`]
+//! replicates them between hubs and garbage-collects them.
 //!
-//! Invariants: a block's name is the BLAKE3 of its bytes, checked when it is written and whenever it is read; a block
-//! that no longer matches its name is removed and fetched anew; a reader sees a whole block or none. A block's time of
-//! modification is when it was last put or asked for.
+//! Invariants: a block is named by its BLAKE3 hash, verified on every write and read; a corrupt block is deleted and
+//! fetched again; readers never see a partial block. A block's mtime is when it was last put or asked for.
 
 pub mod keep;
 
@@ -25,7 +24,7 @@ use crate::peers::Peers;
 /// The largest block: four times what `model::manifest` makes, so that its limit may grow without a new hub.
 pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
 
-/// Why a block was not kept or found.
+/// Why a block could not be stored or read.
 #[derive(Debug, Error)]
 pub enum BlockError {
     #[error("block {hash} is {size} bytes long; at most {MAX_BLOCK_BYTES} are allowed")]
@@ -62,10 +61,10 @@ pub enum BlockError {
     },
 }
 
-/// The block named by these bytes.
+/// Parses a block hash.
 ///
 /// # Errors
-/// Unless there are 32.
+/// If it is not 32 bytes long.
 pub fn block_hash(bytes: &[u8]) -> Result<BlockHash, BlockError> {
     bytes.try_into().map(BlockHash::from_bytes).map_err(|_| BlockError::Name { found: bytes.len() })
 }
@@ -84,23 +83,23 @@ struct Inner {
     whole: Mutex<Whole>,
 }
 
-/// Blocks of which everything below is here, and was noted as asked for since then.
+/// Cache of blocks whose entire subtree is local and was touched after `since`.
 #[derive(Debug)]
 struct Whole {
     since: Instant,
     blocks: HashSet<BlockHash>,
 }
 
-/// How long it is remembered what is whole: well below [`keep::KEEP`], for what is not looked at is not noted either.
+/// Lifetime of the complete-subtree cache. Well below [`keep::KEEP`], because a cache hit does not touch the blocks.
 const WHOLE_FOR: Duration = Duration::from_secs(3600);
-/// How many are remembered: 3 MiB.
+/// Capacity of the complete-subtree cache: 3 MiB.
 const WHOLE_BLOCKS: usize = 65_536;
 
 impl Blocks {
-    /// The blocks below `directory`, which is made if need be.
+    /// Opens the block store in `directory`, creating it if needed.
     ///
     /// # Errors
-    /// If it cannot be made.
+    /// If the directory cannot be created.
     pub fn open(directory: &Path) -> Result<Self, BlockError> {
         fs::create_dir_all(directory).map_err(|source| BlockError::Open { path: directory.to_owned(), source })?;
         Ok(Self {
@@ -112,21 +111,21 @@ impl Blocks {
         })
     }
 
-    /// From now on, blocks that are missing here are looked for at the other hubs.
+    /// Enables fetching missing blocks from other hubs.
     pub fn ask_peers(&self, peers: Arc<Peers>) {
         // Set once at the start; a second call would change nothing.
         let _ = self.inner.peers.set(peers);
     }
 
-    /// Keeps a block; returns once it is on disk, and whether it was new.
+    /// Stores a block durably. Returns whether it was new.
     ///
     /// # Errors
-    /// If its content is not what its name says, it is too large, or the disk fails.
+    /// If the hash does not match, the block is too large, or the disk fails.
     pub async fn put(&self, hash: BlockHash, data: Bytes) -> Result<bool, BlockError> {
         self.blocking(hash, move |blocks| blocks.put_now(hash, &data, true)).await
     }
 
-    /// Keeps a block of a hub that is being made; it is on disk when the file system is synced. Blocks.
+    /// Stores a block without fsync while a hub is being created; the caller must sync the file system. Blocking.
     ///
     /// # Errors
     /// As for [`Self::put`].
@@ -134,7 +133,7 @@ impl Blocks {
         self.inner.put_now(hash, data, false).map(|_| ())
     }
 
-    /// A block that is kept here.
+    /// Reads a block from the local disk.
     ///
     /// # Errors
     /// If the disk fails.
@@ -142,7 +141,7 @@ impl Blocks {
         self.blocking(hash, move |blocks| blocks.get_now(hash)).await
     }
 
-    /// A block from here or, failing that, from another hub; then it is kept here too.
+    /// Reads a block locally, or fetches it from another hub and stores it.
     ///
     /// # Errors
     /// If the disk fails.
@@ -158,7 +157,7 @@ impl Blocks {
                 tracing::warn!(%error, "another hub sent a wrong block");
                 Ok(None)
             }
-            // The block is good; that it could not be kept costs only the next reader.
+            // The block is valid; failing to store it only costs the next reader a fetch.
             Err(error) => {
                 tracing::warn!(%error, "a fetched block is not kept");
                 Ok(Some(data))
@@ -166,7 +165,7 @@ impl Blocks {
         }
     }
 
-    /// Has a block here with everything below it, from other hubs if need be, and notes that it was asked for; whether it is.
+    /// Fetches any missing blocks of the subtree from other hubs and touches it. Returns whether it is complete.
     ///
     /// # Errors
     /// If the disk fails.
@@ -175,7 +174,7 @@ impl Blocks {
         self.blocking(hash, move |blocks| Ok(blocks.is_whole(hash, &get))).await
     }
 
-    /// Which of these blocks are not on this hub with everything below them. The others are noted as asked for.
+    /// Returns the blocks whose subtrees are not fully local, and touches the others.
     ///
     /// # Errors
     /// If the disk fails.
@@ -188,15 +187,15 @@ impl Blocks {
         .await
     }
 
-    /// Fetches what is missing below `roots`, and removes what none of them leads to and nobody put or asked for in `keep`; how
-    /// many blocks those were.
+    /// Fetches missing blocks under `roots` and deletes unreachable blocks untouched for `keep`. Returns the number
+    /// deleted.
     async fn remove_all_but(&self, roots: Vec<BlockHash>, keep: Duration) -> Result<usize, BlockError> {
         let any = roots.first().copied().unwrap_or_else(|| BlockHash::of(b""));
         let get = self.getter();
         self.blocking(any, move |blocks| blocks.sweep(roots, keep, &get)).await
     }
 
-    /// For code that cannot wait, such as the model's readers, in a task of the blocking pool.
+    /// A synchronous getter for the model's readers. Call it on the blocking pool.
     pub(crate) fn getter(&self) -> impl Fn(&BlockHash) -> Option<Bytes> + use<> {
         let (blocks, runtime) = (self.clone(), tokio::runtime::Handle::current());
         move |hash| {
@@ -245,9 +244,9 @@ impl Inner {
         Ok(true)
     }
 
-    /// Notes that a block was asked for; whether it is here.
+    /// Touches a block's mtime. Returns whether the block exists.
     fn note(&self, path: &Path) -> bool {
-        // Against a look through all blocks, which may be about to remove it.
+        // Excludes a concurrent sweep, which may be about to delete the block.
         let _whole = self.whole();
         match fs::File::open(path) {
             Ok(file) => {
@@ -264,7 +263,7 @@ impl Inner {
         self.whole.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a block is here with everything below it. All of it is noted as asked for.
+    /// Whether a block's entire subtree is present. Touches all of it.
     fn is_whole(&self, hash: BlockHash, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
         {
             let mut whole = self.whole();
@@ -275,7 +274,7 @@ impl Inner {
         let mut seen = HashSet::from([hash]);
         let mut waiting = vec![hash];
         while let Some(next) = waiting.pop() {
-            // Whoever empties the disk behind our back is found out, at least here.
+            // Checking the file detects a disk that was wiped externally.
             if self.whole().blocks.contains(&next) && self.path(&next).exists() {
                 continue;
             }
@@ -309,7 +308,7 @@ impl Inner {
             for file in fs::read_dir(directory.path()).map_err(failed)? {
                 let file = file.map_err(failed)?;
                 let name = format!("{}{}", directory.file_name().display(), file.file_name().display());
-                // What has another name was left by a power cut.
+                // Files not named by a hash are temporaries left by a power failure.
                 if name.parse::<BlockHash>().is_ok_and(|hash| needed.contains(&hash)) {
                     continue;
                 }
@@ -328,7 +327,7 @@ impl Inner {
     fn write(&self, path: &Path, data: &[u8], synced: bool) -> io::Result<()> {
         let directory = path.parent().unwrap_or(&self.directory);
         fs::create_dir_all(directory)?;
-        // Named by chance, so that two writers of one block do not meet; left over only by a power cut.
+        // A random name keeps concurrent writers apart. Only a power failure leaves the file behind.
         let temporary = directory.join(format!(".{:016x}", rand::random::<u64>()));
         let written = (|| {
             let mut file = fs::File::create_new(&temporary)?;
@@ -366,7 +365,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_block_is_kept_under_its_own_hash_alone() {
+    async fn block_is_stored_only_under_its_hash() {
         let directory = tempfile::tempdir().unwrap();
         let blocks = Blocks::open(directory.path()).unwrap();
         let hash = BlockHash::of(b"block");

@@ -1,14 +1,13 @@
-//! ② Questions to the catalog: read-only SQL on the tables of `model::catalog`, within limits.
+//! ② Catalog queries: resource-limited, read-only SQL over the tables of `model::catalog`.
 //!
-//! Reading order: [`guard`] makes a connection that can only read the contract's tables, within SQLite's own limits;
-//! this file lends such connections out and watches time, rows and bytes; [`output`] writes the answer.
+//! Reading order: [`guard`] opens a connection restricted to the public tables, with SQLite's limits set; this file
+//! pools connections and limits time, rows and bytes; [`output`] encodes the result.
 //!
-//! Invariants: a statement reads the contract's columns and nothing else, of rows that its caller may list ([`sight`]); it ends by its deadline; no more than
-//! [`Limits::connections`] run at once and nobody waits longer than [`Limits::wait`] to begin; what a statement sorts
-//! or collects goes through SQLite's page cache to temporary files, so that its memory is bounded by a few megabytes
-//! beside the answer.
+//! Invariants: a statement reads only public columns of rows that its caller may list ([`sight`]) and ends by its
+//! deadline; at most [`Limits::connections`] run at once and none queues longer than [`Limits::wait`]; sorts and
+//! intermediate results spill to temporary files, so memory is bounded by a few megabytes plus the result.
 //!
-//! Deliberately absent: writing (the store's), freshness (the caller makes a linearizable read first).
+//! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
 mod guard;
 mod output;
@@ -33,13 +32,13 @@ pub trait CatalogSource: Send + Sync + 'static {
     fn generation(&self) -> u64;
 }
 
-/// How much one question may cost.
+/// Resource limits for queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// How long a statement may run.
     pub time: Duration,
     pub rows: usize,
-    /// Bytes of the answer.
+    /// Maximum result size in bytes.
     pub bytes: usize,
     /// Bytes of one value, and of one row that is sorted.
     pub value_bytes: i32,
@@ -63,7 +62,7 @@ impl Default for Limits {
     }
 }
 
-/// How an answer is written.
+/// The encoding of a query result.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
@@ -77,16 +76,16 @@ pub enum Format {
     Table,
 }
 
-/// Why a question has no answer.
+/// Why a query failed.
 #[derive(Debug, Error)]
 pub enum QueryError {
     /// What the statement does is not allowed.
     #[error("the statement is refused: {what}; only SELECT on the catalog's tables is allowed")]
     Refused { what: String },
-    /// What the statement needs is too much.
+    /// The statement exceeds a resource limit.
     #[error("the statement exceeds a limit: {limit}")]
     Limit { limit: String },
-    /// It is no SQL, or names what does not exist.
+    /// A syntax error or an unknown name.
     #[error("the statement is wrong: {message}")]
     Sql { message: String },
     #[error("{running} statements are running already; waited {waited:?} for one to end")]
@@ -107,7 +106,7 @@ pub enum QueryError {
     Ended,
 }
 
-/// An answer, ready to send.
+/// An encoded query result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     pub bytes: Vec<u8>,
@@ -120,7 +119,7 @@ struct Pooled {
     generation: u64,
 }
 
-/// Answers questions.
+/// Executes SQL queries.
 pub struct QueryEngine {
     source: Arc<dyn CatalogSource>,
     limits: Limits,
@@ -158,7 +157,7 @@ impl QueryEngine {
         json!({ "tables": tables })
     }
 
-    /// Runs one statement on what this replica has applied, of which `sight` is shown.
+    /// Runs one statement on this replica's applied state, with rows filtered by `sight`.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -168,11 +167,11 @@ impl QueryEngine {
         let Ok(Ok(turn)) = turn else { return Err(busy) };
         let (source, limits, idle, sql, sight) =
             (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), sql.to_owned(), sight.clone());
-        // The task ends by its deadline even if nobody waits for it any more, and only then gives its turn back.
+        // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
         let task = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             if let Sight::Some(tables) = &sight {
-                // Made for this caller, and used for nothing else.
+                // Filtered connections are specific to the caller and never pooled.
                 let mut connection = Guarded::open_for(&source.path(), &limits, tables)?;
                 return run(&mut connection, &sql, format, &limits);
             }

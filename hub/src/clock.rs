@@ -1,4 +1,4 @@
-//! The hub's only source of time and of fresh names, so that tests can say what time it is.
+//! The hub's only source of time and uids, so that tests can control the clock.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl Clock for SystemClock {
 /// A shared clock.
 pub type SharedClock = Arc<dyn Clock>;
 
-/// Gives a new object what every one has: times are whole seconds, as Kubernetes' clients know them.
+/// Initializes a new object's uid, generation and creation time (whole seconds, as Kubernetes clients expect).
 pub(crate) fn begin(metadata: &mut ObjectMeta, now: Timestamp) {
     metadata.uid = fresh_uid();
     metadata.generation = 1;

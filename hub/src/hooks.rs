@@ -1,16 +1,15 @@
-//! ① Where stores tell that something changed: `POST …/namespaces/NS/sourcehooks/NAME/notifications`.
+//! ① Webhook for object store change notifications: `POST …/namespaces/NS/sourcehooks/NAME/notifications`.
 //!
-//! A caller has no certificate but the bearer token of the SourceHook. What it says is counted in the status of every
-//! dataset that it is about ([`rescan::notice`]), and the planner has their sources listed; the listing says what changed.
-//! One task takes the notifications of all callers that wait, and looks at each namespace once for all of them: stores
-//! call for every object.
+//! Callers authenticate with the SourceHook's bearer token instead of a certificate. A notification is counted in the
+//! status of each affected dataset ([`rescan::notice`]); the planner then rescans their sources to find what changed.
+//! Stores call once per object, so one task batches the queued notifications and lists each namespace once per batch.
 //!
-//! Invariants: a notification is answered after it is stored, so that a caller whose call failed may repeat it, and
-//! nothing is done twice for it; nobody without a token learns which hooks there are; tokens are in no log and no answer.
+//! Invariants: a notification is acknowledged only once stored, and retrying it repeats no work; callers without a
+//! token cannot learn which hooks exist; tokens never appear in logs or responses.
 //!
 //! Memory: [`WAITING`] notifications of at most [`MAX_BODY`] bytes, 16 MiB.
 //!
-//! Events of other kinds than "something changed there" are in [`events`].
+//! Other event types are handled in [`events`].
 
 pub(crate) mod events;
 
@@ -40,21 +39,21 @@ use crate::api::status::{ApiError, json_response};
 use crate::clock::SharedClock;
 use crate::objects::{ObjectError, Objects, Stored};
 
-/// The most bytes of one notification: what Amazon's services send at most.
+/// Maximum notification size: the largest that Amazon's services send.
 pub const MAX_BODY: usize = 256 * 1024;
-/// Notifications that wait for their turn.
+/// Capacity of the notification queue.
 const WAITING: usize = 64;
-/// How long one may wait until it is stored.
+/// Timeout for storing a notification.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Datasets that are read at a time.
+/// Page size for listing datasets.
 const PAGE: usize = 500;
-/// How often a write is computed again because others came between.
+/// Maximum attempts for a write that conflicts.
 const ROUNDS: usize = 16;
 
 /// The route of notifications.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/notifications";
 
-/// Whether a path is one of these, which need no certificate.
+/// Whether the path is a webhook route, which needs no client certificate.
 #[must_use]
 pub fn is_hook(path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').collect();
@@ -66,7 +65,7 @@ pub fn is_hook(path: &str) -> bool {
 struct Notice {
     namespace: String,
     changed: Vec<ChangedObject>,
-    /// Which datasets it was about.
+    /// Receives the names of the affected datasets.
     stored: oneshot::Sender<Result<Vec<String>, ApiError>>,
 }
 
@@ -77,7 +76,7 @@ struct Hooks {
     notices: mpsc::Sender<Notice>,
 }
 
-/// The route, whatever else `rest` answers, and the task that stores what comes.
+/// Returns the webhook router, with `rest` as its fallback, and the task that stores notifications.
 pub fn router(
     objects: Objects,
     clock: SharedClock,
@@ -144,7 +143,7 @@ impl Hooks {
             );
             return Err(unknown());
         }
-        // Digests of this kind are compared in a time that says nothing of where they differ.
+        // BLAKE3 hashes compare in constant time.
         if blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes()) { Ok(hook) } else { Err(unknown()) }
     }
 
@@ -168,7 +167,7 @@ impl Hooks {
         }
     }
 
-    /// Notes the call in the hook's status. A note that is overtaken is left out: the next call is noted.
+    /// Records the call in the hook's status. A conflict is ignored, since the next call will be recorded.
     async fn note(&self, hook: Stored<SourceHook>, said: &str) {
         let Some(status) = hook.object.called(self.clock.now(), said) else { return };
         let object = SourceHook { status: Some(status), ..hook.object };
@@ -182,7 +181,7 @@ impl Hooks {
     }
 }
 
-/// Stores notifications, all that wait at a time, until nobody can send any more.
+/// Stores queued notifications in batches until the channel closes.
 async fn keep(objects: Objects, mut waiting: mpsc::Receiver<Notice>) {
     let mut together = Vec::with_capacity(WAITING);
     while waiting.recv_many(&mut together, WAITING).await > 0 {
@@ -200,15 +199,15 @@ async fn keep(objects: Objects, mut waiting: mpsc::Receiver<Notice>) {
                     }
                     Err(error) => Err(ApiError::Unavailable { message: chain(error), retry_after_seconds: 1 }),
                 };
-                // Who waited may have gone.
+                // The caller may have disconnected.
                 let _ = notice.stored.send(answer);
             }
         }
     }
 }
 
-/// Counts a change for every dataset of a namespace that one of the notices is about. Returns those, each with the
-/// numbers of its notices.
+/// Counts a change for each affected dataset in the namespace. Returns those datasets with the indices of their
+/// notices.
 async fn count(
     objects: &Objects,
     namespace: &str,
@@ -218,8 +217,7 @@ async fn count(
     let mut after = None;
     loop {
         let prefix = Dataset::INFO.namespace_prefix(namespace);
-        // What is counted already must be counted for sure: a state of some time ago may count for a listing that has
-        // begun meanwhile.
+        // A stale read could show a change as already pending although its scan has started since.
         let consistency = Consistency::Linearizable;
         let request =
             ListRequest { prefix: prefix.clone(), after, limit: Some(PAGE), consistency, ..ListRequest::default() };
@@ -245,7 +243,7 @@ async fn count(
 async fn notice(objects: &Objects, mut dataset: Stored<Dataset>) -> Result<(), ObjectError> {
     let (namespace, name) = (dataset.object.metadata.namespace.clone(), dataset.object.metadata.name.clone());
     for _ in 0..ROUNDS {
-        // A dataset that was never looked at is listed anyway.
+        // A dataset without a status will be scanned anyway.
         let Some(status) = &mut dataset.object.status else { return Ok(()) };
         if !rescan::notice(status) {
             return Ok(());

@@ -1,14 +1,14 @@
-//! ① The keys that all hubs share, as they are in force on this hub: the fleet's authority and the key of Secrets.
+//! ① This hub's copy of the keys shared by all hubs: the fleet's CA and the Secret encryption key.
 //!
-//! Each can be replaced while everything goes on (the decisions: [`fluvial_model::rotation`]). The record of a rotation is in
-//! the store, at [`rotation_key`]; private keys are not: a hub that lacks one asks the others for it, over the connections
-//! that hubs have anyway. Each hub follows the records ([`follow`]), keeps the keys in its data directory, and says what it
-//! has and uses at [`holding_key`]; the leader lets a rotation go on, and seals Secrets anew ([`lead`]).
+//! Both can be rotated online, as decided by [`fluvial_model::rotation`]. The rotation record is stored at
+//! [`rotation_key`]. Private keys are never in the store: a hub fetches missing ones over its peer connections. Each
+//! hub watches the records ([`follow`]), saves the keys in its data directory, and reports which it holds and uses at
+//! [`holding_key`]. The leader advances the rotation and re-encrypts Secrets ([`lead`]).
 //!
-//! Invariants: what is in force is on the disk first; a key leaves the disk only when the store says, linearizably, that
-//! no rotation needs it.
+//! Invariants: a key is on disk before it is used, and is deleted only after a linearizable read shows that no rotation
+//! needs it.
 //!
-//! Deliberately absent: keys of users and agents, which are their own.
+//! Deliberately absent: the private keys of users and agents.
 
 pub mod follow;
 pub mod lead;
@@ -31,24 +31,24 @@ use crate::objects::Objects;
 use crate::run::home::{Home, HomeError, data_key_text, read_data_key};
 use crate::vault::{DataKey, KEY_BYTES, Vault, key_id};
 
-/// The start of the keys of all this.
+/// Store prefix of all key rotation state.
 pub const KEYS: &str = "/system/keys/";
-/// The start of the keys of what hubs say.
+/// Store prefix of the hubs' key reports.
 pub const HELD: &str = "/system/keys/held/";
 
-/// Where a rotation is written, as JSON of [`Rotation`].
+/// Store key of a rotation, as JSON of [`Rotation`].
 #[must_use]
 pub fn rotation_key(key: SharedKey) -> String {
     format!("{KEYS}{key}")
 }
 
-/// Where a hub says what it has, as JSON of a map from [`SharedKey`] to a holding.
+/// Store key of a hub's key report, as a JSON map from [`SharedKey`] to a `Holding`.
 #[must_use]
 pub fn holding_key(hub: u64) -> String {
     format!("{HELD}{hub}")
 }
 
-/// Why a key is not in force, or not replaced.
+/// Why a key could not be activated or rotated.
 #[derive(Debug, Error)]
 pub enum KeyError {
     #[error("the hub's data directory")]
@@ -67,16 +67,16 @@ pub enum KeyError {
     Json(#[source] serde_json::Error),
 }
 
-/// The authority in force.
+/// The active CA and trust bundle.
 #[derive(Debug, Clone)]
 pub struct Trust {
-    /// What issues.
+    /// The issuing CA.
     pub issuing: Arc<Authority>,
-    /// The certificates of all that are trusted, in PEM.
+    /// All trusted CA certificates, in PEM.
     pub certificates: Arc<str>,
 }
 
-/// The keys in force.
+/// The active shared keys.
 #[derive(Debug)]
 pub struct Keys {
     home: Home,
@@ -88,10 +88,10 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// What the data directory has.
+    /// Loads the keys from the data directory.
     ///
     /// # Errors
-    /// If it lacks a key, or one is damaged.
+    /// If a key is missing or corrupt.
     pub fn open(home: Home) -> Result<Self, HomeError> {
         let issuing = Arc::new(home.authority()?);
         let trust_domain = issuing.trust_domain().clone();
@@ -106,25 +106,25 @@ impl Keys {
         &self.trust_domain
     }
 
-    /// The authority in force.
+    /// The active CA and trust bundle.
     #[must_use]
     pub fn trust(&self) -> Trust {
         self.trust.borrow().clone()
     }
 
-    /// Changes whenever the authority in force does, or those that are trusted.
+    /// Subscribes to changes of the issuing CA or trust bundle.
     #[must_use]
     pub fn changed(&self) -> watch::Receiver<Trust> {
         self.trust.subscribe()
     }
 
-    /// What opens and closes Secrets.
+    /// The vault that encrypts and decrypts Secrets.
     #[must_use]
     pub fn vault(&self) -> Arc<Vault> {
         self.vault.clone()
     }
 
-    /// The key of Secrets in use.
+    /// The active Secret encryption key.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -140,7 +140,7 @@ impl Keys {
         })
     }
 
-    /// A key of this id, in the form that hubs hand to each other, if it is here.
+    /// The key with this id, if held locally, encoded for transfer between hubs.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -154,10 +154,11 @@ impl Keys {
         }))
     }
 
-    /// Begins to replace a key: makes the next one, keeps it here, and writes the record that lets the other hubs ask for it.
+    /// Starts a rotation: generates the next key, saves it locally, and writes the record that makes other hubs fetch
+    /// it.
     ///
     /// # Errors
-    /// 409 while it is being replaced; whatever store and disk say.
+    /// 409 if a rotation is in progress, or a store or disk error.
     pub async fn rotate(&self, key: SharedKey, objects: &Objects, clock: &SharedClock) -> Result<(), ApiError> {
         let _turn = self.turn.lock().await;
         if stored(objects, key).await?.is_some() {
@@ -190,7 +191,7 @@ impl Keys {
     }
 }
 
-/// What is done to a key, for the audit trail.
+/// The audit action for a key operation.
 pub(crate) fn act(verb: &str, key: SharedKey) -> Act {
     Act::of_fleet(verb, "keys", key.as_str())
 }
@@ -199,10 +200,10 @@ fn internal(error: impl std::error::Error + 'static) -> ApiError {
     ApiError::Internal { message: fluvial_model::causes::chain(&error) }
 }
 
-/// The rotation of a key that is under way, and the revision it is written at.
+/// The key's rotation in progress, and its revision.
 ///
 /// # Errors
-/// If the store does not answer or holds something else.
+/// If the store is unavailable or the record is corrupt.
 pub async fn stored(objects: &Objects, key: SharedKey) -> Result<Option<(Rotation, Revision)>, StoreError> {
     let at = rotation_key(key);
     let Some(kv) = objects.store.get(&at, Consistency::Linearizable).await? else { return Ok(None) };
@@ -211,7 +212,7 @@ pub async fn stored(objects: &Objects, key: SharedKey) -> Result<Option<(Rotatio
     Ok(Some((rotation, kv.mod_revision)))
 }
 
-/// Whether `secret` is the key of this id, in the form that hubs hand to each other.
+/// Whether `secret`, encoded for transfer between hubs, is the key with this id.
 fn is_of(key: SharedKey, id: &str, secret: &SecretString) -> bool {
     match key {
         SharedKey::Authority => {

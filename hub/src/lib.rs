@@ -1,11 +1,10 @@
-//! The hub: knows every dataset, decides where it should be, and tells the agents.
+//! The hub: tracks every dataset, decides its placement, and assigns work to the agents.
 //!
-//! The path through this crate: ① [`api`] and [`admission`] take objects in, ② the store (`fluvial-raft`) keeps them
-//! and [`catalog`] answers SQL, ③ [`planner`] decides, ④ [`sessions`] tells agents and ⑦ hears them, ⑧ [`planner`]
-//! folds what was heard into status. [`audit`] makes the record of each call. [`run`] is the
-//! only wiring.
+//! Data flow: ① [`api`] and [`admission`] accept objects, ② the store (`fluvial-raft`) persists them and [`catalog`]
+//! serves SQL, ③ [`planner`] decides, ④ [`sessions`] sends assignments and ⑦ receives reports, ⑧ [`planner`] folds
+//! reports into status. [`audit`] logs requests. All wiring is in [`run`].
 //!
-//! Deliberately absent: bytes of datasets (agents move those) and anything that only one hub could know: every replica
+//! Deliberately absent: dataset contents (agents move those) and state that only one hub could have: every replica
 //! serves every call.
 
 pub mod admission;

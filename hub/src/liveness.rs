@@ -1,9 +1,9 @@
-//! ⑦ When each cluster was last heard from, by any hub.
+//! ⑦ When each cluster was last seen by any hub.
 //!
-//! Every hub notes what its own sessions hear and tells the leader, which judges silence for all (`model::liveness`).
+//! Each hub records activity on its sessions and forwards it to the leader, which decides liveness (`model::liveness`).
 //!
-//! Invariants: an entry only ever gets younger by being heard; nothing here survives a restart, so a hub that has just
-//! started knows nothing rather than something wrong.
+//! Invariants: last-seen times only move forward; nothing is persisted, so a restarted hub has no data rather than
+//! wrong data.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// Notes that `cluster` was heard from `age` ago. An older word never replaces a newer one.
+    /// Records that `cluster` was seen `age` ago, unless it was seen more recently.
     pub fn heard(&self, cluster: &str, age: Duration) {
         let Some(at) = Instant::now().checked_sub(age) else { return };
         let mut heard = self.table();
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_word_never_replaces_a_newer_one() {
+    fn last_seen_never_moves_backwards() {
         let liveness = Liveness::default();
         assert_eq!(liveness.silence("a"), None);
         liveness.heard("a", Duration::ZERO);
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_heard_lately_are_told() {
+    fn within_returns_only_recently_seen_clusters() {
         let liveness = Liveness::default();
         liveness.heard("near", Duration::from_secs(1));
         liveness.heard("far", Duration::from_secs(100));

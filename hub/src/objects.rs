@@ -1,7 +1,7 @@
-//! ② Typed objects over the store: what the hub's own parts read and write.
+//! ② Typed access to stored objects, for the hub's own components.
 //!
-//! Invariants: `resourceVersion` is never stored, it is the revision that came with the value; Secrets pass the vault
-//! on both ways; every write compares with the revision it was computed from.
+//! Invariants: `resourceVersion` is never stored but taken from the value's revision; the vault encrypts Secrets on
+//! write and decrypts them on read; every write is conditional on the revision it was computed from.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub enum ObjectError {
     },
 }
 
-/// A page of a collection is at most this many keys: what is read from the store at once, 1,000 objects of some KB.
+/// Page size for store reads: 1,000 objects of a few KB each.
 pub const PAGE: usize = 1000;
 
 /// An object and the revision it was read at.
@@ -60,10 +60,10 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// One object.
+    /// Reads one object.
     ///
     /// # Errors
-    /// If the store does not answer or holds something else.
+    /// If the store is unavailable or the value cannot be decoded.
     pub async fn get<R: Resource>(
         &self,
         namespace: &str,
@@ -75,10 +75,10 @@ impl Objects {
         found.map(|kv| self.decode(&kv)).transpose()
     }
 
-    /// All objects of a kind.
+    /// Lists all objects of a kind.
     ///
     /// # Errors
-    /// If the store does not answer or holds something else.
+    /// If the store is unavailable or a value cannot be decoded.
     pub async fn list<R: Resource>(&self, consistency: Consistency) -> Result<Vec<Stored<R>>, ObjectError> {
         let prefix = R::INFO.prefix();
         let request = ListRequest { prefix: prefix.clone(), consistency, ..ListRequest::default() };
@@ -95,10 +95,10 @@ impl Objects {
         self.store.txn(txn).await.map_err(|source| ObjectError::Store { key, source })
     }
 
-    /// The bytes to store for an object.
+    /// Encodes an object for the store.
     ///
     /// # Errors
-    /// If it is no JSON or cannot be encrypted.
+    /// If serialization or encryption fails.
     pub fn encode<R: Resource>(&self, object: &R) -> Result<Vec<u8>, ObjectError> {
         let key = object.key();
         let mut object = object.clone();
@@ -110,10 +110,10 @@ impl Objects {
         Ok(bytes)
     }
 
-    /// The object in a stored value.
+    /// Decodes a stored value.
     ///
     /// # Errors
-    /// If it is not one of its kind.
+    /// If it is not an object of this kind.
     pub fn decode<R: Resource>(&self, kv: &KeyValue) -> Result<Stored<R>, ObjectError> {
         let key = || kv.key.clone();
         let mut object = if R::INFO.secret {
@@ -143,10 +143,10 @@ impl Objects {
     }
 }
 
-/// Shows every object under a prefix, page by page, all at one revision; holds no more than a page.
+/// Visits every object under a prefix at one revision, holding one page at a time.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn visit_all(
     store: &dyn Store,
     prefix: &str,
@@ -168,10 +168,10 @@ pub async fn visit_all(
     }
 }
 
-/// Everything under a prefix as this replica has it, and a watch of what comes after.
+/// Lists a prefix from the local replica and watches it from that revision.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn follow(store: &dyn Store, prefix: &str) -> Result<(Vec<KeyValue>, Watch), StoreError> {
     let mut items = Vec::new();
     let at = visit_all(store, prefix, Consistency::Stale, |page| items.extend(page)).await?;

@@ -1,9 +1,9 @@
-//! ① Takes up the datasets that the API servers of clusters have, under names that are free, and lets them go again.
+//! ① Registers datasets from member clusters' API servers ("offers") under free names, and deregisters them.
 //!
-//! Invariants: what became of an offer is written with the dataset itself, and a dataset that was not made from a cluster's
-//! offer is never changed by it, whatever it is called; copies of record stay, whoever has brought the dataset.
+//! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset it
+//! did not register, whatever its name; replicas of record survive deregistration.
 //!
-//! Deliberately absent: whether anything is cached (`model::upkeep`).
+//! Deliberately absent: caching decisions (`model::upkeep`).
 
 mod operation;
 
@@ -31,23 +31,23 @@ const DATASET: Kind = Kind::of::<Dataset>();
 /// Namespaces and names of objects.
 pub(crate) type Names = BTreeSet<(String, String)>;
 
-/// The offers of one cluster.
+/// The registrations of one cluster.
 pub(crate) struct Offers<'a> {
     pub(crate) objects: &'a Objects,
     pub(crate) clock: &'a SharedClock,
     pub(crate) cluster: &'a str,
 }
 
-/// What became of an offer, as it was written down.
+/// Decodes a registration record.
 fn read(record: &KeyValue) -> Option<Taken> {
     serde_json::from_slice(&record.value).ok()
 }
 
 impl Offers<'_> {
-    /// Makes the hub's Dataset of an offer, or changes it into what is offered now.
+    /// Creates or updates the hub's Dataset for an offer.
     ///
     /// # Errors
-    /// Every way in which a Dataset can be refused; both names that it may have are taken.
+    /// If the Dataset is rejected, or both candidate names are taken.
     pub(crate) async fn take(&self, offer: &Offer) -> Result<Taken, ApiError> {
         let mut dataset = Dataset::new(&offer.namespace, &offer.name, offer.spec(self.cluster));
         dataset.metadata.labels = offer.labels(self.cluster);
@@ -66,7 +66,7 @@ impl Offers<'_> {
         Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, &offer.name), message })
     }
 
-    /// What is written of an offer, and the Dataset that was made of it, if that is still there.
+    /// An offer's registration record and its Dataset, if that still exists.
     async fn taken(&self, offer: &Offer) -> Result<(Option<KeyValue>, Option<(Taken, Stored<Dataset>)>), ApiError> {
         let key = offer_key(self.cluster, &offer.namespace, &offer.name);
         let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
@@ -75,13 +75,13 @@ impl Offers<'_> {
         Ok((record, there.map(|there| (taken, there))))
     }
 
-    /// The object that was made, and not another one of its name.
+    /// Reads the registered object, ignoring one with the same name but another uid.
     async fn made<R: Resource>(&self, namespace: &str, taken: &Taken) -> Result<Option<Stored<R>>, ApiError> {
         let found = self.objects.get::<R>(namespace, &taken.name, Consistency::Linearizable).await?;
         Ok(found.filter(|found| found.object.meta().uid == taken.uid))
     }
 
-    /// Nothing if somebody else was faster.
+    /// Updates the Dataset. Returns `None` on a conflict.
     async fn change(
         &self,
         record: Option<KeyValue>,
@@ -90,13 +90,13 @@ impl Offers<'_> {
         wanted: &Dataset,
     ) -> Result<Option<Taken>, ApiError> {
         let before = there.clone();
-        // Sources are listed anew for each generation, and who serves them has nothing to do with that.
+        // Each new generation triggers a rescan, so a change of runtimes must not bump it.
         there.spec.runtimes.clone_from(&wanted.spec.runtimes);
         if there.spec != wanted.spec {
             there.spec = wanted.spec.clone();
             there.metadata.generation += 1;
         }
-        // What the hub's users have added stays.
+        // Keep labels added on the hub.
         there.metadata.labels.extend(wanted.metadata.labels.clone());
         offer.annotate(&mut there.metadata.annotations);
         if there == before {
@@ -108,7 +108,7 @@ impl Offers<'_> {
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(taken))
     }
 
-    /// Nothing if somebody else was faster.
+    /// Creates the Dataset. Returns `None` on a conflict.
     async fn make(
         &self,
         record: Option<KeyValue>,
@@ -144,7 +144,7 @@ impl Offers<'_> {
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(taken))
     }
 
-    /// That the namespace is there and stays; it is made if there is none.
+    /// Creates the namespace if needed and returns a precondition that it is unchanged.
     async fn namespace(&self, name: &str) -> Result<Compare, ApiError> {
         let found = self.objects.get::<Namespace>("", name, Consistency::Linearizable).await?;
         if let Some(Stored { object, revision }) = found {
@@ -158,16 +158,15 @@ impl Offers<'_> {
         let key = namespace.key();
         match self.objects.store.txn(Txn::create(key.clone(), self.objects.encode(&namespace)?)).await? {
             TxnOutcome::Committed { revision } => Ok(Compare::UnchangedSince { key, revision }),
-            // Somebody made it: what rests on its absence is tried again.
+            // Created concurrently: this precondition will fail, causing a retry.
             TxnOutcome::Conflict { .. } => Ok(Compare::Absent { key }),
         }
     }
 
-    /// Lets everything go that was offered and is not among `datasets` or `operations` (namespaces and names); says how much that
-    /// was.
+    /// Deregisters everything not in `datasets` or `operations` (namespaces and names). Returns the count.
     ///
     /// # Errors
-    /// What the store says.
+    /// A store error.
     pub(crate) async fn keep(&self, datasets: &Names, operations: &Names) -> Result<u64, ApiError> {
         let mut let_go = 0;
         for (record, namespace) in self.gone(&operations_prefix(self.cluster), operations).await? {
@@ -187,7 +186,7 @@ impl Offers<'_> {
         Ok(let_go)
     }
 
-    /// What is written below `prefix` of others than `names`, with its namespace.
+    /// The records under `prefix` that are not in `names`, with their namespaces.
     async fn gone(&self, prefix: &str, names: &Names) -> Result<Vec<(KeyValue, String)>, ApiError> {
         let mut gone = Vec::new();
         visit_all(self.objects.store.as_ref(), prefix, Consistency::Linearizable, |page| {
@@ -202,7 +201,7 @@ impl Offers<'_> {
         Ok(gone)
     }
 
-    /// Deletes the Dataset that was made of an offer. One that has homes becomes the hub's own.
+    /// Deletes a registered Dataset, or detaches it from its cluster if it has homes.
     async fn let_go(&self, namespace: &str, taken: &Taken) -> Result<(), ApiError> {
         let Taken { name, uid } = taken;
         for _ in 0..ROUNDS {
@@ -236,7 +235,7 @@ fn no_json(error: serde_json::Error) -> ApiError {
     ApiError::BadRequest(error.to_string())
 }
 
-/// Refuses what breaks the rules of its kind; `old` is what it would replace.
+/// Validates an object; `old` is the one it would replace.
 fn valid<R: Resource>(object: &R, old: Option<&R>) -> Result<(), ApiError> {
     let json = object.to_value().map_err(no_json)?;
     let old = old.map(R::to_value).transpose().map_err(no_json)?;

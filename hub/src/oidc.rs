@@ -1,12 +1,11 @@
-//! ① Tokens of identity providers (OpenID Connect): whose keys signed them, and who they say their bearer is.
+//! ① OpenID Connect authentication: verifies token signatures and extracts the identity.
 //!
-//! Keys are fetched when a token needs them that are not known, and kept; a provider that is away does not lock out those
-//! whose keys are known.
+//! Signing keys are fetched on demand and cached, so a provider outage does not lock out tokens signed with known keys.
 //!
-//! Invariants: only signatures with public keys count; a provider is asked at most once in [`ASK_EVERY`], whatever tokens come;
-//! what a provider answers is bounded in size and time.
+//! Invariants: only asymmetric signatures are accepted; a provider is contacted at most once per [`ASK_EVERY`],
+//! whatever tokens arrive; its responses are limited in size and time.
 //!
-//! Deliberately absent: what claims are worth (`model`), signing in (the user's client does that), and introspection.
+//! Deliberately absent: claim validation (`model`), login (done by the client), and introspection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,18 +27,18 @@ use tokio::time::Instant;
 
 use crate::rights::Rights;
 
-/// A provider's keys are asked for again at most so often, while tokens come that are signed with unknown ones.
+/// Minimum interval between key fetches, even if tokens with unknown keys keep arriving.
 const ASK_EVERY: Duration = Duration::from_secs(10);
-/// Keys are asked for again after this, so that one that was withdrawn does not count for ever.
+/// Key cache TTL, so that a retired key is not trusted forever.
 const FRESH: Duration = Duration::from_secs(10 * 60);
-/// How long one answer of a provider may take.
+/// Timeout for one request to a provider.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// The most bytes of one.
+/// Maximum size of a provider's response.
 const MAX_ANSWER: usize = 256 * 1024;
-/// The longest token that is looked at: a header's worth.
+/// Maximum token length: about the size limit of a header.
 const MAX_TOKEN: usize = 12 * 1024;
 
-/// The algorithms whose signatures count: those with a public key.
+/// The accepted signature algorithms, all asymmetric.
 const ALGORITHMS: &[Algorithm] = &[
     Algorithm::RS256,
     Algorithm::RS384,
@@ -52,7 +51,7 @@ const ALGORITHMS: &[Algorithm] = &[
     Algorithm::EdDSA,
 ];
 
-/// Why a token opens nothing. Nothing of it is quoted.
+/// Why a token was rejected. Never quotes the token.
 #[derive(Debug, Error)]
 pub enum Problem {
     #[error("the bearer token is neither of this hub nor of an identity provider that it knows")]
@@ -69,16 +68,16 @@ pub enum Problem {
     Away { name: String, why: String },
 }
 
-/// Who somebody is by his token.
+/// The identity proven by a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Known {
     pub identity: Identity,
     pub until: Timestamp,
-    /// The provider's uid: when it is gone, the token is worth nothing.
+    /// The provider's uid. Deleting the provider invalidates the token.
     pub provider: String,
 }
 
-/// What is known of one provider's keys.
+/// The cached keys of one provider.
 #[derive(Debug, Default)]
 struct Keys {
     set: Option<JwkSet>,
@@ -88,7 +87,7 @@ struct Keys {
     problem: Option<String>,
 }
 
-/// The keys of all providers, by what the provider is and says: one that is changed is another one.
+/// The key caches of all providers, by uid and generation, so that changing a provider resets its cache.
 #[derive(Debug, Default)]
 pub struct Providers {
     keys: Mutex<HashMap<String, Arc<Mutex<Keys>>>>,
@@ -106,7 +105,7 @@ struct Discovery {
 }
 
 impl Providers {
-    /// Who the bearer of a token is.
+    /// Authenticates a token.
     ///
     /// # Errors
     /// See [`Problem`].
@@ -118,12 +117,12 @@ impl Providers {
         if !ALGORITHMS.contains(&header.alg) {
             return Err(Problem::Algorithm(header.alg));
         }
-        // Not believed yet: it says whose keys to try.
+        // Unverified, and used only to select the provider.
         let claimed: Issued = jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Problem::Unknown)?;
         let provider = rights.provider(&claimed.iss).ok_or(Problem::Unknown)?;
         let key = self.key(&provider, header.kid.as_deref(), header.alg).await?;
         let mut validation = Validation::new(header.alg);
-        // Times and audiences are judged with the rest of the claims, by the hub's clock.
+        // Expiry and audience are validated with the other claims, using the hub's clock.
         validation.validate_exp = false;
         validation.validate_aud = false;
         validation.required_spec_claims.clear();
@@ -145,7 +144,7 @@ impl Providers {
             let mut all = self.keys.lock().await;
             let id = format!("{}/{}", meta.uid, meta.generation);
             if !all.contains_key(&id) {
-                // Earlier states of the same provider are not asked for any more.
+                // Evict earlier generations of this provider.
                 all.retain(|other, _| !other.starts_with(&format!("{}/", meta.uid)));
             }
             all.entry(id).or_default().clone()

@@ -1,9 +1,9 @@
-//! The other hubs: who they are, how they are reached, and what this hub asks of them.
+//! Peer hubs: membership, connections and RPCs.
 //!
-//! Invariants: a connection to hub N is used only if the other end shows the certificate of hub N, whatever its
-//! address; every call has a deadline; a hub that does not answer is the same as one that does not have it.
+//! Invariants: a connection to hub N is used only if the peer presents hub N's certificate, whatever its address; every
+//! call has a deadline; an unresponsive hub is treated as a miss.
 //!
-//! Deliberately absent: consensus (`fluvial-raft` speaks over the channels made here, but by itself).
+//! Deliberately absent: consensus (`fluvial-raft` runs its own protocol over channels created here).
 
 use std::collections::HashMap;
 use std::fmt;
@@ -30,13 +30,13 @@ use tonic::{Code, Status};
 
 /// How long a connection may take to be made, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A hub that does not answer a ping within these is connected to again.
+/// Keepalive interval and timeout; a missed ping causes a reconnect.
 const PING_EVERY: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// What the other hub may send unread: as the server's limits for hubs.
+/// HTTP/2 flow control windows, matching the server's limits for hubs.
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
-/// Waiting for a block, or for the answer to "is it with you?".
+/// Timeout for short peer calls, such as fetching a block or locating a session.
 const SHORT: Duration = Duration::from_secs(5);
 /// The largest message between hubs outside consensus: a file chunk or block of 1 MiB and its frame.
 pub const MAX_MESSAGE: usize = 3 * 512 * 1024;
@@ -51,11 +51,11 @@ pub struct Hub {
     pub leader: bool,
 }
 
-/// Knows the hubs.
+/// A view of hub membership.
 pub trait Membership: Send + Sync + 'static {
     /// Every hub, this one too, as far as this one knows.
     fn hubs(&self) -> Vec<Hub>;
-    /// Whether a change of who votes is half done.
+    /// Whether a change of voters is in progress.
     fn is_changing(&self) -> bool {
         false
     }
@@ -92,7 +92,7 @@ pub fn split_address(address: &str) -> Option<(&str, u16)> {
     (!host.is_empty()).then_some((host, port.parse().ok()?))
 }
 
-/// A TLS connection to `address`, as `config` has it, within [`CONNECT_TIMEOUT`].
+/// Opens a TLS connection to `address` within [`CONNECT_TIMEOUT`].
 pub(crate) async fn dial(address: &str, config: Arc<ClientConfig>) -> Result<TlsStream<Stream>, DialError> {
     let wrong = || DialError::Address { address: address.to_owned() };
     let failed = |source| DialError::Connect { address: address.to_owned(), source };
@@ -126,19 +126,18 @@ impl Dialler {
         Err(DialError::Other { address: address.to_owned(), expected: id, found })
     }
 
-    /// Whether hub `id` answers at `address`.
+    /// Checks that hub `id` answers at `address`.
     ///
     /// # Errors
-    /// Why not.
+    /// If it is unreachable or has another identity.
     pub async fn probe(&self, id: u64, address: &str) -> Result<(), DialError> {
         self.dial_hub(id, address).await.map(|_| ())
     }
 
-    /// A channel to hub `id` that connects when it is first used, and again, with the newest certificate, whenever the
-    /// connection is lost.
+    /// A lazy channel to hub `id` that reconnects with the newest certificate.
     ///
     /// # Errors
-    /// If the address is none.
+    /// If the address is invalid.
     pub fn channel(&self, id: u64, address: &str) -> Result<Channel, DialError> {
         // The scheme is http because the connector below makes the TLS connection itself.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -173,7 +172,7 @@ impl PeerConnector for Dialler {
     }
 }
 
-/// What this hub asks of the others.
+/// RPC client for the other hubs.
 pub struct Peers {
     own: u64,
     dialler: Dialler,
@@ -199,7 +198,7 @@ impl Peers {
         self.membership.hubs()
     }
 
-    /// Whether a change of who votes is half done.
+    /// Whether a change of voters is in progress.
     #[must_use]
     pub fn is_changing(&self) -> bool {
         self.membership.is_changing()
@@ -215,7 +214,7 @@ impl Peers {
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                // One channel per hub: an address that a hub has left is not kept.
+                // One channel per hub: drop any to its previous address.
                 channels.retain(|(id, _), _| *id != hub.id);
                 let channel = self.dialler.channel(hub.id, &hub.address)?;
                 channels.insert(key, channel.clone());
@@ -254,10 +253,10 @@ impl Peers {
         None
     }
 
-    /// The answer of the agent of `cluster`, from the hub that it is connected to; nothing if no hub has it.
+    /// Forwards a request to the agent of `cluster` through the hub that holds its session. `None` if no hub does.
     ///
     /// # Errors
-    /// If the hub that has it could not get an answer.
+    /// If that hub got no reply from the agent.
     pub async fn ask_agent(
         &self,
         cluster: &str,
@@ -279,11 +278,11 @@ impl Peers {
 
     /// Whether another hub has, or had a moment ago, a session of `cluster`.
     pub async fn session_elsewhere(&self, cluster: &str) -> bool {
-        // A question without content is answered by the hub itself.
+        // The peer hub answers an empty request itself.
         matches!(self.ask_agent(cluster, &v1::Ask::default(), SHORT).await, Ok(Some(_)))
     }
 
-    /// Tells the leader which clusters this hub has heard from. Does nothing on the leader.
+    /// Forwards cluster heartbeats to the leader. A no-op on the leader.
     ///
     /// # Errors
     /// If the leader does not answer.

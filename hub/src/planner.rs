@@ -1,11 +1,12 @@
-//! ③⑧ The planner: turns what users want and what agents report into assignments and status.
+//! ③⑧ The planner: turns desired state and agent reports into assignments and status.
 //!
-//! One task on every hub; only the leader's acts. It mirrors the store by a watch ([`mirror`]) and reconciles what
-//! changed: gather from the mirror and the catalog, decide with `fluvial-model`, apply in one transaction that compares with
-//! the revisions that were read. A transaction that lost a race is simply planned again when its cause comes by the watch.
+//! Every hub runs this task, but only the leader's is active. It keeps an informer cache ([`mirror`]) and reconciles
+//! what changed: it gathers inputs from the cache and the catalog, decides with `fluvial-model`, and commits one
+//! transaction conditional on the revisions read. After a conflict, the conflicting write's watch event triggers a new
+//! plan.
 //!
-//! Invariants: decisions are the model's, none are made here; losing the lead at any point loses nothing, for all
-//! state is in the store; a planner that lost the lead without knowing it can only write what its comparisons allow.
+//! Invariants: all decisions are made by the model; leadership can be lost at any point because all state is in the
+//! store; a stale leader can write only what its preconditions allow.
 
 mod apply;
 mod cluster;
@@ -31,21 +32,21 @@ use crate::objects::ObjectError;
 pub use context::PlannerContext;
 use mirror::Mirror;
 
-/// How often silence is judged, deadlines are looked at and what failed is tried again.
+/// Interval for liveness checks, deadlines and retries.
 const TICK: Duration = Duration::from_secs(1);
-/// Batches of some thousand events that are taken in before something is planned: then the ticks have their turn.
+/// Maximum event batches (a few thousand events each) applied before planning, so that ticks are not starved.
 const BATCHES: usize = 32;
-/// How long more of them are waited for.
+/// How long to wait for the next batch.
 const CATCH_UP: Duration = Duration::from_millis(200);
-/// The longest pause after a plan that took long.
+/// Maximum debounce delay after a slow round.
 const LONGEST_REST: Duration = Duration::from_millis(500);
-/// How often dependents without owners are looked for, at most.
+/// Minimum interval between garbage collection passes.
 const TIDY_EVERY: Duration = Duration::from_secs(10);
-/// Datasets that are read together.
+/// Datasets read per batch.
 const DATASETS: usize = 256;
-/// How long datasets are looked at until it is seen what has happened meanwhile.
+/// Time slice for reconciling datasets before checking for new events.
 const TURN: Duration = Duration::from_millis(100);
-/// The pause after the store failed the planner.
+/// Delay before restarting after a store error.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Plans whenever this hub leads, until cancelled.
@@ -83,7 +84,7 @@ async fn lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leaders
     let _ = leadership.wait_for(|l| !l.is_self || l.term != term).await;
 }
 
-/// Mirrors the store and reconciles, until the store fails.
+/// Fills the informer cache and reconciles until the store fails.
 async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
     let (mut mirror, mut watch) = Mirror::follow(&context.objects, operations::decoders(operations::KINDS)).await?;
     let mut tick = tokio::time::interval(TICK);
@@ -98,21 +99,21 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
         if all_new > 0 && mirror.dirty.in_turns() == 0 {
             info!(datasets = std::mem::take(&mut all_new), took = ?leading.elapsed(), "all datasets were looked at");
         }
-        // As long again for what comes meanwhile, so that half of the time at most goes into plans that the next events
-        // overtake, however large they are.
+        // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
+        // make obsolete.
         let rested = tokio::time::Instant::now() + began.elapsed().min(LONGEST_REST);
         tokio::select! {
             biased;
-            // First: silence is judged also while events never end.
+            // Ticks come first, so that a constant event stream cannot starve liveness checks.
             _ = tick.tick() => {
-                // A round may take longer than a second, and then a tick is always due: what happened meanwhile has its turn
-                // here too, or all that is decided would be overtaken for ever.
+                // When rounds take over a second, a tick is always due. Apply events here too, or every plan would be
+                // stale and conflict forever.
                 catch_up(context, &mut mirror, &mut watch, rested).await?;
                 cluster::judge(context, &mirror, leading.elapsed()).await?;
                 mirror.mark_unfinished();
                 mirror.mark_due(context.clock.now());
                 operations::expire(context, &mirror).await?;
-                // The next one comes a second after this one has ended: a tick that takes long must not keep the events out.
+                // Count the interval from the end of this tick, so that slow ticks cannot starve events.
                 tick.reset();
             }
             events = watch.next() => {
@@ -121,7 +122,7 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
                 }
                 catch_up(context, &mut mirror, &mut watch, rested).await?;
             }
-            // What was left for later.
+            // Work left in the queue.
             () = std::future::ready(()), if mirror.dirty.waits() => {}
         }
     }
@@ -131,10 +132,10 @@ fn watching(source: StoreError) -> ObjectError {
     ObjectError::Store { key: "/".to_owned(), source }
 }
 
-/// Takes in what has happened, and, where that is all, what happens until `rested`.
+/// Applies pending events and, once caught up, those that arrive until `rested`.
 ///
-/// It is planned together: a dataset in many clusters hears from all of them at once, and a plan from less than there is would
-/// be overtaken by its own last one.
+/// Batching matters: a dataset in many clusters gets reports from all at once, and a plan from a lagging cache would
+/// conflict with the previous plan's writes.
 async fn catch_up(
     context: &PlannerContext,
     mirror: &mut Mirror,
@@ -152,7 +153,7 @@ async fn catch_up(
     Ok(())
 }
 
-/// Works off everything that changed, in the order in which one depends on the other.
+/// Processes the work queue in dependency order.
 async fn reconcile(context: &PlannerContext, mirror: &mut Mirror) -> Result<(), ObjectError> {
     for key in mirror.dirty.take_placements() {
         placement::reconcile(context, mirror, &key).await?;
@@ -181,8 +182,8 @@ async fn reconcile(context: &PlannerContext, mirror: &mut Mirror) -> Result<(), 
     Ok(())
 }
 
-/// Removes dependents without owners and counts what quotas count, again and again, beside the planning: there may be millions of
-/// objects to look through.
+/// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
+/// millions of objects.
 async fn tidy(context: &PlannerContext) -> Infallible {
     let mut pause = TIDY_EVERY;
     loop {
@@ -194,7 +195,7 @@ async fn tidy(context: &PlannerContext) -> Infallible {
         if let Err(error) = crate::quota::refresh(&context.objects).await {
             warn!(error = %chain(&error), "counting what quotas count");
         }
-        // A hundredth of the time, however much there is to look through.
+        // Spend at most 1% of the time scanning.
         pause = TIDY_EVERY.max(started.elapsed() * 100);
     }
 }

@@ -1,9 +1,9 @@
-//! ①③ Quotas: a namespace has no more objects than it may, and its migrations cost no more.
+//! ①③ Quotas: limits on a namespace's object counts and migration cost.
 //!
-//! A creation that a quota counts writes the quota's status in its own transaction, and compares with the quota that it read:
-//! of two creations at once the second looks again, so that together they never pass the limit.
+//! A counted create updates the quota's status in its own transaction, conditional on the revision it read. Of two
+//! concurrent creates the second retries, so together they never exceed the limit.
 //!
-//! Deliberately absent: deletions (the leader counts anew from time to time), and bytes.
+//! Deliberately absent: deletions (the leader recounts periodically) and byte limits.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ use jiff::Timestamp;
 use crate::api::status::{ApiError, Subject};
 use crate::objects::{ObjectError, Objects, Stored};
 
-/// The most quotas of one namespace that are looked at.
+/// Maximum quotas evaluated per namespace.
 const MOST: usize = 100;
 
-/// What joins the transaction of a creation that stays within every quota of its namespace, as this hub knows them: an object
-/// that is made meanwhile, anywhere, changes the quota that is compared.
+/// Checks a create against its namespace's quotas and returns the preconditions and writes for its transaction. Stale
+/// reads are safe: a concurrent create on any hub changes the quota's revision.
 ///
 /// # Errors
-/// 403 with the quota that is full; or whatever the store says.
+/// 403 naming the exhausted quota, or a store error.
 pub async fn admit(
     objects: &Objects,
     info: &KindInfo,
@@ -71,10 +71,11 @@ async fn admit_by(
     Ok((compares, ops))
 }
 
-/// What joins the transaction by which a migration of this cost begins; or why the namespace has no budget for it.
+/// Returns the preconditions and writes that charge a migration's cost to the namespace, or why its budget is
+/// insufficient.
 ///
 /// # Errors
-/// Whatever the store says.
+/// A store error.
 pub async fn charge(
     objects: &Objects,
     namespace: &str,
@@ -95,10 +96,10 @@ pub async fn charge(
     Ok(Ok((compares, ops)))
 }
 
-/// Counts anew what all quotas count, and says so in their status.
+/// Recounts the usage of every quota and updates its status.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn refresh(objects: &Objects) -> Result<(), ObjectError> {
     for Stored { object: mut quota, revision } in objects.list::<Quota>(Consistency::Linearizable).await? {
         let mut there = BTreeMap::new();
@@ -113,7 +114,7 @@ pub async fn refresh(objects: &Objects) -> Result<(), ObjectError> {
         let status = Some(QuotaStatus { objects: there, ..quota.status.clone().unwrap_or_default() });
         if quota.status != status {
             quota.status = status;
-            // A conflict means that it was written just now: the next round looks again.
+            // A conflict is left to the next round.
             objects.txn(Txn::replace(quota.key(), revision, objects.encode(&quota)?)).await?;
         }
     }

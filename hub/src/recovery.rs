@@ -1,13 +1,13 @@
-//! ④ The time after a restore: agents keep what they hold until the restored hub has caught up.
+//! ④ The grace period after a restore: agents keep their data until the restored hub has caught up.
 //!
-//! A snapshot is older than what agents do: a dataset made since is unknown, another is at an earlier version. What
-//! an agent holds must not go for that. So, while `/system/recovery` is in the store, agents of an earlier history are
-//! welcomed with the word that they keep their caches and mounts as they are and take nothing away; meanwhile sources
-//! are listed again, reports come in, and whoever made objects since the snapshot makes them again. It begins when the
-//! restored hub leads for the first time, and ends after the time that the restore was given, or when an administrator
-//! says so; then agents come back for what holds from then on, and drop what is not in it.
+//! A snapshot lags the agents: it lacks newer datasets and versions, and agents must not delete data because of that.
+//! While `/system/recovery` exists, the `Welcome` tells agents from an earlier epoch to leave their caches and mounts
+//! untouched. Meanwhile sources are rescanned, reports arrive, and users recreate objects made since the snapshot.
 //!
-//! Invariant: it never comes back by itself: only a restore begins it.
+//! The period starts when the restored hub first leads, and ends after the configured duration or at an administrator's
+//! request. Agents then resync and drop whatever is no longer assigned.
+//!
+//! Invariant: only a restore starts a recovery.
 
 use std::time::Duration;
 
@@ -20,23 +20,23 @@ use tokio::sync::watch;
 use crate::clock::SharedClock;
 use crate::objects::Objects;
 
-/// Where it is written that a hub recovers, as JSON of [`Recovery`].
+/// Store key of the recovery state, as JSON of [`Recovery`].
 pub const RECOVERY_KEY: &str = "/system/recovery";
-/// How often it is looked whether it is over.
+/// Poll interval for the end of the recovery.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A recovery that is not over.
+/// A recovery in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recovery {
-    /// How long it takes.
+    /// Length of the grace period.
     pub settle_seconds: u64,
     /// When it ends; not known before the restored hub has led.
     #[serde(default)]
     pub until: Option<Timestamp>,
 }
 
-/// What is to be done about a recovery.
+/// The next step of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
     Begin(Recovery),
@@ -50,17 +50,17 @@ fn step(recovery: &Recovery, now: Timestamp) -> Step {
         Some(_) => Step::Wait,
         None => {
             let settle = i64::try_from(recovery.settle_seconds).unwrap_or(i64::MAX);
-            // Beyond the calendar: until somebody ends it.
+            // On overflow, the recovery lasts until it is ended manually.
             let until = now.checked_add(SignedDuration::from_secs(settle)).unwrap_or(Timestamp::MAX);
             Step::Begin(Recovery { until: Some(until), ..recovery.clone() })
         }
     }
 }
 
-/// The recovery that is under way, and the revision it is written at.
+/// The recovery in progress, and its revision.
 ///
 /// # Errors
-/// If the store does not answer or holds something else.
+/// If the store is unavailable or the record is corrupt.
 pub async fn under_way(objects: &Objects) -> Result<Option<(Recovery, fluvial_model::store::Revision)>, StoreError> {
     let Some(stored) = objects.store.get(RECOVERY_KEY, Consistency::Linearizable).await? else { return Ok(None) };
     let recovery = serde_json::from_slice(&stored.value)
@@ -68,10 +68,10 @@ pub async fn under_way(objects: &Objects) -> Result<Option<(Recovery, fluvial_mo
     Ok(Some((recovery, stored.mod_revision)))
 }
 
-/// Ends the recovery, if there is one; whether there was.
+/// Ends the recovery. Returns whether one was in progress.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn end(objects: &Objects) -> Result<bool, StoreError> {
     while let Some((_, revision)) = under_way(objects).await? {
         if let TxnOutcome::Committed { .. } = objects.store.txn(Txn::delete(RECOVERY_KEY, revision)).await? {
@@ -81,13 +81,13 @@ pub async fn end(objects: &Objects) -> Result<bool, StoreError> {
     Ok(false)
 }
 
-/// Whether this hub recovers, for its sessions: true until it is known that it does not.
+/// The "recovering" flag for sessions. True until the store shows otherwise.
 #[must_use]
 pub fn channel() -> (watch::Sender<bool>, watch::Receiver<bool>) {
     watch::channel(true)
 }
 
-/// Follows a recovery to its end, and lets it begin and end if this hub leads.
+/// Polls until the recovery ends. On the leader, also starts and ends the grace period.
 pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sender<bool>) {
     loop {
         match once(&objects, &clock).await {
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_begins_when_a_hub_leads_and_lasts_as_long_as_was_said() {
+    fn recovery_starts_on_leadership_and_lasts_the_configured_time() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();
         let restored = Recovery { settle_seconds: 60, until: None };
         let begun = Recovery { until: Some(at(60)), ..restored.clone() };

@@ -1,13 +1,12 @@
-//! ① Who may do what, in force on this hub: roles, bindings, users, tokens and identity providers as this replica of the
-//! store has them.
+//! ① This replica's authorization cache: roles, bindings, users, tokens and identity providers.
 //!
-//! A request asks what is here and no other hub, so that rights cost no round; what is written is in force on every hub as
-//! soon as it has applied it.
+//! Requests consult only this cache, so authorization costs no round trip. A change takes effect on each hub as soon as
+//! that hub applies it.
 //!
-//! Invariants: before the store was read once, nobody has rights; what cannot be read gives nothing; who waits on
-//! [`Rights::changed`] hears of every change.
+//! Invariants: nothing is granted before the first sync; undecodable objects grant nothing; [`Rights::changed`] signals
+//! every change.
 //!
-//! Deliberately absent: the decisions (`model::access`), and certificates, which the TLS layer judges.
+//! Deliberately absent: the decisions (`model::access`) and certificates, which the TLS layer verifies.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -25,12 +24,12 @@ use tokio::sync::watch;
 
 use crate::objects::follow;
 
-/// The start of the keys of User and UserToken, and of no other kind.
+/// The key prefix that matches exactly User and UserToken.
 const USERS: &str = "/registry/fluvial.io/user";
-/// Pause after the store did not answer.
+/// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Why a bearer token opens nothing.
+/// Why a bearer token was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum TokenProblem {
     #[error("the bearer token is none of this hub's")]
@@ -51,7 +50,7 @@ struct Known {
 }
 
 impl Known {
-    /// Takes in what is stored at `key` now.
+    /// Applies the current value of `key`.
     fn follow(&mut self, key: &str, value: Option<&[u8]>) {
         rbac::follow(&mut self.policy, key, value);
         if let Some(name) = key.strip_prefix(&User::INFO.prefix()) {
@@ -73,7 +72,7 @@ impl Known {
     }
 }
 
-/// What is in force; clones share it.
+/// The authorization cache, shared between clones.
 #[derive(Debug, Clone)]
 pub struct Rights {
     known: Arc<RwLock<Known>>,
@@ -87,7 +86,7 @@ impl Default for Rights {
 }
 
 impl Rights {
-    /// What roles and bindings say. Hold it briefly: changes wait.
+    /// The RBAC policy. Hold the guard briefly: it blocks updates.
     pub fn policy(&self) -> impl std::ops::Deref<Target = Policy> + '_ {
         struct Guard<'a>(RwLockReadGuard<'a, Known>);
         impl std::ops::Deref for Guard<'_> {
@@ -99,10 +98,10 @@ impl Rights {
         Guard(self.known.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whose token this is, and until when.
+    /// Returns a token's identity and expiry.
     ///
     /// # Errors
-    /// If it is nobody's any more.
+    /// If the token is unknown or expired, or its user was deleted.
     pub fn authenticate(&self, token: &str, now: Timestamp) -> Result<(Identity, Timestamp), TokenProblem> {
         let secret: UserSecret = token.parse().map_err(|_| TokenProblem::Unknown)?;
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
@@ -123,26 +122,26 @@ impl Rights {
         found.filter(|_| of_issuer.next().is_none())
     }
 
-    /// Whether there still is the identity provider with this uid.
+    /// Whether the identity provider with this uid still exists.
     #[must_use]
     pub fn has_provider(&self, uid: &str) -> bool {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.providers.values().any(|provider| provider.metadata.uid == uid)
     }
 
-    /// Changes whenever anything here does; 0 until the store was read for the first time.
+    /// A counter incremented on every change; 0 until the first sync.
     #[must_use]
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
-    /// Whether the store was read.
+    /// Whether the first sync has completed.
     #[must_use]
     pub fn are_known(&self) -> bool {
         *self.changed.borrow() > 0
     }
 
-    /// Follows the store for ever.
+    /// Watches the store forever.
     pub async fn run(self, store: Arc<dyn Store>) {
         loop {
             if let Err(error) = self.follow(&*store).await {
@@ -197,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_opens_what_its_user_has_now_until_either_is_gone() {
+    fn token_has_its_users_current_groups_until_either_is_gone() {
         let rights = Rights::default();
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         let secret = UserSecret::mint(&[7; USER_SECRET_BYTES]);

@@ -1,11 +1,11 @@
-//! Sets up a hub, starts it and stops it: the only place where its parts are wired together.
+//! Sets up, starts and stops a hub. All its components are wired together here.
 //!
-//! [`init`] makes the first hub of a fleet, [`join`] another one; both only write a data directory ([`home`]).
-//! [`Hub::start`] runs what a data directory holds. [`members`] lets the leader take in hubs that joined and see off
-//! those that leave; [`restart`] starts a hub anew whose disk is well again; [`renewal`] keeps this hub's own certificate fresh.
+//! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory ([`home`]), which
+//! [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`] restarts a hub whose disk has
+//! recovered; [`renewal`] renews the hub's certificate.
 //!
-//! Invariants: a data directory is one hub's for ever; several hubs may run in one process; whatever was started is
-//! ended by [`RunningHub::shutdown`], in the order in which one needs the other.
+//! Invariants: a data directory belongs to one hub forever; several hubs may run in one process;
+//! [`RunningHub::shutdown`] stops everything in dependency order.
 
 mod contact;
 pub mod home;
@@ -85,9 +85,9 @@ use crate::snapshot::save::Saver;
 use crate::views::{self, MetricSources, ViewsState};
 use home::Home;
 
-/// How long requests may go on after the hub was told to stop.
+/// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long another hub may take to lead in place of one that ends: an election that is lost and one that is won.
+/// Timeout for leadership transfer at shutdown: one failed and one successful election.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
 /// Why a hub was not set up, joined or started.
@@ -146,36 +146,36 @@ pub enum RunError {
     Kubeconfig(#[source] serde_yaml_ng::Error),
 }
 
-/// What a hub is started with; the rest is in its data directory.
+/// Runtime configuration; the rest is in the data directory.
 pub struct HubConfig {
     pub data_dir: PathBuf,
-    /// Already listening, in place of the address in the data directory.
+    /// A bound listener that overrides the address in the data directory.
     pub listener: Option<Listener>,
     pub timings: Timings,
-    /// In place of the machine's clock.
+    /// Overrides the system clock.
     pub clock: Option<SharedClock>,
-    /// Whether this hub plans when it leads. A fleet needs hubs that do; tests of what lies beside the planner do not.
+    /// Whether this hub runs the planner when it leads. Disabled only in tests of other components.
     pub plans: bool,
-    /// When the log is cut, and how much of it is kept.
+    /// Log compaction settings.
     pub log: LogLimits,
-    /// How long a certificate that it makes is good for, its own among them; each is renewed at half its life.
+    /// Lifetime of issued certificates, including the hub's own. Each is renewed at half its lifetime.
     pub certificate_lifetime: Duration,
     /// How long after its expiry the certificate of an agent or a node is still renewed.
     pub certificate_grace_period: Duration,
-    /// In place of what the data directory says of etcd.
+    /// Overrides the etcd settings in the data directory.
     pub etcd: Option<EtcdOptions>,
-    /// The password of the user there, in place of the one in its file.
+    /// Overrides the etcd password file.
     pub etcd_password: Option<SecretString>,
 }
 
-/// When a hub makes a snapshot of its catalog, so that the log can be cut.
+/// Thresholds for snapshotting the catalog and compacting the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
     /// Log entries after which a snapshot is due; a large catalog waits longer.
     pub snapshot_after: u64,
-    /// Log entries that are kept behind the snapshot, for hubs that were away shortly.
+    /// Log entries kept before the snapshot, for followers that were briefly offline.
     pub keep: u64,
-    /// Revisions of history that are kept for who watches.
+    /// Revisions of history kept for watchers.
     pub history: u64,
 }
 
@@ -203,16 +203,16 @@ impl HubConfig {
     }
 }
 
-/// How long a port may stay taken by a process that is ending: the kernel frees gigabytes in a second or two.
+/// How long to wait for an exiting process to release the port: the kernel needs a second or two to free gigabytes.
 const PORT_WITHIN: Duration = Duration::from_secs(10);
-/// How often it is tried.
+/// Interval between bind attempts.
 const PORT_EVERY: Duration = Duration::from_millis(50);
 
 /// Starts hubs.
 #[derive(Debug)]
 pub struct Hub;
 
-/// A hub that runs; shut it down, or what it was doing is cut off.
+/// A running hub. Dropping it without a shutdown aborts its work.
 pub struct RunningHub {
     record: HubRecord,
     store: HubStore,
@@ -227,11 +227,11 @@ pub struct RunningHub {
 }
 
 impl Hub {
-    /// Runs the hub whose data directory this is. It serves from the moment this returns; a hub that has just joined
-    /// answers as soon as the leader has taken it in: see [`RunningHub::ready`].
+    /// Starts the hub in a data directory. It serves once this returns; a newly joined hub answers once the leader has
+    /// added it: see [`RunningHub::ready`].
     ///
     /// # Errors
-    /// A data directory that is not a hub's, and what disk and network say.
+    /// An invalid data directory, or a disk or network error.
     pub fn start(config: HubConfig) -> BoxFuture<'static, Result<RunningHub, RunError>> {
         async move {
             let clock = config.clock.unwrap_or_else(|| Arc::new(SystemClock));
@@ -391,7 +391,7 @@ impl Tasks {
     }
 }
 
-/// Listens. A hub that was killed a moment ago may not have let go of its port yet.
+/// Binds the port, retrying while a just-killed hub may still hold it.
 async fn listen(address: SocketAddr) -> Result<TcpListener, RunError> {
     let deadline = tokio::time::Instant::now() + PORT_WITHIN;
     loop {
@@ -422,7 +422,7 @@ impl RunningHub {
         self.server.address()
     }
 
-    /// What its data directory says of it.
+    /// The hub's identity from its data directory.
     #[must_use]
     pub fn record(&self) -> &HubRecord {
         &self.record
@@ -440,7 +440,7 @@ impl RunningHub {
         &self.store
     }
 
-    /// Whom it has heard from.
+    /// When each cluster was last seen.
     #[must_use]
     pub fn liveness(&self) -> &Arc<Liveness> {
         &self.liveness
@@ -452,14 +452,14 @@ impl RunningHub {
         self.store.members().into_iter().filter(|member| member.role == fluvial_raft::Role::Voter).count()
     }
 
-    /// Who leads.
+    /// Subscribes to leadership changes.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.store.leadership()
     }
 
-    /// Waits until this hub answers linearizable reads, knows who may do what, and the fleet is set up; false if that takes
-    /// longer than `limit`.
+    /// Waits until the hub serves linearizable reads, has synced its access rules, and the fleet is initialized.
+    /// Returns false after `limit`.
     pub fn ready(&self, limit: Duration) -> BoxFuture<'_, bool> {
         async move {
             const LOOK_EVERY: Duration = Duration::from_millis(20);

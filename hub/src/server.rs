@@ -1,11 +1,10 @@
-//! The hub's one port: gRPC for agents and hubs, REST for users, on the same TLS listener ([`fluvial_certs::listen`]).
+//! The hub's single port: gRPC for agents and hubs and REST for users, on one TLS listener ([`fluvial_certs::listen`]).
 //!
-//! Request by request, the deny list and the table of who may call what ([`access`]) stand before the services
-//! ([`front`]).
+//! The request handler ([`front`]) checks every request against the deny list and the access table ([`access`]).
 //!
-//! Invariants: a request without a rule is denied; one with a certificate that was revoked hears nothing but that.
+//! Invariants: a request without a rule is denied; a revoked certificate gets only a revocation error.
 //!
-//! Deliberately absent: what the services do.
+//! Deliberately absent: the services' logic.
 
 pub mod access;
 mod expired;
@@ -24,10 +23,10 @@ use crate::clock::SharedClock;
 use crate::metrics::RequestMetrics;
 use crate::rights::Rights;
 
-/// The most connections at a time: 10,000 agents with one each, and a fifth more for users and hubs.
+/// Connection limit: one each for 10,000 agents, plus 20% for users and hubs.
 const MAX_CONNECTIONS: usize = 12_000;
 
-/// The two families of services behind the port.
+/// The gRPC and REST routers.
 #[derive(Debug, Clone)]
 pub struct Services {
     pub grpc: axum::Router,

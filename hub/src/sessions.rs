@@ -1,15 +1,15 @@
-//! ④⑦ Sessions: what one agent is told, and what it says.
+//! ④⑦ Agent sessions: sending assignments and receiving reports.
 //!
-//! A session is one stream of an agent: it says what it knows ([`claim`]), is told what it lacks and then every change
-//! ([`feed`], with the secrets that [`secrets`] follows), learns what its transfers may take of the links ([`rates`]), and
-//! reports ([`reports`]). [`drive`] holds these together;
-//! [`registry`] knows the sessions of this hub, so that an agent can be asked; [`hubs`] lets other hubs ask too.
+//! A session is one agent's stream. The agent identifies itself ([`claim`]), receives missing and changed assignments
+//! ([`feed`], with Secrets watched by [`secrets`]) and its rate allocations ([`rates`]), and sends reports
+//! ([`reports`]). [`drive`] is the event loop; [`registry`] routes requests to this hub's sessions; [`hubs`] lets other
+//! hubs send them too.
 //!
-//! Invariants: whose session it is, is what the certificate says; one installation of an agent at a time speaks for a
-//! cluster; what waits to be sent is a set of ids, so that a slow agent costs no memory and gets the latest; a report
-//! is acknowledged only when it is stored, or when nobody needs it any more.
+//! Invariants: the certificate determines the cluster; only one agent instance per cluster is active; the send queue
+//! holds ids, so a slow agent costs no extra memory and gets the latest state; a report is acknowledged only once
+//! stored or obsolete.
 //!
-//! Deliberately absent: deciding what a cluster should do (the planner), and judging its silence (`model::liveness`).
+//! Deliberately absent: planning (the planner) and liveness decisions (`model::liveness`).
 
 mod claim;
 mod drive;
@@ -53,19 +53,19 @@ use crate::offers::Offers;
 use crate::peers::Peers;
 use crate::server::Peer;
 
-/// Where the number of the store's history is kept, as decimal text. A store that is restored gets another.
+/// Store key of the epoch, as decimal text. A restore changes it.
 pub const EPOCH_KEY: &str = "/system/epoch";
-/// Messages that are ready for one agent; the rest waits as ids. An assignment may be a megabyte long, and a member that
-/// does not read holds all of them.
+/// Messages buffered per agent; the rest are queued as ids. An assignment can be a megabyte, and an agent that does not
+/// read keeps the buffer full.
 const OUTBOUND: usize = 4;
-/// The most blocks that are asked for at a time.
+/// Maximum block hashes per request.
 const MAX_NAMES: usize = 1000;
 /// The next block of a push must come within this time.
 const NEXT_BLOCK: Duration = Duration::from_secs(30);
 
-/// What an agent is sent. A channel has room for 32 from the start: boxes keep that small.
+/// A message to an agent, boxed because a channel preallocates 32 slots.
 type Outgoing = Box<Result<v1::HubMessage, Status>>;
-/// The stream of it.
+/// The stream of messages to an agent.
 type Messages = tokio_stream::adapters::Map<ReceiverStream<Outgoing>, fn(Outgoing) -> Result<v1::HubMessage, Status>>;
 
 #[allow(clippy::boxed_local, reason = "it is in a box because it was in a channel")]
@@ -84,7 +84,7 @@ pub struct SessionContext {
     pub blocks: Blocks,
     pub peers: Arc<Peers>,
     pub issuer: Issuer,
-    /// Whose certificates are not accepted; agents are told.
+    /// The certificate deny list, also sent to agents.
     pub denied: Arc<DenyList>,
     /// Changes whenever `denied` does.
     pub denied_changed: watch::Receiver<u64>,
@@ -106,13 +106,13 @@ impl Sessions {
         Self { context, tasks: TaskTracker::new(), ending: CancellationToken::new() }
     }
 
-    /// The objects, to be changed by the agent that calls.
+    /// A store handle that audits writes as the calling agent's.
     fn recorded<T>(&self, request: &Request<T>, verb: &str) -> Objects {
         let act = Act::of_fleet(verb, "offers", "");
         self.context.objects.recorded(&origin(request), act, 200, &self.context.issuer.clock)
     }
 
-    /// What a cluster offers, to be written to `objects`.
+    /// The cluster's registrations, written through `objects`.
     fn offers<'a>(&'a self, objects: &'a Objects, cluster: &'a str) -> Offers<'a> {
         Offers { objects, clock: &self.context.issuer.clock, cluster }
     }
@@ -134,10 +134,10 @@ impl Sessions {
     }
 }
 
-/// The number of the store's history.
+/// Reads the store's epoch.
 ///
 /// # Errors
-/// If the store does not answer, or was never set up.
+/// If the store is unavailable or not bootstrapped.
 pub async fn epoch(objects: &Objects) -> Result<u64, StoreError> {
     let found = objects.store.get(EPOCH_KEY, Consistency::Linearizable).await?;
     let text = found.ok_or_else(|| StoreError::unavailable("the store is not set up yet"))?;
@@ -173,12 +173,12 @@ fn object_status(error: &ObjectError) -> Status {
     Status::unavailable("the store did not answer: try again")
 }
 
-/// An offer as the agent has written it.
+/// Decodes an agent's registration.
 fn offered<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<T, Status> {
     serde_json::from_slice(json).map_err(|error| Status::invalid_argument(format!("the offer is no {what}: {error}")))
 }
 
-/// The same refusal as users of the API hear, for an agent.
+/// Converts an API error into a gRPC status.
 fn api_status(error: &ApiError) -> Status {
     let message = error.to_string();
     match error.code().as_u16() {

@@ -1,13 +1,13 @@
-//! Snapshots of a whole hub in one file, and a new hub from such a file.
+//! Saves a whole hub to one file, and restores a new hub from it.
 //!
-//! Reading order: [`mod@format`] says what the file looks like and seals it; [`key`] turns a password into a key; [`save`]
-//! fills it from a hub that runs; [`restore()`] makes a data directory from it. What a restored hub does until it has
-//! caught up is in [`crate::recovery`].
+//! Reading order: [`mod@format`] defines and encrypts the file; [`key`] derives the key from a password; [`save`]
+//! writes it from a running hub; [`restore()`] builds a data directory from it. The grace period after a restore is in
+//! [`crate::recovery`].
 //!
-//! Invariants: a snapshot is the store at one revision; nothing in it but its [`format::Header`] can be read without the
-//! password; a file that is not whole is never restored from.
+//! Invariants: a snapshot is the store at one revision; only metadata such as its [`format::Header`] is readable
+//! without the password; an incomplete file is never restored.
 //!
-//! Deliberately absent: when snapshots are taken, and where they are kept.
+//! Deliberately absent: scheduling and storage of snapshots.
 
 pub mod format;
 pub mod key;
@@ -71,7 +71,7 @@ impl SnapshotError {
         Self::Damaged { what: what.into() }
     }
 
-    /// An error of a reader of ours, which may carry one of these.
+    /// Converts an I/O error, unwrapping a `SnapshotError` that our readers put inside it.
     fn from_io(error: io::Error, read: impl FnOnce(io::Error) -> Self) -> Self {
         if error.kind() == io::ErrorKind::UnexpectedEof {
             return Self::Truncated;

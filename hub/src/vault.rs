@@ -1,12 +1,11 @@
-//! ② Encrypts Secrets before they reach the store, so that neither log, catalog nor snapshot holds one in the clear.
+//! ② Encrypts Secrets before they reach the store, so that no log, catalog or snapshot holds plaintext.
 //!
-//! Each stored value is `{"fluvial.io/encrypted":base64(nonce ‖ ciphertext),"key":ID}`, written so and not otherwise, under
-//! XChaCha20-Poly1305, bound to the key it is stored at and to the data key's id, so that a value that was moved to another key
-//! or altered in any way does not open. The data key is shared by the hubs and
-//! lives in their data directories; while one replaces another ([`crate::keys`]), both open, and the one in use seals.
-//! Values from before keys had ids are opened with whichever key fits.
+//! A stored value is exactly `{"fluvial.io/encrypted":base64(nonce ‖ ciphertext),"key":ID}`. XChaCha20-Poly1305 binds
+//! it to its store key and the data key's id, so a moved or altered value fails to decrypt. All hubs share the data
+//! key, in their data directories. During a rotation ([`crate::keys`]) both keys decrypt and the active one encrypts.
+//! Legacy values without a key id are tried with every key.
 //!
-//! Deliberately absent: where keys are kept, and when they are replaced.
+//! Deliberately absent: key storage and rotation.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -21,25 +20,25 @@ use zeroize::Zeroizing;
 const FIELD: &str = "fluvial.io/encrypted";
 const KEY_FIELD: &str = "key";
 const NONCE_BYTES: usize = 24;
-/// What a key's id is derived in (BLAKE3's key derivation).
+/// The BLAKE3 key derivation context for key ids.
 const ID_CONTEXT: &str = "fluvial.io 2026-11-25 id of a data key";
 /// Digits of an id: enough to tell a handful of keys apart.
 const ID_DIGITS: usize = 16;
 
-/// The bytes of a data key.
+/// Length of a data key in bytes.
 pub const KEY_BYTES: usize = 32;
 
 /// A data key.
 pub type DataKey = Zeroizing<[u8; KEY_BYTES]>;
 
-/// What a data key is called: says nothing of its 256 random bits.
+/// A data key's id, which reveals nothing about its 256 random bits.
 #[must_use]
 pub fn key_id(key: &DataKey) -> String {
     let derived = blake3::Hash::from(blake3::derive_key(ID_CONTEXT, key.as_slice()));
     derived.to_hex()[..ID_DIGITS].to_owned()
 }
 
-/// Why a stored Secret cannot be opened. Says nothing of its content.
+/// Why a Secret cannot be encrypted or decrypted. Never includes its content.
 #[derive(Debug, Error)]
 pub enum VaultError {
     #[error("the secret stored at {key} is not in the expected form")]
@@ -55,12 +54,12 @@ struct Lock {
     cipher: XChaCha20Poly1305,
 }
 
-/// What is authenticated beside a value: where it is stored and, of values that name it, the id of its data key.
+/// A value's associated data: its store key and, if present, the data key's id.
 fn beside(key: &str, id: Option<&str>) -> Vec<u8> {
     id.map_or_else(|| key.to_owned(), |id| format!("{key}\0{id}")).into_bytes()
 }
 
-/// How a value is written.
+/// The canonical encoding of an encrypted value.
 fn written(sealed: &[u8], id: Option<&str>) -> String {
     let text = STANDARD.encode(sealed);
     match id {
@@ -76,9 +75,9 @@ impl Lock {
     }
 }
 
-/// Opens and closes Secrets.
+/// Encrypts and decrypts Secrets.
 pub struct Vault {
-    /// The one that seals first.
+    /// The ciphers; the first one encrypts.
     locks: RwLock<Arc<Vec<Lock>>>,
 }
 
@@ -94,7 +93,7 @@ impl Vault {
         Self { locks: RwLock::new(Arc::new(vec![Lock::new(key)])) }
     }
 
-    /// From now on `sealing` seals, and it and `others` open.
+    /// Replaces the keys: `sealing` encrypts and decrypts, `others` only decrypt.
     pub fn replace<'a>(&self, sealing: &'a DataKey, others: impl IntoIterator<Item = &'a DataKey>) {
         let locks = std::iter::once(sealing).chain(others).map(Lock::new).collect();
         *self.locks.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(locks);
@@ -104,7 +103,7 @@ impl Vault {
         self.locks.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What is stored at `key` in place of `plain`.
+    /// Encrypts `plain` for storage at `key`.
     ///
     /// # Errors
     /// If the value is too large for the cipher.
@@ -120,10 +119,10 @@ impl Vault {
         Ok(written(&sealed, Some(id)).into_bytes())
     }
 
-    /// What `seal` was given for this key.
+    /// Decrypts the value stored at `key`.
     ///
     /// # Errors
-    /// If the stored bytes were not made by `seal` for this key, with a data key that is here.
+    /// Unless `seal` produced it for this key with one of the vault's data keys.
     pub fn open(&self, key: &str, stored: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError> {
         let malformed = || VaultError::Malformed { key: key.to_owned() };
         let value: Value = serde_json::from_slice(stored).map_err(|_| malformed())?;
@@ -144,7 +143,7 @@ impl Vault {
         opened.ok_or_else(|| VaultError::WrongKey { key: key.to_owned() })
     }
 
-    /// The stored value sealed with the key in use; nothing if it is so already.
+    /// Re-encrypts a value with the active key; `None` if it already uses that key.
     ///
     /// # Errors
     /// As [`Vault::open`] and [`Vault::seal`].
@@ -164,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_opens_only_with_its_key_at_its_place() {
+    fn secret_decrypts_only_with_its_data_key_and_store_key() {
         let vault = Vault::new(&Zeroizing::new([7; KEY_BYTES]));
         let stored = vault.seal("/registry/core/secrets/default/a", b"hunter2").unwrap();
         assert!(!String::from_utf8_lossy(&stored).contains("hunter2"));
@@ -176,11 +175,11 @@ mod tests {
     }
 
     #[test]
-    fn while_keys_are_exchanged_both_open_and_the_next_one_seals() {
+    fn during_rotation_both_keys_decrypt_and_the_new_one_encrypts() {
         let (former, next) = (Zeroizing::new([7; KEY_BYTES]), Zeroizing::new([8; KEY_BYTES]));
         let (vault, key) = (Vault::new(&former), "/registry/core/secrets/default/a");
         let before = vault.seal(key, b"hunter2").unwrap();
-        // As before keys had ids.
+        // A legacy value without a key id.
         let nonce = [9; NONCE_BYTES];
         let payload = Payload { msg: b"hunter2", aad: key.as_bytes() };
         let text = Lock::new(&former).cipher.encrypt(&nonce.into(), payload).unwrap();
@@ -197,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_opens_only_as_it_was_written() {
+    fn non_canonical_value_is_rejected() {
         let (vault, key) = (Vault::new(&Zeroizing::new([7; KEY_BYTES])), "/registry/core/secrets/default/a");
         let stored = String::from_utf8(vault.seal(key, b"hunter2").unwrap()).unwrap();
         let mut nameless: Value = serde_json::from_str(&stored).unwrap();

@@ -63,10 +63,10 @@ use crate::snapshot::save::Saver;
 
 /// Trees that are read at a time: each holds a thread of the blocking pool (512), and disks gain nothing from more.
 const MAX_TREES: usize = 16;
-/// How long a reader waits for its turn.
+/// How long a tree read waits for a permit.
 const TREE_TURN: Duration = Duration::from_secs(10);
 
-/// What these calls work with.
+/// State shared by these handlers.
 #[derive(Clone)]
 pub struct ViewsState {
     pub objects: Objects,
@@ -107,13 +107,13 @@ impl ViewsState {
     }
 }
 
-/// These calls, and whatever else `rest` answers.
+/// The router for these endpoints, with `rest` as its fallback.
 pub fn router(state: ViewsState, rest: Router) -> Router {
     let routed = routes().into_iter().fold(Router::new(), |router, (path, handler)| router.route(path, handler));
     routed.route_layer(axum::middleware::from_fn(rights::check)).with_state(state).fallback_service(rest)
 }
 
-/// Every route, so that none is without a test of who may call it.
+/// Lists every route, so that tests can check the authorization of each.
 pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
     vec![
         ("/metrics", get(metrics::scrape)),

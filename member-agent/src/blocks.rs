@@ -1,8 +1,8 @@
-//! ⑤ Manifest blocks between this agent and the hub: pushed before the report that names their root, pulled before a
-//! version is cached or checked.
+//! ⑤ Transfers manifest blocks between this agent and the hub: pushed before the report that names their root, pulled
+//! before a version is cached or checked.
 //!
-//! A block that the hub has is pushed no second time, nor anything below it: the hub is asked, for it drops what no version
-//! needs any more. Blocks that arrive are checked against their name.
+//! Subtrees that the hub already has are skipped. The hub is asked each time, because it garbage-collects unreferenced
+//! blocks. Received blocks are verified against their hash.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 
 /// Blocks of one call: 64 × 256 KiB = 16 MiB at most.
 pub(crate) const BLOCKS_PER_CALL: usize = 64;
-/// Blocks that are asked for in one call: as many as a hub takes.
+/// Block hashes per query: the hub's limit.
 const NAMES_PER_CALL: usize = 1000;
 /// How long one call may take: 16 MiB over a slow line.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ pub enum Error {
     Ending { op: &'static str },
 }
 
-/// Who asks the hub through this agent hears what it said.
+/// Passes the hub's status through to callers that this agent proxies for.
 impl From<Error> for tonic::Status {
     fn from(error: Error) -> Self {
         match error {
@@ -58,10 +58,10 @@ impl From<Error> for tonic::Status {
     }
 }
 
-/// Calls the hub of the moment.
+/// Client for the current hub.
 pub type Client = AgentServiceClient<Channel>;
 
-/// The connection to the hub of the moment.
+/// The connection to the current hub.
 #[derive(Debug, Clone)]
 pub struct HubLink(watch::Receiver<Option<Channel>>);
 
@@ -112,7 +112,7 @@ fn children(hash: BlockHash, bytes: &[u8]) -> Result<Vec<BlockHash>, Error> {
 pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
     const OP: &str = "push blocks";
     let mut lacking = missing(link, blocks, root).await?;
-    // Found from the root on, sent from below: what was sent when the connection broke is mostly whole.
+    // Discovered top-down, sent bottom-up, so an interrupted push leaves mostly complete subtrees.
     lacking.reverse();
     for batch in lacking.chunks(BLOCKS_PER_CALL) {
         let mut client = link.client(OP).await?;
@@ -134,7 +134,7 @@ fn held(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, Error>
     store.get(&hash).map_err(Error::Store)?.ok_or(Error::Missing { root, block: hash })
 }
 
-/// What the hub does not have of a version: it is asked from the root on, and not below what it has whole.
+/// Returns the version's blocks that the hub lacks. Queries top-down and skips complete subtrees.
 async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<BlockHash>, Error> {
     const OP: &str = "ask for missing blocks";
     let mut lacking = Vec::new();
@@ -181,7 +181,7 @@ pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
     Ok(())
 }
 
-/// A block from here or, if it is not here, from the hub; then it is kept here too.
+/// Returns a block from the local store, or fetches it from the hub and stores it.
 ///
 /// # Errors
 /// As [`pull`].

@@ -1,7 +1,6 @@
-//! One connection to one hub: TCP, TLS by a configuration of ours, HTTP/2.
+//! A connection to one hub: TCP, TLS with our own configuration, HTTP/2.
 //!
-//! A channel made here dials again by itself when the connection breaks; its owner replaces it as a whole when
-//! credentials or hub change.
+//! The channel reconnects automatically. Its owner replaces it when the credentials or the hub change.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 
 /// How long TCP and TLS may take together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// HTTP/2 windows: an agent receives little; what it has not read must not fill its memory.
+/// HTTP/2 window size. Agents receive little data, and a small window bounds buffering.
 const WINDOW_BYTES: u32 = 256 * 1024;
 
 /// Why a hub cannot be connected to.
@@ -31,7 +30,7 @@ pub enum Error {
     },
 }
 
-/// HOST:PORT of an address as people write it, with or without `https://` and a slash at the end.
+/// Extracts HOST:PORT from an address with an optional `https://` prefix and trailing slash.
 ///
 /// # Errors
 /// [`Error::Address`].
@@ -68,7 +67,7 @@ pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, E
             }
         }
     };
-    // The scheme says that tonic adds no TLS of its own: the connector does it.
+    // The `http` scheme stops tonic from adding TLS; the connector handles it.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|source| Error::Connect { address: address.to_owned(), source })?
         .initial_stream_window_size(WINDOW_BYTES)
@@ -84,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_host_and_port_however_it_is_written() {
+    fn address_is_normalized_to_host_and_port() {
         for text in ["https://hub.example:7443/", "hub.example:7443", "https://hub.example:7443"] {
             assert_eq!(address(text).unwrap(), "hub.example:7443", "{text}");
         }

@@ -1,7 +1,7 @@
-//! ⑥ Control groups for what the agent starts and what outlives it, in either version (`cgroups(7)`).
+//! ⑥ Cgroups (v1 or v2, see `cgroups(7)`) for child processes that outlive the agent.
 //!
-//! Whoever ends a container kills what is in the container's groups: readers of a mount keep it because its process is in another one.
-//! A group may also keep what is in it to a share of the machine.
+//! Stopping a container kills everything in its cgroups, so mount processes move to a separate cgroup to keep serving
+//! readers. A cgroup can also limit their CPU and memory.
 
 use std::fs;
 use std::io;
@@ -9,21 +9,21 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// Without these a group of the first version's `cpuset` takes no processes: they are the parent's.
+/// A v1 `cpuset` cgroup accepts no processes until these are set. They are copied from the parent.
 const NEEDED: [&str; 2] = ["cpuset.cpus", "cpuset.mems"];
-/// Microseconds in which a group may use its share of the processors.
+/// CPU quota period, in microseconds.
 const PERIOD: u64 = 100_000;
 
-/// The most that the processes of a group use together.
+/// Resource limits shared by all processes of a cgroup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Thousandths of a processor.
+    /// CPU limit in millicores.
     pub cpu_millis: Option<u64>,
     pub memory_bytes: Option<u64>,
 }
 
 impl Limits {
-    /// The files that keep to them: of the second version, and of the first one with its hierarchy.
+    /// Returns the control files to write, as (v2 file, v1 file, value).
     fn files(self) -> Vec<(&'static str, &'static str, String)> {
         // The kernel takes no less than a millisecond.
         let quota = self.cpu_millis.map(|millis| (millis * PERIOD / 1000).max(1000));
@@ -37,7 +37,7 @@ impl Limits {
     }
 }
 
-/// The folders in which groups are made, below where a machine has them: one hierarchy, or one for each controller.
+/// Lists the hierarchies under the cgroup root: one for v2, one per controller for v1.
 fn hierarchies(groups: &Path) -> io::Result<Vec<PathBuf>> {
     if is_unified(groups) {
         return Ok(vec![groups.to_owned()]);
@@ -45,7 +45,7 @@ fn hierarchies(groups: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(groups)? {
         let hierarchy = entry?.path();
-        // Names of several controllers are links to one folder.
+        // Co-mounted controllers are symlinks to one directory.
         if hierarchy.is_dir() && !hierarchy.is_symlink() && hierarchy.join("cgroup.procs").exists() {
             found.push(hierarchy);
         }
@@ -57,17 +57,17 @@ fn is_unified(groups: &Path) -> bool {
     groups.join("cgroup.controllers").exists()
 }
 
-/// Moves a process with its threads into the group of this name, and keeps the group to its limits.
+/// Moves a process and its threads into the named cgroup and applies the limits.
 ///
 /// # Errors
-/// When the machine does not allow it.
+/// If the system does not permit it.
 pub fn join(groups: &Path, name: &str, process: u32, limits: Limits) -> io::Result<()> {
     let failed = |error: io::Error| {
         io::Error::new(error.kind(), format!("use control group {name} in {}: {error}", groups.display()))
     };
     let files = limits.files();
     if is_unified(groups) && !files.is_empty() {
-        // Unless somebody else has done it; if it cannot be, the limits are not there.
+        // The controllers may be enabled already. A real failure shows below as missing limit files.
         let _ = fs::write(groups.join("cgroup.subtree_control"), "+cpu +memory");
     }
     let hierarchies = hierarchies(groups).map_err(failed)?;
@@ -97,10 +97,10 @@ fn enter(group: &Path, hierarchy: &Path, process: u32) -> io::Result<()> {
     fs::write(group.join("cgroup.procs"), process.to_string())
 }
 
-/// Removes a group in which no process is any more.
+/// Removes an empty cgroup.
 pub fn remove(groups: &Path, name: &str) {
     for hierarchy in hierarchies(groups).unwrap_or_default() {
-        // What is not there need not go, and one that is in use goes with the machine.
+        // Best effort: the cgroup may not exist, and a busy one disappears at reboot.
         let _ = fs::remove_dir(hierarchy.join(name));
     }
 }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_written_as_each_version_has_them() {
+    fn limits_map_to_cgroup_v1_and_v2_files() {
         let limits = Limits { cpu_millis: Some(1500), memory_bytes: Some(1 << 20) };
         let files = limits.files();
         let value = |name: &str| files.iter().find(|file| file.0 == name || file.1 == name).map(|file| file.2.as_str());

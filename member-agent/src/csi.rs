@@ -1,12 +1,11 @@
-//! ⑥ The Container Storage Interface: a kubelet asks for datasets as volumes, and gets [`crate::volumes`].
+//! ⑥ The CSI driver: serves datasets to the kubelet as [`crate::volumes`].
 //!
-//! A volume's id is its dataset, `NAMESPACE/NAME`: all pods of a node that read it share one mount, and one page cache; those that
-//! write it share another one. The kubelet has it *staged* once, at a directory of its own, and *published* for each pod, which is a
-//! bind mount.
+//! A volume id is the dataset's `NAMESPACE/NAME`. All readers on a node share one mount and page cache; writers share a
+//! second mount. The kubelet *stages* a volume once and *publishes* it to each pod as a bind mount.
 //!
-//! Invariants: every call may be repeated; who asks for what is not there is told what to do about it. Deliberately absent:
-//! attaching, snapshots, expansion (a dataset is as large as it is), and remembering volumes that were created: whoever names a
-//! dataset of the cluster has one.
+//! Invariants: every call is idempotent; not-found errors say how to fix the problem. Deliberately absent: attaching,
+//! snapshots, expansion (a dataset's contents determine its size), and tracking of created volumes (any dataset of the
+//! cluster is a valid volume).
 
 mod controller;
 mod node;
@@ -34,23 +33,24 @@ use crate::volumes::Volumes;
 
 /// The name that PersistentVolumes, StorageClasses and the CSIDriver object know the driver by.
 pub const DRIVER: &str = "csi.fluvial.io";
-/// Where pods write, beside the driver's socket: kubelets leave that folder alone, and what is mounted there is seen by pods.
+/// Directory for writable mounts, next to the driver socket. The kubelet leaves it alone, and mounts in it are visible
+/// to pods.
 const WRITABLE: &str = "writable";
-/// The longest path to a socket.
+/// Maximum length of a Unix socket path.
 const MOST_SOCKET_BYTES: usize = 107;
 
-/// Where the driver is found.
+/// The driver's socket paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sockets {
-    /// Where it answers.
+    /// The CSI endpoint.
     endpoint: PathBuf,
-    /// Where the kubelet is told of it.
+    /// The kubelet plugin registration socket.
     registration: Option<PathBuf>,
 }
 
 impl Sockets {
-    /// The sockets of a driver that answers at `endpoint` and of which the kubelet with this folder is told. Without an
-    /// endpoint it answers where Kubernetes' drivers do; without either there is none.
+    /// Derives the socket paths. `endpoint` defaults to the standard plugin path under the `kubelet` directory. Returns
+    /// `None` if neither is given.
     #[must_use]
     pub fn new(endpoint: Option<PathBuf>, kubelet: Option<PathBuf>) -> Option<Self> {
         let usual = kubelet.as_ref().map(|folder| folder.join("plugins").join(DRIVER).join("csi.sock"));
@@ -59,7 +59,7 @@ impl Sockets {
     }
 }
 
-/// Why the driver cannot be found.
+/// A driver socket could not be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("listen at {socket}")]
 pub struct Error {
@@ -76,10 +76,10 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Makes the sockets. `node` is the node's name, as Kubernetes has it.
+    /// Binds the sockets. `node` is the Kubernetes node name.
     ///
     /// # Errors
-    /// When one cannot be made.
+    /// If a socket cannot be bound.
     pub fn open(sockets: &Sockets, node: &str, volumes: Volumes) -> Result<Self, Error> {
         let writable = sockets.endpoint.with_file_name(WRITABLE);
         let services = Server::builder()
@@ -87,7 +87,7 @@ impl Driver {
             .add_service(ControllerServer::new(controller::Controller { volumes: volumes.clone() }))
             .add_service(NodeServer::new(node::Node { name: node.to_owned(), volumes, writable }));
         let listener = listen(&sockets.endpoint)?;
-        // Last: a kubelet that hears of the driver calls it at once.
+        // Register last: the kubelet calls the driver as soon as it discovers it.
         let registration = sockets.registration.as_ref().map(|socket| Registration::open(socket, &sockets.endpoint));
         Ok(Self { listener, services, registration: registration.transpose()? })
     }
@@ -108,7 +108,7 @@ impl Driver {
     }
 }
 
-/// Listens at a path that an agent before this one may have left.
+/// Binds a socket, replacing any stale one from a previous agent.
 fn listen(socket: &Path) -> Result<UnixListener, Error> {
     let make = || {
         if socket.as_os_str().len() > MOST_SOCKET_BYTES {
@@ -123,14 +123,14 @@ fn listen(socket: &Path) -> Result<UnixListener, Error> {
             _ => {}
         }
         let listener = UnixListener::bind(socket)?;
-        // Who may write to it may mount.
+        // Write access to the socket grants the right to mount.
         std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
         Ok(listener)
     };
     make().map_err(|source| Error { socket: socket.display().to_string(), source })
 }
 
-/// What the driver says of itself.
+/// The CSI Identity service.
 struct About;
 
 #[tonic::async_trait]
@@ -157,7 +157,7 @@ impl Identity for About {
     }
 }
 
-/// A text that the caller must give.
+/// Rejects an empty required field.
 fn required<'a>(field: &str, value: &'a str) -> Result<&'a str, Status> {
     if value.is_empty() { Err(Status::invalid_argument(format!("{field} is missing"))) } else { Ok(value) }
 }
@@ -168,7 +168,7 @@ pub(crate) fn dataset(volume: &str) -> Option<(&str, &str)> {
     volume.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains('/'))
 }
 
-/// Refuses what a dataset cannot be used as.
+/// Rejects unsupported volume capabilities.
 fn check(capabilities: &[VolumeCapability]) -> Result<(), Status> {
     if capabilities.is_empty() {
         return Err(Status::invalid_argument("volume_capability is missing"));

@@ -1,7 +1,6 @@
-//! Whose certificates this agent does not accept any more: told by the hub, kept in `denied.json`.
+//! The agent's certificate deny list, received from the hub and persisted in `denied.json`.
 //!
-//! What is denied stays denied, also while no hub is reached and after a restart: a denial names a time, and a certificate
-//! that was issued later is welcome.
+//! Denials survive hub outages and restarts. Each has a cutoff time; certificates issued after it are accepted.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use fluvial_proto::v1;
 use jiff::Timestamp;
 use tokio::sync::watch;
 
-/// The list, shared by the listener, the dialler and who is told of changes. Clones are one list.
+/// The deny list, shared by the listener, the dialler and subscribers. Clones share state.
 #[derive(Debug, Clone)]
 pub struct Denials {
     file: Arc<PathBuf>,
@@ -33,10 +32,10 @@ pub enum Error {
 }
 
 impl Denials {
-    /// Reads what was denied before.
+    /// Loads the persisted deny list.
     ///
     /// # Errors
-    /// When the file is there and cannot be read: an agent that forgot whom not to trust must not listen.
+    /// If the file exists but is unreadable: an agent that lost its deny list must not accept connections.
     pub fn open(data_dir: &Path) -> Result<Self, Error> {
         let file = data_dir.join("denied.json");
         let list = DenyList::default();
@@ -46,7 +45,7 @@ impl Denials {
                 .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
             list.replace(fluvial_certs::Denied { identities, ..fluvial_certs::Denied::default() });
         }
-        // Not 0: what there is was read.
+        // Starts at 1, because 0 means not loaded yet.
         Ok(Self { file: Arc::new(file), list: Arc::new(list), changed: watch::Sender::new(1) })
     }
 
@@ -62,7 +61,7 @@ impl Denials {
         self.changed.subscribe()
     }
 
-    /// Everything that is denied, as it is told to others.
+    /// Returns the full list in wire format.
     #[must_use]
     pub fn told(&self) -> v1::Denied {
         let current = self.list.current();
@@ -73,7 +72,7 @@ impl Denials {
         v1::Denied { identities: current.identities.iter().map(identity).collect() }
     }
 
-    /// Adds what is told, in force at once and then on disk. Blocks for a write if it is news.
+    /// Adds denials, which take effect before they are persisted. Blocks on a disk write if the list changed.
     pub fn add(&self, denied: &v1::Denied) {
         let mut new = (*self.list.current()).clone();
         for v1::DeniedIdentity { identity, before_ns } in &denied.identities {
@@ -88,7 +87,7 @@ impl Denials {
         self.list.replace(new);
         self.changed.send_modify(|changes| *changes += 1);
         if let Err(error) = files::write_public(&self.file, &text) {
-            // In force until the agent ends; the hub tells it again.
+            // The denials still apply until exit, and the hub resends them.
             tracing::error!(error = &error as &dyn std::error::Error, "denied identities were not written down");
         }
     }
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_denied_stays_so_after_a_restart() {
+    fn denials_survive_restart() {
         let dir = tempfile::tempdir().unwrap();
         let denials = Denials::open(dir.path()).unwrap();
         let mut changed = denials.changed();

@@ -1,6 +1,6 @@
-//! Connections to other agents: to an address, and to nobody but the identity that is expected there.
+//! Outbound connections to other agents, verified against the expected peer identity.
 //!
-//! A channel connects when it is first used, and again, with the newest certificate, whenever the connection is lost.
+//! A channel connects lazily, and reconnects with the newest certificate when the connection is lost.
 
 use std::io;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use tonic::transport::{Channel, Endpoint};
 use crate::connect::{self, CONNECT_TIMEOUT};
 use crate::denied::Denials;
 
-/// HTTP/2 windows: a range of a file is on its way on each of a few streams.
+/// HTTP/2 windows, sized for one in-flight file range on each of a few streams.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
-/// A peer that does not answer a ping for so long is gone.
+/// Keepalive settings for detecting dead peers.
 const PING_EVERY: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Dials other agents as this one.
+/// Connects to other agents with this agent's identity.
 #[derive(Debug, Clone)]
 pub struct Dialler {
     credentials: Arc<Reloadable>,
@@ -34,16 +34,16 @@ pub struct Dialler {
 }
 
 impl Dialler {
-    /// With this agent's credentials.
+    /// Creates a dialler with this agent's credentials.
     #[must_use]
     pub fn new(credentials: Arc<Reloadable>, trust_domain: TrustDomain, denied: Denials) -> Self {
         Self { credentials, trust_domain, denied }
     }
 
-    /// A channel to `expected` at `address` (`HOST:PORT`).
+    /// Returns a channel to `expected` at `address` (`HOST:PORT`).
     ///
     /// # Errors
-    /// When the address is none.
+    /// If the address is invalid.
     pub fn channel(&self, address: &str, expected: &Identity) -> Result<Channel, connect::Error> {
         let address = connect::address(address)?;
         let endpoint = endpoint(&address)?;
@@ -74,12 +74,12 @@ impl Dialler {
     }
 }
 
-/// What agents are called where a host must be named. Their certificates name none: the verifier looks at the identity.
+/// Placeholder server name. Agent certificates have no host name; the verifier checks the identity instead.
 pub(crate) const NO_HOST: &str = "agent.invalid";
 
-/// What channels to other agents have in common.
+/// Common endpoint settings for channels to other agents.
 pub(crate) fn endpoint(address: &str) -> Result<Endpoint, connect::Error> {
-    // The scheme says that tonic adds no TLS of its own: the connector does it.
+    // The `http` scheme stops tonic from adding TLS; the connector handles it.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|source| connect::Error::Connect { address: address.to_owned(), source })?
         .initial_stream_window_size(STREAM_WINDOW)

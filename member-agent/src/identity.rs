@@ -1,6 +1,6 @@
-//! The identity of an agent on disk: `key.pem` (0600), `cert.pem`, `ca.pem` and `agent.json` in the data directory.
+//! The agent's identity on disk: `key.pem` (0600), `cert.pem`, `ca.pem` and `agent.json` in the data directory.
 //!
-//! `agent.json` is written last: where it is, the other three are. Every file is replaced whole.
+//! `agent.json` is written last, so its presence implies the other three. Each file is replaced atomically.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ pub enum Error {
     OtherIdentity { found: String, expected: String },
 }
 
-/// Who this agent is and whom it calls: `agent.json`.
+/// Contents of `agent.json`: the agent's identity and upstream addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentFile {
     /// The cluster.
@@ -46,24 +46,24 @@ pub struct AgentFile {
     pub trust_domain: String,
     /// Addresses (host:port) of the hubs.
     pub hubs: Vec<String>,
-    /// Tells this data directory from another of the same cluster.
+    /// Distinguishes this data directory from others of the same cluster.
     pub instance: String,
-    /// The node that this is; nothing for the agent that speaks for the cluster.
+    /// The node name, or `None` for the cluster agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Of a node: where the agent that speaks for the cluster listened last.
+    /// For a node: the last known address of the cluster agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// Of a pod that reads by itself, which is a node with this one dataset: which.
+    /// For a reader pod, which acts as a node with a single dataset: that dataset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<DatasetKey>,
-    /// Of a pod that gives the machines of the cluster its claims: their namespace.
+    /// For a PVC exporter pod: the namespace of the PVCs it serves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims_of: Option<String>,
 }
 
 impl AgentFile {
-    /// Whom the agent's certificate is for.
+    /// The identity that the agent's certificate is issued to.
     #[must_use]
     pub fn identity(&self) -> Identity {
         let cluster = self.cluster.clone();
@@ -81,7 +81,7 @@ impl AgentFile {
 pub struct DataDir(PathBuf);
 
 impl DataDir {
-    /// Takes the directory, making it.
+    /// Opens the directory, creating it if needed.
     ///
     /// # Errors
     /// [`Error::Directory`].
@@ -101,10 +101,10 @@ impl DataDir {
         self.0.join(name)
     }
 
-    /// Who the agent is; `None` before it has joined.
+    /// Reads `agent.json`, or returns `None` if the agent has not joined.
     ///
     /// # Errors
-    /// When the file is there and cannot be read.
+    /// If the file exists but is unreadable.
     pub fn agent(&self) -> Result<Option<AgentFile>, Error> {
         let file = self.file("agent.json");
         if !file.exists() {
@@ -115,7 +115,7 @@ impl DataDir {
         parsed.map(Some).map_err(|source| Error::Json { file: file.display().to_string(), source })
     }
 
-    /// Writes who the agent is.
+    /// Writes `agent.json`.
     ///
     /// # Errors
     /// [`Error::File`].
@@ -151,7 +151,7 @@ impl DataDir {
         if found != expected {
             return Err(Error::OtherIdentity { found: found.path(), expected: expected.path() });
         }
-        // Roots first: during a rotation the new ones hold the old one too, so either certificate fits them.
+        // Roots first: during a rotation the new roots include the old one, so either certificate verifies.
         files::write_public(&self.file("ca.pem"), ca).map_err(Error::File)?;
         files::write_public(&self.file("cert.pem"), certificate).map_err(Error::File)?;
         Ok(bundle)
@@ -168,10 +168,10 @@ impl DataDir {
     }
 }
 
-/// What the certificate of a bundle says.
+/// Verifies and parses the bundle's certificate.
 ///
 /// # Errors
-/// When it is none of this trust domain.
+/// If it does not belong to this trust domain.
 pub fn verified(bundle: &Bundle, trust_domain: &str) -> Result<Verified, Error> {
     let trust_domain = TrustDomain::new(trust_domain).map_err(Error::Leaf)?;
     bundle.verified(&trust_domain).map_err(Error::Leaf)

@@ -1,8 +1,8 @@
-//! ① for a member: a join token becomes an identity in the data directory.
+//! ① for a member: exchanges a join token for an identity in the data directory.
 //!
-//! The key is written before anything is sent, so that a reply that was lost can be asked for again with the same key,
-//! within the time that the hub allows. The token goes only to a hub whose authority has the key that the token pins.
-//! Invariant: a data directory belongs to one cluster for ever.
+//! The key is persisted before anything is sent, so a join whose reply was lost can be retried with the same key within
+//! the hub's retry window. The token is sent only to a hub whose CA key matches the token's pin. Invariant: a data
+//! directory never changes cluster.
 
 mod pod;
 
@@ -56,7 +56,7 @@ pub enum Error {
     Answer { why: String },
 }
 
-/// What to join with.
+/// Parameters of a join.
 #[derive(Debug)]
 pub struct JoinConfig {
     /// Address of a hub: `https://HOST:PORT` or `HOST:PORT`.
@@ -67,11 +67,11 @@ pub struct JoinConfig {
     pub data_dir: PathBuf,
     /// The cluster to join; if not given, the one that the data directory belongs to, else the token's.
     pub cluster: Option<String>,
-    /// The node that this machine becomes; nothing for the agent that speaks for the cluster.
+    /// The node name to join as, or `None` for the cluster agent.
     pub node: Option<String>,
 }
 
-/// What was joined.
+/// The result of a join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
     /// The cluster.
@@ -82,17 +82,17 @@ pub struct Joined {
     pub hubs: Vec<String>,
 }
 
-/// Who is about to join, with the data directory that it is to have.
+/// An agent that is about to join, with its data directory.
 struct Newcomer {
     dir: DataDir,
     known: Option<AgentFile>,
-    /// The cluster that it means; any if nothing.
+    /// The expected cluster; `None` accepts any.
     cluster: Option<String>,
     node: Option<String>,
 }
 
 impl Newcomer {
-    /// Opens the directory, unless it belongs to somebody else.
+    /// Opens the directory, failing if it belongs to another cluster or node.
     fn new(data_dir: &Path, cluster: Option<String>, node: Option<String>) -> Result<Self, Error> {
         let dir = DataDir::open(data_dir).map_err(Error::Identity)?;
         let known = dir.agent().map_err(Error::Identity)?;
@@ -159,7 +159,7 @@ pub fn join(config: JoinConfig) -> BoxFuture<'static, Result<Joined, Error>> {
     .boxed()
 }
 
-/// Asks to be let in.
+/// Sends the join request.
 async fn ask(channel: Channel, request: JoinRequest) -> Result<JoinResponse, Error> {
     let mut client = JoinServiceClient::new(channel);
     match tokio::time::timeout(REPLY_TIMEOUT, Box::pin(client.join(request))).await {
@@ -173,8 +173,8 @@ async fn ask(channel: Channel, request: JoinRequest) -> Result<JoinResponse, Err
     }
 }
 
-/// Checks the answer and writes it down. An authority with the key `pin` must be among those that it names; `member` is where
-/// the agent of a node's cluster listens, if that is known.
+/// Validates and persists the join response. Its roots must include a CA with the key `pin`. `member` is the cluster
+/// agent's address, if known.
 fn settle(
     newcomer: Newcomer,
     pin: Option<SpkiPin>,
@@ -203,7 +203,7 @@ fn settle(
     Ok(Joined { cluster: agent.cluster, trust_domain: agent.trust_domain, hubs: agent.hubs })
 }
 
-/// Whether the hub may have done what was asked although it did not say so.
+/// Whether the request may have succeeded despite this status code.
 fn unknown_outcome(code: Code) -> bool {
     matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Aborted)
 }

@@ -1,17 +1,16 @@
-//! ④ The ledger: what the hub asked for and what came of it, on disk before anything is done or said.
+//! ④ The ledger: assignments and their reports, persisted before they are acted on or sent.
 //!
-//! One SQLite file, `ledger.db`, mode 0600 (it holds the values of secrets), WAL with `synchronous=FULL`: when a call
-//! returns, what it wrote survives a power cut. The lock file beside it keeps a second agent off the same directory for
-//! as long as a clone of the ledger lives.
+//! One SQLite file, `ledger.db`, mode 0600 (it contains secret values), WAL with `synchronous=FULL`: a completed write
+//! survives power loss. A lock file excludes other agents from the directory while any clone of the ledger lives.
 //!
-//! All of it is in memory, too ([`held`]): reading waits for no disk, and who follows the ledger is told what changed
-//! ([`Ledger::changed_since`]), however much there is.
+//! The full state is also kept in memory ([`held`]), so reads never wait for disk and consumers can fetch just the
+//! changes ([`Ledger::changed_since`]).
 //!
-//! Invariants: a generation never goes back, except in a full synchronisation with another history (a hub restored from a
-//! backup is right about what it wants, however old it is); what a full synchronisation does not mention is withdrawn only
-//! once it is complete; a withdrawn assignment stays until its traces are cleaned up; a report is repeated until the hub
-//! has stored exactly that one.
-//! Deliberately absent: acting. [`Ledger::changes`] wakes the reconciler, [`Ledger::news`] the uplink.
+//! Invariants: a generation never decreases, except in a full sync with a different epoch (a hub restored from backup
+//! is authoritative, however old its state); assignments missing from a full sync are unassigned only once it
+//! completes; an unassigned entry stays until it is cleaned up; a report is resent until the hub has stored that exact
+//! report. Deliberately absent: acting on assignments. [`Ledger::changes`] wakes the reconciler, [`Ledger::news`] the
+//! uplink.
 
 mod held;
 mod rows;
@@ -83,18 +82,18 @@ pub struct Assignment {
     pub generation: u64,
     /// What to do.
     pub work: Work,
-    /// What opens the places of the work.
+    /// Credentials for the work's storage backends.
     pub secrets: Secrets,
-    /// Taken back; its traces are still to be cleaned up.
+    /// Unassigned, with cleanup still pending.
     pub withdrawn: bool,
 }
 
-/// Up to where the hub's wishes are known.
+/// The agent's position in the hub's assignment stream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The history; 0 if none is known.
+    /// The hub's epoch, or 0 if unknown.
     pub epoch: u64,
-    /// The revision in it.
+    /// The revision within the epoch.
     pub cursor: u64,
 }
 
@@ -111,20 +110,20 @@ pub struct Unsent {
     pub report: Vec<u8>,
 }
 
-/// The ledger. Clones are one ledger. Calls that change something block for an fsync: from async code use [`Ledger::call`].
+/// Handle to the ledger; clones share state. Writes block on fsync, so use [`Ledger::call`] from async code.
 #[derive(Clone)]
 pub struct Ledger {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    /// Taken by who writes, for as long as the disk takes.
+    /// Writers keep this locked for the whole disk write.
     connection: Mutex<Connection>,
-    /// Taken for moments, and changed only by who has the connection.
+    /// Locked only briefly, and modified only while `connection` is held.
     held: Mutex<Held>,
     changes: watch::Sender<()>,
     news: watch::Sender<()>,
-    /// Held for its lock.
+    /// Kept open for its file lock.
     _lock: File,
 }
 
@@ -135,10 +134,10 @@ impl fmt::Debug for Ledger {
 }
 
 impl Ledger {
-    /// Opens the ledger of a data directory, making it if there is none.
+    /// Opens or creates the ledger of a data directory.
     ///
     /// # Errors
-    /// [`Error::Locked`] if another agent has it open; what cannot be read or understood.
+    /// [`Error::Locked`] if another agent has it open; otherwise I/O and decoding errors.
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let private = |name: &str, op: &'static str| {
             let file = dir.join(name);
@@ -160,7 +159,7 @@ impl Ledger {
                 return Err(Error::File { op: "lock", file, source });
             }
         }
-        // Made before SQLite opens it: the files beside it take its mode.
+        // Create the file before SQLite does: the WAL and SHM files inherit its mode.
         drop(private("ledger.db", "make")?);
         let (connection, held) = rows::open(&dir.join("ledger.db")).map_err(|fault| fault.during("open"))?;
         let inner = Inner {
@@ -205,7 +204,7 @@ impl Ledger {
         self.inner.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes down what a call comes to, holds it then, and wakes those whom it concerns.
+    /// Persists the changes from `decide`, applies them in memory, and notifies subscribers.
     fn write<T, C: IntoIterator<Item = Change>>(
         &self,
         op: &'static str,
@@ -235,22 +234,22 @@ impl Ledger {
         Ok(answer)
     }
 
-    /// Up to where the hub's wishes are known.
+    /// The agent's position in the hub's assignment stream.
     #[must_use]
     pub fn position(&self) -> Position {
         self.held().position
     }
 
-    /// The newest history of hubs that was ever met; 0 before the first.
+    /// The highest hub epoch seen so far, or 0.
     #[must_use]
     pub fn newest_epoch(&self) -> u64 {
         self.held().newest_epoch
     }
 
-    /// Notes that hubs of this history were met, and says which is the newest.
+    /// Records a hub epoch and returns the highest seen.
     ///
     /// # Errors
-    /// The database's, as for every call below that changes something.
+    /// If the database write fails.
     pub fn met(&self, epoch: u64) -> Result<u64, Error> {
         self.write("note epoch", |held| {
             let newer = (epoch > held.newest_epoch).then_some(Change::NewestEpoch(epoch));
@@ -258,15 +257,15 @@ impl Ledger {
         })
     }
 
-    /// Offers an assignment. `same_history` is false in a full synchronisation with another history than the known one,
-    /// where an older generation is no late message.
+    /// Stores an assignment if its generation is acceptable. `same_history` is false during a full sync with a
+    /// different epoch, where a lower generation is not stale.
     ///
     /// # Errors
-    /// The database's.
+    /// If the database write fails.
     pub fn assign(&self, offered: &Assignment, same_history: bool) -> Result<Acceptance, Error> {
         self.write("assign", |held| {
             let known = held.get(&offered.id).map(|entry| &*entry.assignment);
-            // Taking back is content too: the generation that was withdrawn does not come back.
+            // Compare `withdrawn` too, so that an unassigned generation cannot be revived.
             let content = known.map(|known| (known.generation, (&known.work, known.withdrawn)));
             let content = content.as_ref().map(|(generation, content)| (*generation, content));
             let offer = (offered.generation, &(&offered.work, false));
@@ -285,10 +284,10 @@ impl Ledger {
         })
     }
 
-    /// Takes an assignment back, unless it is known at a later generation.
+    /// Marks an assignment as unassigned, unless a later generation is stored.
     ///
     /// # Errors
-    /// The database's.
+    /// If the database write fails.
     pub fn withdraw(&self, id: &str, generation: u64) -> Result<(), Error> {
         self.write("withdraw", |held| {
             let known = held.get(id).map(|entry| &*entry.assignment);
@@ -299,30 +298,28 @@ impl Ledger {
         })
     }
 
-    /// Notes that everything up to `position` is known. With `mentioned`, a full synchronisation is complete, and what it
-    /// did not mention is withdrawn.
+    /// Advances to `position`. Passing `mentioned` completes a full sync and unassigns everything not in it.
     ///
     /// # Errors
-    /// The database's.
+    /// If the database write fails.
     pub fn synced(&self, position: Position, mentioned: Option<&HashSet<String>>) -> Result<(), Error> {
         self.write("note position", |held| {
             let held_now = held.all().map(|entry| &*entry.assignment);
             let gone = held_now
                 .filter(|known| !known.withdrawn && mentioned.is_some_and(|mentioned| !mentioned.contains(&known.id)));
             let gone = gone.map(|known| Change::Assign(taken_back(known)));
-            // Hubs say it again every few seconds: an idle agent leaves its disk alone.
+            // Hubs repeat the position every few seconds; an idle agent should not write to disk.
             ((), gone.chain((held.position != position).then_some(Change::Position(position))).collect::<Vec<_>>())
         })
     }
 
-    /// What changed after a look that ended at `mark`; 0 is before everything. Withdrawn assignments are there until they are
-    /// forgotten.
+    /// Returns the changes after the cursor `mark` (0 for all). Unassigned entries are included until they are removed.
     #[must_use]
     pub fn changed_since(&self, mark: u64) -> Changed {
         self.held().changed_since(mark)
     }
 
-    /// One assignment, with what was said of it last.
+    /// Returns an assignment with its latest report.
     #[must_use]
     pub fn entry(&self, id: &str) -> Option<Entry> {
         self.held().get(id).cloned()
@@ -334,7 +331,7 @@ impl Ledger {
         self.held().get(id).map(|entry| Assignment::clone(&entry.assignment))
     }
 
-    /// The dataset of this name that the cluster's cache is to hold; of several, the one that was asked for last.
+    /// Returns the dataset of this name that has a cache assignment; the most recently assigned if there are several.
     #[must_use]
     pub fn wanted(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
         let (held, caches) = (self.held(), caches_of(namespace, name));
@@ -342,16 +339,16 @@ impl Ledger {
         found.max_by_key(|assignment| assignment.generation).map(|assignment| assignment.work.dataset().clone())
     }
 
-    /// What is asked for by ids that begin so, with what was said of it last.
+    /// Returns the active assignments with this id prefix, with their latest reports.
     #[must_use]
     pub fn beginning(&self, with: &str) -> Vec<Entry> {
         self.held().beginning(with).filter(|entry| !entry.assignment.withdrawn).cloned().collect()
     }
 
-    /// Forgets a withdrawn assignment whose traces are gone; one that was assigned again stays.
+    /// Removes an unassigned entry after cleanup, unless it has been reassigned.
     ///
     /// # Errors
-    /// The database's.
+    /// If the database write fails.
     pub fn forget(&self, id: &str, generation: u64) -> Result<(), Error> {
         self.write("forget", |held| {
             let known = held.get(id).map(|entry| &entry.assignment);
@@ -360,12 +357,12 @@ impl Ledger {
         })
     }
 
-    /// Makes `report` what is said of an assignment, if it is still at this generation.
+    /// Sets an assignment's latest report, if it is still at this generation.
     ///
     /// # Errors
-    /// The database's.
+    /// If the database write fails.
     pub fn report(&self, id: &str, generation: u64, report: &Report) -> Result<(), Error> {
-        // Begun from the clock: what an agent without its old ledger says is newer than what it said with it.
+        // Seed the sequence from the clock, so that it keeps increasing even if the ledger was lost.
         let now = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
         self.write("report", |held| {
             let is_asked =
@@ -402,10 +399,10 @@ impl Ledger {
         unsent.take(limit).collect()
     }
 
-    /// Notes that the hub has stored a report; a later one stays to be sent.
+    /// Records that the hub stored a report. A newer report stays pending.
     ///
     /// # Errors
-    /// The database's.
+    /// If the database write fails.
     pub fn stored(&self, id: &str, generation: u64, sequence: u64) -> Result<(), Error> {
         self.write("note stored report", |held| {
             let said = held.get(id).and_then(|entry| entry.said.as_deref());
@@ -414,10 +411,10 @@ impl Ledger {
         })
     }
 
-    /// Has every report said again, to a hub that may have lost it.
+    /// Marks all reports as unsent, for a hub that may have lost them.
     ///
     /// # Errors
-    /// The database's.
+    /// If the database write fails.
     pub fn say_again(&self) -> Result<(), Error> {
         self.write("repeat reports", |_| ((), Some(Change::SayAgain)))
     }

@@ -1,15 +1,15 @@
-//! How other agents reach this one, at its port or by a connection that it dialled for them: mTLS, a rule for every
-//! service, and nothing without a rule.
+//! Serves other agents, on this agent's port or over reverse connections that it dialled. Uses mTLS and one access rule
+//! per service; the default is deny.
 //!
-//! | service | who may call it |
+//! | service | allowed callers |
 //! |---|---|
-//! | relay | the agents of clusters; what each may read its own assignment says ([`crate::relay`]). At a machine, this cluster's agent, which is on none; at a pod that gives claims, this cluster's machines, too |
-//! | share | the agent and the nodes of this cluster; its pods that read by themselves, of their dataset ([`crate::share`]) |
-//! | agent | this cluster's nodes and its pods that joined, at the agent that speaks for it |
-//! | join | anybody, where the cluster's machines join by this agent: a request carries its own credential |
+//! | relay | any cluster agent, limited by its assignment ([`crate::relay`]). On a node: only this cluster's agent. On a PVC exporter: this cluster's agent and nodes |
+//! | share | this cluster's agent and nodes; its reader pods, for their own dataset ([`crate::share`]) |
+//! | agent | on the cluster agent: this cluster's nodes and joined pods |
+//! | join | anyone, if nodes join through this agent: the request carries its own credential |
 //!
-//! Invariants: the rules look at the certificate alone, where there must be one; a certificate that was revoked ends its connections and opens no
-//! new ones; connections and requests are bounded.
+//! Invariants: where a certificate is required, the rules depend on nothing else; revoking a certificate closes its
+//! connections and blocks new ones; connections and requests are bounded.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,11 +31,11 @@ use tower::ServiceExt as _;
 use crate::denied::Denials;
 use crate::relay::Awaited;
 
-/// Connections at a time: the nodes of a cluster, twice while one reconnects, and some peers.
+/// Connection limit: each node of the cluster, twice while it reconnects, plus some peers.
 const MAX_CONNECTIONS: usize = 1024;
-/// Requests of one connection at a time; each has at most two chunks of 1 MiB in memory.
+/// Concurrent requests per connection. Each buffers at most two 1 MiB chunks.
 const STREAMS: u32 = 64;
-/// What a peer may send unread: requests are small, blocks are at most 256 KiB.
+/// HTTP/2 receive windows. Requests are small, and blocks are at most 256 KiB.
 const STREAM_WINDOW: u32 = 256 * 1024;
 const CONNECTION_WINDOW: u32 = 1024 * 1024;
 /// How long requests may take to finish when the agent ends.
@@ -54,19 +54,19 @@ pub enum Error {
     Advertise { address: SocketAddr },
 }
 
-/// A port that is open, before anything is served on it.
+/// A bound port that is not serving yet.
 #[derive(Debug)]
 pub struct Port {
     listener: TcpListener,
-    /// How others reach it, `HOST:PORT`.
+    /// The advertised address, `HOST:PORT`.
     pub address: String,
 }
 
 impl Port {
-    /// Opens the port.
+    /// Binds the port.
     ///
     /// # Errors
-    /// When it is taken, or nobody could know how to reach it.
+    /// If it is in use, or `address` is a wildcard and `advertise` is missing.
     pub async fn open(address: SocketAddr, advertise: Option<String>) -> Result<Self, Error> {
         let failed = |source| Error::Listen { address, source };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
@@ -79,36 +79,36 @@ impl Port {
         Ok(Self { listener, address })
     }
 
-    /// Serves on it.
+    /// Starts serving.
     ///
     /// # Errors
-    /// If the port has no address any more.
+    /// If the local address cannot be read.
     pub fn serve(self, front: AgentFront) -> std::io::Result<RunningServer> {
         listen::serve(self.listener, front.guard.clone(), Arc::new(front), MAX_CONNECTIONS)
     }
 }
 
-/// What a listener's connections are judged by.
+/// Builds the guard that authenticates incoming connections.
 #[must_use]
 pub fn guard(credentials: Arc<Reloadable>, trust_domain: TrustDomain, denied: &Denials) -> Guard {
     Guard { credentials, trust_domain, denied: denied.list(), denied_changed: denied.changed() }
 }
 
-/// Ends a server in order.
+/// Shuts a server down gracefully.
 pub async fn end(server: RunningServer) {
     server.shutdown(GRACE).await;
 }
 
-/// Who may call what.
+/// Access rules for the agent's services.
 #[derive(Debug, Clone)]
 pub struct Rules {
     /// This agent's cluster.
     pub cluster: String,
-    /// Whether this agent speaks for it, and tells its nodes what to do.
+    /// Whether this is the cluster agent, which assigns work to the nodes.
     pub leads: bool,
-    /// Whether machines join the cluster by this agent.
+    /// Whether nodes join the cluster through this agent.
     pub admits: bool,
-    /// Whether this agent gives the machines of its cluster claims to read, and nothing else.
+    /// Whether this agent is a PVC exporter.
     pub gives_claims: bool,
 }
 
@@ -130,13 +130,13 @@ impl Rules {
     }
 }
 
-/// What stands before the services of an agent, whoever dialled.
+/// Authorizes and routes requests, for both accepted and reverse connections.
 #[derive(Clone)]
 pub struct AgentFront {
     pub rules: Rules,
     pub guard: Guard,
     pub services: axum::Router,
-    /// The connections of other agents that this one waits for.
+    /// Reverse connections expected from other agents.
     pub awaited: Awaited,
 }
 
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_service_is_open_to_its_own_callers_alone() {
+    fn each_service_allows_only_its_own_callers() {
         let cluster = |name: &str| Some(Identity::Cluster { name: name.to_owned() });
         let node = |cluster: &str| Some(Identity::Node { cluster: cluster.to_owned(), name: "n".to_owned() });
         let reader = |cluster: &str| Some(Identity::Reader { cluster: cluster.to_owned(), dataset: "u".to_owned() });

@@ -1,29 +1,29 @@
-//! ⑤ How an agent's memory is divided among those who hold data on their way. Pure arithmetic.
+//! ⑤ Divides the agent's memory limit among the components that buffer data. Pure arithmetic.
 //!
-//! Invariant: what all of them may hold at a time, and the program itself, are no more than the limit. Backups and
-//! restores are not in it (their library has bounds of its own), nor are mount processes, which are others.
+//! Invariant: all buffers plus the base footprint fit within the limit. Not counted: backups and restores (their
+//! library has its own bounds) and mount processes (separate processes).
 
 use fluvial_engine::{InFlight, PART_BYTES, PIECE_BYTES, RANGE_BYTES};
 
 use crate::relay::serve::CHUNK;
 
 const MIB: u64 = 1 << 20;
-/// The program: code, indexes, sessions, what the allocator keeps.
+/// Base footprint: code, indexes, sessions, allocator overhead.
 const PROGRAM: u64 = 96 * MIB;
-/// The rest is divided into so many shares.
+/// Number of shares that the remainder is divided into.
 const SHARES: u64 = 16;
-/// Copies at a time.
+/// Maximum concurrent copies.
 pub(crate) const COPIES: usize = 2;
 
-/// Most bytes that an agent has in memory.
+/// The agent's memory limit, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryLimit(u64);
 
 impl MemoryLimit {
-    /// With less than that, not everybody could hold what one request takes.
+    /// The minimum at which every component can buffer one request.
     pub const LEAST: u64 = 192 * MIB;
 
-    /// A limit of so many bytes; nothing if that is less than [`MemoryLimit::LEAST`].
+    /// Returns `None` if `bytes` is below [`MemoryLimit::LEAST`].
     #[must_use]
     pub fn new(bytes: u64) -> Option<Self> {
         (bytes >= Self::LEAST).then_some(Self(bytes))
@@ -33,7 +33,7 @@ impl MemoryLimit {
         (self.0 - PROGRAM) / SHARES * shares
     }
 
-    /// Of the cache: what is fetched from sources, asked of other nodes, and read for files that have no room.
+    /// The cache's in-flight limits for source fetches, peer requests and uncached reads.
     pub(crate) fn in_flight(self) -> InFlight {
         let two = self.shares(2);
         InFlight {
@@ -75,7 +75,7 @@ mod tests {
     use fluvial_transfer::copy::DEFAULT_PART_SIZE;
 
     #[test]
-    fn all_of_it_together_is_no_more_than_the_limit_and_everybody_has_room_for_one() {
+    fn budgets_fit_the_limit_and_each_allows_one_request() {
         for limit in [MemoryLimit::LEAST, MemoryLimit::LEAST + 1, 250 * MIB, 640 * MIB, 3 << 30, 1 << 40] {
             let memory = MemoryLimit::new(limit).unwrap();
             let InFlight { parts, asked, pieces } = memory.in_flight();

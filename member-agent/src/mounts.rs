@@ -1,11 +1,11 @@
-//! ⑥ The mounts of this machine: one process for each, kept running, answered, and taken over when it dies.
+//! ⑥ Supervises this machine's mount processes, one per mount, and serves their requests.
 //!
-//! A mount process outlives the agent: it waits for the next one and says hello. What dies is started again, with the
-//! device of the mount handed to it, so that readers wait instead of failing, and writers can open their files again; where the
-//! device was lost too, the dead mount is removed and made anew.
+//! A mount process outlives the agent and reconnects to the next one. A dead process is restarted with the mount's FUSE
+//! device, so readers block instead of failing and writers can reopen their files. If the device was lost too, the dead
+//! mount is removed and recreated.
 //!
-//! Invariants: at most one process serves a mount; a directory that holds something else is never mounted over; a mount
-//! that is not wanted any more is gone when [`Mounts::take_away`] returns.
+//! Invariants: at most one process serves a mount; a non-empty directory is never mounted over; a mount is gone when
+//! [`Mounts::take_away`] returns.
 
 use std::collections::HashMap;
 use std::io;
@@ -36,50 +36,50 @@ const GROUP: &str = "fluvial-mounts";
 const STAGING: &str = "staging";
 /// The socket, in the data directory.
 const SOCKET: &str = "mounts.sock";
-/// Of a process that uploads: buffers of whole parts go back to the system when they are done with, instead of staying
-/// with each thread that ever had one (glibc, `mallopt(3)`).
+/// glibc tuning for processes that upload: return freed part buffers to the OS instead of keeping them in per-thread
+/// arenas (`mallopt(3)`).
 const LARGE_BUFFERS: [(&str, &str); 2] = [("MALLOC_MMAP_THRESHOLD_", "2097152"), ("MALLOC_ARENA_MAX", "4")];
-/// How long a process that lives may take to come back to an agent that was started again, before that is told.
+/// How long a live process may take to reconnect to a restarted agent before a problem is reported.
 const RETURN: Duration = Duration::from_secs(2);
-/// Between two looks whether it lives.
+/// Interval between liveness checks.
 const LOOK: Duration = Duration::from_millis(50);
-/// How long a process may take until it says hello.
+/// Timeout for a process's hello message.
 const HELLO: Duration = Duration::from_secs(20);
-/// The first pause after a process that ended badly.
+/// Initial restart backoff.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
-/// The longest.
+/// Maximum restart backoff.
 const PAUSE_LONGEST: Duration = Duration::from_secs(10);
-/// How long taking a mount away may take.
+/// Unmount timeout.
 const TAKE_AWAY: Duration = Duration::from_secs(15);
 
-/// What mount processes are started from.
+/// How to launch mount processes.
 #[derive(Debug, Clone)]
 pub struct Starter {
     /// The program, with the arguments `serve-mount --data-dir DIR --mount ID`.
     pub program: PathBuf,
-    /// Where the machine has its control groups, if the processes are to outlive the container of the agent.
+    /// The cgroup root, if the processes must outlive the agent's container.
     pub control_groups: Option<PathBuf>,
 }
 
-/// A mount that is wanted.
+/// The desired state of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountWish {
-    /// Its name for ever.
+    /// The mount's stable id.
     pub id: String,
     /// The dataset's uid.
     pub uid: String,
-    /// What mount tables show.
+    /// The source name shown in mount tables.
     pub source: String,
-    /// Where.
+    /// The mount point.
     pub directory: PathBuf,
-    /// The version, or the homes.
+    /// What the mount exposes: a version, or the writable homes.
     pub shows: Shows,
 }
 
-/// How a mount stands, for reports.
+/// A mount's status, for reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MountState {
-    /// How its process stands.
+    /// The status of its process.
     pub slot: SlotState,
     /// Why it does not run.
     pub problem: Option<String>,
@@ -100,7 +100,7 @@ struct Shared {
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// The mounts. Clones are one.
+/// The mount manager. Clones share state.
 #[derive(Clone)]
 pub struct Mounts {
     shared: Arc<Shared>,
@@ -112,7 +112,7 @@ impl std::fmt::Debug for Mounts {
     }
 }
 
-/// Why mounts cannot be kept.
+/// Errors from managing mounts.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("listen at {socket}")]
@@ -131,10 +131,10 @@ pub enum Error {
     StillThere { directory: String },
 }
 
-/// A path of any length to a socket in a directory: sockets themselves take 107 bytes.
+/// Returns a short path to the mount socket via `/proc/self/fd`, avoiding the 107-byte limit on socket paths.
 ///
 /// # Errors
-/// When the directory cannot be opened.
+/// If the directory cannot be opened.
 pub fn socket_in(data_dir: &Path) -> io::Result<(std::fs::File, PathBuf)> {
     use std::os::fd::AsRawFd;
     let directory = std::fs::File::open(data_dir)?;
@@ -176,7 +176,7 @@ impl Mounts {
         self.shared.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Answers mount processes until cancelled; they live on.
+    /// Serves mount processes until cancelled, and leaves them running.
     pub async fn run(self, mut listener: UnixSeqpacketListener, cancel: CancellationToken) {
         let mut connections = JoinSet::new();
         loop {
@@ -206,12 +206,12 @@ impl Mounts {
         let Ok(Ok((id, pid, serving, versions))) = hello else { return };
         let slot = self.entries().get(&id).map(|entry| entry.slot.clone());
         let Some(slot) = slot else {
-            // Its assignment may come any moment: a process that serves comes again.
+            // The assignment may be about to arrive. A serving process will reconnect.
             tokio::time::sleep(RETURN).await;
             if !self.entries().contains_key(&id) {
                 tracing::info!(mount = id, pid, "a mount that nobody wants is sent away");
                 let _ = serve::dismiss(&socket).await;
-                // Until it has gone, or says something.
+                // Wait until the process disconnects or sends a message.
                 let _ = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
             }
             return;
@@ -231,13 +231,13 @@ impl Mounts {
         StagingSpec { directory: self.shared.data_dir.join(STAGING).join(id), most_bytes: self.shared.staging_bytes }
     }
 
-    /// Whether some mount shows the dataset with this uid.
+    /// Whether the dataset with this uid is mounted.
     #[must_use]
     pub fn show(&self, uid: &str) -> bool {
         self.entries().values().any(|entry| entry.slot.uid == uid)
     }
 
-    /// Makes a mount be there, or show another version, and tells how it stands from then on.
+    /// Creates a mount or switches its version, and returns a watch on its status.
     #[must_use]
     pub fn want(&self, wish: &MountWish) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
@@ -245,7 +245,7 @@ impl Mounts {
             if entry.slot.show(&wish.shows) {
                 return entry.state.clone();
             }
-            // It is written, and was read, or the other way round: another mount at the same place.
+            // Switching between read-only and writable needs a new mount at the same path.
             claim::give_up(&self.shared.data_dir, &wish.id);
             entry.slot.take_away();
             entry.cancel.cancel();
@@ -258,7 +258,7 @@ impl Mounts {
         let keeper = Keeper { shared: self.shared.clone(), slot: slot.clone(), state: sender };
         entries.insert(wish.id.clone(), Entry { slot, state: state.clone(), cancel: cancel.clone() });
         let mut tasks = self.tasks();
-        // Those that ended are of mounts that were taken away.
+        // Reap the tasks of removed mounts.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
             tokio::select! {
@@ -269,10 +269,10 @@ impl Mounts {
         state
     }
 
-    /// Takes a mount away; returns when its directory is free. Who has files open there keeps them.
+    /// Unmounts, and returns once the directory is free. Open files stay usable.
     ///
     /// # Errors
-    /// When it does not go in time.
+    /// On timeout.
     pub async fn take_away(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
         let entry = self.entries().remove(id);
         if let Some(entry) = entry {
@@ -293,13 +293,13 @@ impl Mounts {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         claim::give_up(&self.shared.data_dir, id);
-        // What is in it is a note of an upload that a process which was killed began: the next one gives that up.
+        // A non-empty directory records a killed process's unfinished upload, which the next process aborts.
         let _ = std::fs::remove_dir(self.staging(id).directory);
-        // The directory of a mount is left as it was found: if it was made for it, it is empty.
+        // The mount point stays in place; if it was created for the mount, it is empty.
         Ok(())
     }
 
-    /// Takes every mount away, for an end that is meant to leave nothing.
+    /// Unmounts everything, for a shutdown with full cleanup.
     pub async fn take_all_away(&self) {
         let all: Vec<Arc<Slot>> = self.entries().values().map(|entry| entry.slot.clone()).collect();
         for slot in all {
@@ -310,16 +310,16 @@ impl Mounts {
     }
 }
 
-/// What mount tables show of a mount: the dataset, and which of its mounts.
+/// The source name in mount tables: the dataset and the mount id.
 #[must_use]
 pub fn source(dataset: &DatasetKey, mount: &str) -> String {
     format!("{}/{}@{mount}", dataset.namespace, dataset.name)
 }
 
-/// Whether a directory is where a process of this machine has a dataset. What is there nobody else gets to.
+/// Whether a directory is a job's dataset mount point. If so, makes the root of job mounts owner-only.
 ///
 /// # Errors
-/// When that cannot be seen to.
+/// If that root cannot be created or restricted.
 pub async fn is_of_process(directory: &str) -> Result<bool, Error> {
     if !Path::new(directory).starts_with(processing::MOUNTS) {
         return Ok(false);
@@ -333,10 +333,10 @@ pub async fn is_of_process(directory: &str) -> Result<bool, Error> {
     closed.map(|()| true).map_err(|source| Error::Directory { directory: processing::MOUNTS.to_owned(), source })
 }
 
-/// The directory of a mount that is to be, as the mount table names it. What is above it is made.
+/// Creates a mount point's parent directories and returns its canonical path.
 ///
 /// # Errors
-/// When it cannot be looked at.
+/// If the path cannot be created or resolved.
 pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
     let owned = directory.to_owned();
     let resolve = move || {
@@ -348,16 +348,16 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
     resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
 }
 
-/// A directory as the mount table names it: without links on the way.
+/// Resolves symlinks to get the path as it appears in the mount table.
 ///
 /// # Errors
-/// When what is above it is not there, or cannot be looked at.
+/// If the parent is missing or inaccessible.
 pub fn named(directory: &Path) -> io::Result<PathBuf> {
     let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the directory has no name of its own"));
     };
     let resolved = parent.canonicalize()?.join(name);
-    // A mount is no link, and whoever looks at one waits for its process.
+    // Check the mount table first: a mount point is not a symlink, and `stat` on one blocks on its process.
     if device::mounted_at(&resolved)?.is_none()
         && std::fs::symlink_metadata(&resolved).is_ok_and(|found| found.is_symlink())
     {
@@ -366,13 +366,13 @@ pub fn named(directory: &Path) -> io::Result<PathBuf> {
     Ok(resolved)
 }
 
-/// Whether a mount is at its directory. A table that cannot be read has none.
+/// Whether `source` is mounted at `directory`. False if the mount table is unreadable.
 fn is_at(directory: &Path, source: &str) -> bool {
     let line = device::mounted_at(directory).ok().flatten();
     line.is_some_and(|line| line.fs_type == FS_TYPE && line.source == source)
 }
 
-/// Keeps one mount's process running.
+/// Supervises one mount's process.
 struct Keeper {
     shared: Arc<Shared>,
     slot: Arc<Slot>,
@@ -397,7 +397,7 @@ impl Keeper {
             let mut connected = false;
             let ended = self.attempt(&mut slot, &mut connected).await;
             if connected {
-                // It ran: what ended it is not what keeps it from running.
+                // The process started successfully, so reset the backoff.
                 pause = PAUSE_FIRST;
             }
             let problem = ended.err().map(|error| error.to_string());
@@ -407,8 +407,8 @@ impl Keeper {
         }
     }
 
-    /// Waits for the process that an agent before this one left, or whose connection broke: unless it is dead, it comes
-    /// back by itself. Another one would not know what it has open.
+    /// Waits for a surviving process to reconnect after an agent restart or a broken connection, unless it is dead. A
+    /// replacement would not know its open files.
     async fn come_back(&self, slot: &mut watch::Receiver<SlotState>) {
         let late = tokio::time::Instant::now() + RETURN;
         while slot.borrow().process.is_none() {
@@ -433,7 +433,7 @@ impl Keeper {
         });
     }
 
-    /// Starts a process and follows it to its end.
+    /// Spawns a process and monitors it until it exits.
     async fn attempt(&self, slot: &mut watch::Receiver<SlotState>, connected: &mut bool) -> io::Result<()> {
         let prepared = self.slot.clone();
         tokio::task::spawn_blocking(move || prepare(&prepared))
@@ -446,7 +446,7 @@ impl Keeper {
             command.envs(LARGE_BUFFERS);
         }
         if control_groups.is_some() {
-            // The container is not over as long as somebody may write to its log.
+            // A container does not terminate while any process holds its log open.
             command.stderr(Stdio::null());
         }
         let mut child = command
@@ -457,7 +457,7 @@ impl Keeper {
             .arg(&self.slot.id)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            // A signal to the agent's group is not for those whose work goes on.
+            // Use a separate process group, so that signals to the agent's group do not stop the mount.
             .process_group(0)
             .spawn()?;
         if let (Some(groups), Some(process)) = (control_groups, child.id()) {
@@ -497,7 +497,7 @@ fn prepare(slot: &Slot) -> io::Result<()> {
     let shown = directory.display();
     match device::mounted_at(directory)? {
         Some(line) if line.fs_type == FS_TYPE && line.source == slot.source => {
-            // Its process died. With its device here, the next process takes it over.
+            // The process died. If the agent holds the FUSE device, the next process takes over.
             if slot.has_device() {
                 return Ok(());
             }

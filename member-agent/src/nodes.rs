@@ -1,12 +1,12 @@
-//! ④⑦ The other machines of this agent's cluster: each runs an agent of its own, which takes its orders from this one.
+//! ④⑦ The cluster's other machines. Each runs a node agent that gets its assignments from this one.
 //!
-//! To a node this agent is what a hub is to it: the same session, the same ledger, the same work. A node is given the
-//! cluster's caches and the mounts on its own machine, the list of nodes that share their caches, and who is denied; what
-//! it says of a cache becomes part of what the cluster says of it ([`merge`]).
+//! This agent acts as the nodes' hub, with the same session protocol, ledger and work types. A node receives the
+//! cluster's caches, its own mounts, the list of cache peers and the deny list. Its cache reports are merged into the
+//! cluster's ([`merge`]).
 //!
-//! Invariants: only a node of this cluster is told anything, by its certificate; one process at a time is one node; what
-//! a node said is forgotten with its session, and said again in the next. Deliberately absent: keeping what nodes say on
-//! disk (a node repeats it), and deciding what a node should hold.
+//! Invariants: only nodes with a certificate of this cluster are served; a node is one process at a time; a node's
+//! reports are dropped with its session and resent in the next. Deliberately absent: persisting node reports, and
+//! deciding what a node should cache.
 
 mod session;
 
@@ -31,12 +31,12 @@ use crate::ledger::{self, Ledger};
 use crate::platform::kubernetes::Kubernetes;
 use crate::workers::Workers;
 
-/// Within so long after a start everybody has called who had a session before: their longest pause, and an opening.
+/// Time after startup within which all previous sessions have reconnected: maximum backoff plus session setup.
 const CALL_AGAIN: Duration = Duration::from_secs(25);
 /// The phase of a cache that is not complete yet.
 pub(crate) const FILLING: &str = "Filling";
 
-/// What is known of one node while it has a session.
+/// The state of a connected node.
 struct Known {
     session: u64,
     report: AgentReport,
@@ -44,7 +44,7 @@ struct Known {
     reports: HashMap<String, StoredReport>,
 }
 
-/// The nodes. Clones are one.
+/// The registry of connected nodes. Clones share state.
 #[derive(Clone)]
 pub struct Nodes {
     shared: Arc<Shared>,
@@ -58,10 +58,10 @@ impl fmt::Debug for Nodes {
 
 struct Shared {
     cluster: String,
-    /// This machine, as one of the nodes that share; nothing if it listens nowhere.
+    /// This machine's entry in the peer list, or `None` if it does not listen.
     own: Mutex<Option<Node>>,
     table: Mutex<Table>,
-    /// Changes with everything that a node says, and when one comes or goes.
+    /// Bumped on every node report, connect and disconnect.
     changed: watch::Sender<u64>,
     /// The nodes that share their caches, this one among them.
     sharing: watch::Sender<Vec<Node>>,
@@ -71,15 +71,15 @@ struct Shared {
     denied: Denials,
     tasks: TaskTracker,
     ending: CancellationToken,
-    /// Whether this machine caches as they do.
+    /// Whether this machine also caches.
     caches: bool,
-    /// The cluster's API server, which has secrets that they need.
+    /// The cluster's API server, for secrets that the nodes need.
     kubernetes: Option<Kubernetes>,
-    /// When this process began to listen to them.
+    /// When this process started accepting node sessions.
     began: Instant,
-    /// Which of them keep what; nothing if this machine does not speak for the cluster.
+    /// Which nodes cache which datasets. `None` unless this is the cluster agent.
     workers: Option<Arc<Workers>>,
-    /// Held from putting together what the cluster says until it is written.
+    /// Held while a cluster report is merged and written.
     telling: Mutex<()>,
 }
 
@@ -87,18 +87,18 @@ struct Shared {
 struct Table {
     sessions: u64,
     nodes: BTreeMap<String, Known>,
-    /// Pods that give claims to read, by session.
+    /// PVC exporter pods, by session.
     givers: BTreeMap<u64, Node>,
-    /// Pods that read a dataset by themselves: its uid, by session.
+    /// The dataset uid of each reader pod, by session.
     readers: BTreeMap<u64, String>,
-    /// What this machine itself says of caches and loads, which the other nodes have too, by assignment, with its generation.
+    /// This machine's unmerged cache and load reports with their generations, by assignment.
     own: HashMap<String, (u64, Report)>,
-    /// Of what the pods of this machine write: another text whenever something was, by the assignment of the dataset's cache.
+    /// A token that changes whenever local pods write, by the dataset's cache assignment.
     written: BTreeMap<String, String>,
 }
 
 impl Nodes {
-    /// No nodes yet. `sharing` is told which nodes share.
+    /// Creates an empty registry that publishes the peer list to `sharing`.
     #[must_use]
     pub fn new(
         cluster: &str,
@@ -133,25 +133,25 @@ impl Nodes {
         self.shared.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says what this machine is among those that share.
+    /// Sets this machine's entry in the peer list.
     pub fn set_own(&self, own: Option<Node>) {
         *self.shared.own.lock().unwrap_or_else(PoisonError::into_inner) = own;
         self.share();
     }
 
-    /// Changes with everything that a node says, and when one comes or goes.
+    /// Notifies on every node report, connect and disconnect.
     #[must_use]
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.shared.changed.subscribe()
     }
 
-    /// Room and use of every node that has a session.
+    /// Capacity and usage of every connected node.
     #[must_use]
     pub fn usage(&self) -> Vec<NodeUsage> {
         self.table().nodes.values().flat_map(|known| known.report.nodes.clone()).collect()
     }
 
-    /// What a node says of an assignment at this generation; nothing if it has no session, or says nothing yet.
+    /// Returns a node's report for this generation, or `None` if it is disconnected or has not reported.
     #[must_use]
     pub fn said(&self, node: &str, id: &str, generation: u64) -> Option<Report> {
         let table = self.table();
@@ -159,21 +159,21 @@ impl Nodes {
         (stored.generation == generation).then(|| stored.report.clone())
     }
 
-    /// The node that does what one of them has to do.
+    /// The node chosen for work that only one node needs to do.
     #[must_use]
     pub fn first(&self) -> Option<String> {
         self.table().nodes.keys().next().cloned()
     }
 
-    /// Returns when no pod reads a dataset by itself any more.
+    /// Waits until the dataset has no reader pods.
     pub async fn until_unread(&self, uid: &str) {
         if !self.shared.caches {
-            // Those that read it may not have called again yet.
+            // Readers may not have reconnected yet.
             tokio::time::sleep_until(self.shared.began + CALL_AGAIN).await;
         }
         let mut changed = self.changed();
         while self.table().readers.values().any(|read| read == uid) {
-            // The sender is ours: it does not close.
+            // Cannot fail: `self` owns the sender.
             let _ = changed.changed().await;
         }
     }
@@ -184,10 +184,10 @@ impl Nodes {
         self.table().nodes.contains_key(node)
     }
 
-    /// Writes down what the cluster says of an assignment, now that this machine says `own`.
+    /// Records this machine's report `own` and writes the merged cluster report.
     ///
     /// # Errors
-    /// The ledger's.
+    /// If the ledger write fails.
     pub fn tell(&self, ledger: &Ledger, id: &str, generation: u64, own: Report) -> Result<(), ledger::Error> {
         if !matches!(own, Report::Cache(_) | Report::Load(_)) {
             return ledger.report(id, generation, &own);
@@ -197,12 +197,12 @@ impl Nodes {
         self.tell_merged(ledger, id)
     }
 
-    /// One after the other: what was put together first must not be written last.
+    /// Serializes merges, so that an older one cannot overwrite a newer one.
     fn turn(&self) -> MutexGuard<'_, ()> {
         self.shared.telling.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes down what comes of all that was said of an assignment.
+    /// Merges all reports for an assignment and writes the result to the ledger.
     fn tell_merged(&self, ledger: &Ledger, id: &str) -> Result<(), ledger::Error> {
         let Some((generation, own)) = self.table().own.get(id).cloned() else { return Ok(()) };
         let merged = match own {
@@ -222,7 +222,7 @@ impl Nodes {
         ledger.report(id, generation, &merged)
     }
 
-    /// Has the cluster say that something was written through volumes of this machine, until they are gone.
+    /// Reflects writes through local volumes in the cluster's reports, until the channel closes.
     pub async fn follow(self, mut written: watch::Receiver<BTreeMap<String, String>>) {
         while written.changed().await.is_ok() {
             let now = written.borrow_and_update().clone();
@@ -234,7 +234,7 @@ impl Nodes {
         }
     }
 
-    /// What this machine alone has said of a load last, at any generation.
+    /// This machine's latest unmerged load report, at any generation.
     #[must_use]
     pub fn own_load(&self, id: &str) -> Option<LoadReport> {
         match self.table().own.get(id) {
@@ -257,14 +257,14 @@ impl Nodes {
         self.shared.tasks.wait().await;
     }
 
-    /// Of a load the cluster says something else when a node comes or goes.
+    /// Ids of the loads, whose merged reports change when a node connects or disconnects.
     fn loads(&self) -> Vec<String> {
         let table = self.table();
         let is_load = |(id, (_, own)): (&String, &(u64, Report))| matches!(own, Report::Load(_)).then(|| id.clone());
         table.own.iter().filter_map(is_load).collect()
     }
 
-    /// A node has said something of these assignments, or is gone: the cluster says so.
+    /// Re-merges these assignments' reports after a node reported or disconnected.
     async fn retell(&self, ids: Vec<String>) -> Result<(), ledger::Error> {
         self.shared.changed.send_modify(|changes| *changes += 1);
         let nodes = self.clone();
@@ -275,7 +275,7 @@ impl Nodes {
         self.shared.ledger.call(retell).await
     }
 
-    /// Tells everybody which nodes share, if that changed.
+    /// Publishes the peer list if it changed.
     fn share(&self) {
         let own = self.shared.own.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let node = |(name, known): (&String, &Known)| {
@@ -297,7 +297,7 @@ impl Nodes {
 }
 
 impl Table {
-    /// What the cluster says of a cache when this machine, which `caches` or leaves that to the others, says `own`.
+    /// Merges this machine's cache report `own` with the nodes'. `caches` is whether this machine caches too.
     fn merge_caches(&self, id: &str, mut own: CacheReport, caches: bool) -> CacheReport {
         let others = self.nodes.values().filter_map(|known| match &known.reports.get(id)?.report {
             Report::Cache(report) => Some(report),
@@ -306,13 +306,13 @@ impl Table {
         own.written = self.written.get(id).cloned().unwrap_or_default();
         let mut others = others.peekable();
         if !caches && own.problem.is_none() && own.phase == FILLING && others.peek().is_some() {
-            // Nobody waits for this machine.
+            // This machine does not cache, so it must not delay readiness.
             own.phase = "Ready".to_owned();
         }
         merge(own, others)
     }
 
-    /// What the cluster says of a load that the nodes in `workers` do, this machine among them or not.
+    /// Merges the load reports of `workers`, which may or may not include this machine.
     fn merge_loads(&self, id: &str, generation: u64, own: LoadReport, workers: &[Node]) -> LoadReport {
         if workers.is_empty() && own.problem.is_some() {
             return own;
@@ -320,7 +320,7 @@ impl Table {
         let said = |node: &Node| match self.nodes.get(&node.name).and_then(|known| known.reports.get(id)) {
             _ if node.leads => own.clone(),
             Some(StoredReport { report: Report::Load(load), generation: at, .. }) if *at == generation => load.clone(),
-            // It has not begun.
+            // The node has not started the load.
             _ => LoadReport::default(),
         };
         merge_loads(&own.root, &workers.iter().map(said).collect::<Vec<_>>())
@@ -334,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_load_is_over_when_those_that_keep_the_dataset_have_done_it() {
+    fn load_is_done_when_all_workers_are_done() {
         let node = |name: &str, leads| Node { name: name.into(), capacity_bytes: 1, leads, ..Node::default() };
         let [own, a, b] = [node("own", true), node("a", false), node("b", false)];
         let says = |phase, idle| LoadReport { phase, idle, root: "r".into(), ..LoadReport::default() };

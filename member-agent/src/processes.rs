@@ -1,10 +1,10 @@
-//! ⑤ Processes over datasets on this machine: jobs and scripts, each with a [`mod@supervise`]r that outlives the agent.
+//! ⑤ Runs jobs and scripts over datasets on this machine, each under a supervisor ([`mod@supervise`]) that outlives the
+//! agent.
 //!
-//! The agent writes down what is to run ([`orders`]), starts the supervisor, and reads from the folder of the process how that stands:
-//! so an agent that comes back finds what runs, and what has ended meanwhile. What it has written is in its [`log`].
+//! The agent writes the job spec ([`orders`]), starts the supervisor, and reads the status from the job's directory, so
+//! a restarted agent finds both running and finished jobs. Output goes to the job's [`log`].
 //!
-//! Invariants: what has begun is begun again only if it may be; a process that is not wanted any more is gone when
-//! [`Processes::remove`] returns.
+//! Invariants: a started job is rerun only if it has retries left; a job is gone when [`Processes::remove`] returns.
 
 pub mod log;
 mod orders;
@@ -29,27 +29,27 @@ pub use self::supervise::supervise;
 use self::supervise::{ALIVE, ENDED, GROUPS, LOG, ORDERS, PAUSE, STOP, Stop, group, runs, write};
 use crate::control_group;
 
-/// Where their folders are, in the data directory.
+/// Parent of the job directories, in the data directory.
 const FOLDER: &str = "processes";
-/// How long a supervisor that was told to stop may take: its process' time to end, and some.
+/// Supervisor stop timeout: the job's grace period plus a margin.
 const STOP_WITHIN: Duration = Duration::from_secs(15);
-/// Between two looks whether it has.
+/// Poll interval while waiting for a supervisor.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// The processes of an agent. Clones are one.
+/// The agent's jobs. Clones share state.
 #[derive(Debug, Clone)]
 pub struct Processes {
     folder: PathBuf,
     program: PathBuf,
     user: Option<(u32, u32)>,
-    /// Nothing is started any more.
+    /// Set at shutdown, to prevent new starts.
     ending: Arc<AtomicBool>,
 }
 
-/// The user and group of this name, or with this number.
+/// Resolves a user name or number to a uid and gid.
 ///
 /// # Errors
-/// When the machine has none.
+/// If there is no such user.
 pub fn user(name: &str) -> io::Result<(u32, u32)> {
     if let Ok(number) = name.parse::<u32>() {
         return Ok((number, number));
@@ -60,7 +60,7 @@ pub fn user(name: &str) -> io::Result<(u32, u32)> {
 }
 
 impl Processes {
-    /// Those of a data directory. Supervisors are started from `program`; what they start is of `user`, or of the agent's.
+    /// Manages the jobs in a data directory. Supervisors run `program`; jobs run as `user`, by default the agent's.
     #[must_use]
     pub fn new(data_dir: &Path, program: PathBuf, user: Option<(u32, u32)>) -> Self {
         Self { folder: data_dir.join(FOLDER), program, user, ending: Arc::default() }
@@ -70,16 +70,16 @@ impl Processes {
         self.folder.join(operation)
     }
 
-    /// The log of a process, whether there is one or not.
+    /// The path of a job's log, which may not exist.
     #[must_use]
     pub fn log(&self, operation: &str) -> PathBuf {
         self.of(operation).join(LOG)
     }
 
-    /// Has a process be as it is wanted, and says how it stands. Blocks for moments.
+    /// Reconciles a job and returns its status. Blocks briefly.
     ///
     /// # Errors
-    /// What is in the way: that it cannot run on a machine, or that the machine's disk fails.
+    /// If the job cannot run on a bare host, or on disk errors.
     pub fn look(&self, work: &ProcessWork) -> Result<ProcessReport, Problem> {
         let failed = |error: io::Error| {
             let message = format!("look after process {}: {}", work.name, chain(&error));
@@ -97,7 +97,7 @@ impl Processes {
         if folder.join(PAUSE).exists() {
             fs::remove_file(folder.join(PAUSE)).map_err(failed)?;
         }
-        // First whether it lives: it may end in between.
+        // Check liveness before the result: the job may finish in between.
         let lives = lives(&folder).map_err(failed)?;
         let runs = runs(&folder);
         if let Some(end) = ended(&folder).map_err(failed)? {
@@ -118,57 +118,57 @@ impl Processes {
         let mut command = Command::new(&self.program);
         command.arg("run-process").arg("--folder").arg(folder);
         let log = File::options().create(true).append(true).open(folder.join(LOG))?;
-        // A signal to the agent's group is not for those whose work goes on.
+        // Use a separate process group, so that signals to the agent's group do not stop the job.
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let mut child = std::os::unix::process::CommandExt::process_group(&mut command, 0).spawn()?;
-        // Until it has the lock, or has ended: another look must not start another one.
+        // Wait until the supervisor takes the lock or exits, so that the next reconcile does not start another.
         let late = Instant::now() + STOP_WITHIN;
         while !lives(folder)? && child.try_wait()?.is_none() && Instant::now() < late {
             std::thread::sleep(LOOK_EVERY);
         }
-        // Somebody has to hear that it ended.
+        // Reap the child.
         std::thread::spawn(move || child.wait());
         Ok(())
     }
 
-    /// Has a process rest until it is looked at again.
+    /// Pauses a job until it is next reconciled.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// On disk errors.
     pub fn pause(&self, work: &ProcessWork) -> io::Result<()> {
         let folder = self.of(&work.operation);
-        // One that has not begun rests anyway.
+        // A job that has not started needs no pausing.
         if folder.exists() { write(&folder, PAUSE, "") } else { Ok(()) }
     }
 
-    /// Stops a process, and forgets it with its log. Blocks until it has ended.
+    /// Stops a job and deletes its state and log. Blocks until it exits.
     ///
     /// # Errors
-    /// When it does not end, or the disk fails.
+    /// On timeout or disk errors.
     pub fn remove(&self, work: &ProcessWork) -> io::Result<()> {
         let folder = self.of(&work.operation);
         if !folder.exists() {
             return Ok(());
         }
         stop(&folder, Stop::Cancelled)?;
-        // The mounts are gone by then; what is there of others stays.
+        // The mounts are gone by now. Directories with other content stay.
         for directory in std::iter::once(&work.directory).chain(work.others.iter().map(|other| &other.directory)) {
             let _ = fs::remove_dir(directory);
         }
         if let Ok(orders) = Orders::of(work, None) {
             control_group::remove(Path::new(GROUPS), &group(&folder));
-            // Where it saw its own folder.
+            // The mount point of the job's home directory.
             let _ = fs::remove_dir(orders.own);
         }
         fs::remove_dir_all(&folder)
     }
 
-    /// Stops all of them, for an end that leaves nothing: they are begun again, if they may be, when the agent is. Blocks.
+    /// Stops all jobs, for a shutdown with full cleanup. Those with retries left rerun when the agent restarts. Blocks.
     pub fn interrupt(&self) {
         self.ending.store(true, Ordering::Relaxed);
         let folders = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
         let alive: Vec<PathBuf> = folders.filter(|folder| lives(folder).unwrap_or(false)).collect();
-        // All are told first: each may take its time.
+        // Signal all jobs first, so that their grace periods overlap.
         let told: Vec<io::Result<()>> = alive.iter().map(|folder| ask_to_stop(folder, Stop::Interrupted)).collect();
         for (folder, told) in alive.iter().zip(told) {
             if let Err(error) = told.and_then(|()| stop(folder, Stop::Interrupted)) {
@@ -178,7 +178,7 @@ impl Processes {
     }
 }
 
-/// Whether a supervisor, or something that it has started, lives.
+/// Whether the supervisor or any of its descendants is alive.
 fn lives(folder: &Path) -> io::Result<bool> {
     is_locked(&folder.join(ALIVE))
 }

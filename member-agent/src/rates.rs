@@ -1,8 +1,8 @@
-//! ⑤ What this agent's transfers may take of the Links on their ways: leases of the hub, in memory.
+//! ⑤ Link rate allocations for this agent's transfers: leases from the hub, kept in memory.
 //!
-//! A lease that was not renewed in time leaves a tenth of the share (`model::bandwidth::lapsed`), for others may use the
-//! rest by now. An operation that no hub has spoken of waits for [`FIRST_WORD`], then goes on without a cap: work does not
-//! need a hub. What a hub does not mention any more keeps its lease, which lapses, for as long as it runs.
+//! An expired lease drops to a tenth of its rate (`model::bandwidth::lapsed`), because the rest may have been
+//! reallocated. An operation without a lease waits for [`FIRST_WORD`] and then runs uncapped, since work must not
+//! depend on a hub. A running operation that the hub no longer lists keeps its last lease, which then expires.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,10 +13,10 @@ use fluvial_proto::v1;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long an operation waits for the hub to tell its share. It comes with the assignment, or some milliseconds later.
+/// How long an operation waits for its first allocation, which normally arrives within milliseconds of the assignment.
 const FIRST_WORD: Duration = Duration::from_secs(2);
 
-/// One operation's share.
+/// One operation's rate allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Lease {
     /// Bytes per second; `None` without a cap.
@@ -26,19 +26,19 @@ struct Lease {
 
 type Told = Arc<watch::Sender<Option<Lease>>>;
 
-/// The leases by operation; clones share them. Those that no hub mentions and nobody follows are forgotten, so there are
-/// as many as there are operations.
+/// Leases by operation; clones share state. Entries that are neither listed by the hub nor in use are dropped, which
+/// bounds the map.
 #[derive(Debug, Clone, Default)]
 pub struct Rates {
     told: Arc<Mutex<HashMap<String, Told>>>,
 }
 
-/// What one operation may take, from moment to moment.
+/// One operation's live rate limit.
 #[derive(Debug, Clone)]
 pub(crate) struct OperationRate(Told);
 
 impl Rates {
-    /// Takes note of what a hub says.
+    /// Applies a rate update from the hub.
     pub(crate) fn hear(&self, rates: v1::Rates) {
         let until = Instant::now() + Duration::from_millis(rates.lease_ms);
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,7 +52,7 @@ impl Rates {
         *told = heard;
     }
 
-    /// What `operation` may take, once a hub has told it or was silent for too long.
+    /// Returns the rate limit of `operation`, after its first lease arrives or the wait times out.
     pub(crate) async fn of(&self, operation: &str) -> OperationRate {
         let known = {
             let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_share_that_is_not_renewed_lapses_and_is_back_with_the_next_word() {
+    async fn expired_lease_reduces_rate_until_renewed() {
         let rates = Rates::default();
         rates.hear(said(30_000, &[("m", Some(10 << 20)), ("free", None)]));
         let (capped, free) = (rates.of("m").await, rates.of("free").await);
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!((capped.now(), free.now()), (Some(1 << 20), None));
         rates.hear(said(30_000, &[("m", Some(20 << 20))]));
         assert_eq!(capped.now(), Some(20 << 20));
-        // Not mentioned: what it has goes on, and lapses.
+        // An unlisted operation keeps its lease until it expires.
         rates.hear(said(30_000, &[]));
         assert_eq!(capped.now(), Some(20 << 20));
         tokio::time::advance(Duration::from_secs(31)).await;
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_operation_waits_for_the_first_word_but_not_for_ever() {
+    async fn wait_for_first_lease_times_out() {
         let rates = Rates::default();
         let start = Instant::now();
         assert_eq!(rates.of("m").await.now(), None);

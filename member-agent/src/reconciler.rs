@@ -1,10 +1,10 @@
-//! ⑤ The reconciler: level by level it compares what the ledger asks for with what runs, and closes the gap.
+//! ⑤ The level-triggered reconciler: converges the running tasks on the ledger's assignments.
 //!
-//! [`gather`] reads, [`plan`] decides and can do nothing, [`apply`] starts and stops tasks, [`work`] is what the tasks do,
-//! [`report`] puts what came of it into words. Every change of the ledger and every task that ends start a round
-//! that looks at just that; a slow tick has one look at all. A round with nothing to do does nothing.
+//! [`gather`] reads the state, [`plan`] decides without side effects, [`apply`] starts and stops tasks, [`work`]
+//! implements them, and [`report`] builds their reports. A ledger change or task exit reconciles just the affected
+//! assignments; a periodic resync covers all. A pass over converged state is a no-op.
 //!
-//! Deliberately absent: the hub. Work goes on while it is away; what needs it (blocks) waits for the link.
+//! Deliberately absent: the hub. Work continues while it is unreachable; only block transfers wait for it.
 
 pub mod apply;
 pub(crate) mod folders;
@@ -27,7 +27,7 @@ use crate::ledger::Ledger;
 use apply::Runner;
 use gather::Due;
 
-/// So often all is looked at without a reason: something may not have been written in the round that was for it.
+/// Full resync interval, which retries writes that failed in an earlier pass.
 const TICK: Duration = Duration::from_secs(30);
 
 /// Runs until `cancel`, then stops every task, resumably.
@@ -42,7 +42,7 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
         let due = tokio::select! {
             biased;
             () = cancel.cancelled() => break,
-            // At once for the first time.
+            // The first tick fires immediately.
             _ = tick.tick() => Due::All,
             due = runner.one_ended() => due,
             ids = &mut rotated => {
@@ -50,7 +50,7 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
                 runner.restart(&ids);
                 Due::These(ids)
             }
-            // The sender is the ledger's, which is here.
+            // Cannot fail: `ledger` owns the sender.
             Ok(()) = changes.changed() => Due::These(BTreeSet::new()),
         };
         let changed = ledger.changed_since(seen);

@@ -1,14 +1,15 @@
-//! ⑤ Relays: an agent reads, through another one, what it does not reach itself.
+//! ⑤ Relays: an agent reads sources it cannot reach through another agent.
 //!
-//! The hub has the source's agent serve the sources of one migration to one cluster ([`serve`]); the target's agent reads
-//! them as a place ([`place`]), so that copying, resuming and verifying are as for any other source. Whichever of the two
-//! listens is dialled; if that is the target's, the source's dials it and answers on that connection ([`reverse`]).
+//! The hub assigns the source agent to serve one migration's sources to one cluster ([`serve`]). The target agent reads
+//! them as a storage backend ([`place`]), so copy, resume and verification work as usual. If only the target agent
+//! listens, the source agent dials it and serves over that connection ([`reverse`]).
 //!
-//! In a Kubernetes cluster, what its agent cannot see is read in the same way ([`given`]): PersistentVolumeClaims by a pod that has
-//! them, folders of the machines by one of these.
+//! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`given`]): PVCs through an exporter
+//! pod, and host directories through a node.
 //!
-//! Invariants: nobody but the assignment's cluster reads, nothing but the assignment's sources, and only for as long as
-//! the assignment stands; what is given without one stays in the cluster; a file is read as exactly the version that was listed.
+//! Invariants: only the assigned cluster can read, only the assigned sources, and only while the assignment lasts; data
+//! exported without an assignment is served only within the cluster; a read returns exactly the file version that was
+//! listed.
 
 pub mod given;
 pub mod place;
@@ -35,7 +36,7 @@ fn to_wire(found: Found) -> v1::RelayEntry {
     v1::RelayEntry { path: found.path.to_string(), tag: found.tag.0, entry: Some(entry) }
 }
 
-/// The entry of an answer; `None` if it is none that a dataset can hold.
+/// Decodes an entry, or returns `None` if it is not valid in a dataset.
 fn from_wire(entry: v1::RelayEntry) -> Option<Found> {
     let path = if entry.path.is_empty() { RelativePath::root() } else { RelativePath::parse(&entry.path).ok()? };
     let tag = Tag(entry.tag);

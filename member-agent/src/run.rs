@@ -1,7 +1,7 @@
-//! The agent as a whole: opened, run, ended. Used by `up` in its own process and by `member run`.
+//! Agent wiring, startup and shutdown, used in-process by `up` and by `member run`.
 //!
-//! Everything it keeps is in its data directory: `agent.json` and the other identity files, `ledger.db`, `journal.db`,
-//! `blocks/`, `cache.db`, `mounts.sock`, and, by default, `cache/`.
+//! All state is in the data directory: `agent.json` and the other identity files, `ledger.db`, `journal.db`, `blocks/`,
+//! `cache.db`, `mounts.sock` and, by default, `cache/`.
 
 mod pod;
 
@@ -56,26 +56,26 @@ use crate::uplink::{Logs, Uplink, UplinkState};
 use crate::volumes::{self, Volumes};
 use crate::workers::Workers;
 
-/// How long a start waits for the one before it on the same directory to let go.
+/// How long startup waits for the previous agent to release the directory lock.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
-/// How often what the agent says of itself is looked at anew.
+/// Refresh interval of the agent report.
 const PROFILE_EVERY: Duration = Duration::from_secs(10);
-/// Most bytes that one writable mount stages if nothing else is said: 10 GiB.
+/// Default staging limit per writable mount: 10 GiB.
 pub const STAGING_BYTES: u64 = 10 << 30;
-/// How long the tasks may take to end: the reconciler's own limit and some.
+/// Shutdown timeout: the reconciler's timeout plus a margin.
 const SHUTDOWN: Duration = Duration::from_secs(25);
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";
 
-/// What an agent is made of.
+/// The agent's configuration.
 #[derive(Debug, Clone, Default)]
 pub struct AgentConfig {
-    /// The directory that a join has filled.
+    /// The data directory, initialized by a join.
     pub data_dir: PathBuf,
-    /// Most bytes that one writable mount stages; [`STAGING_BYTES`] if not given.
+    /// Staging limit per writable mount; defaults to [`STAGING_BYTES`].
     pub staging_bytes: Option<u64>,
-    /// Most bytes of memory.
+    /// The memory limit.
     pub memory: MemoryLimit,
     /// Cache tiers, fastest first; if empty, one SSD tier in the data directory.
     pub tiers: Vec<TierConfig>,
@@ -89,26 +89,26 @@ pub struct AgentConfig {
     pub program: Option<PathBuf>,
     /// Where to listen for other agents; nowhere if not given.
     pub listen: Option<SocketAddr>,
-    /// How others reach it, `HOST:PORT`; the address that it listens on if not given.
+    /// The advertised `HOST:PORT`; defaults to the listen address.
     pub advertise: Option<String>,
     /// Where to serve metrics; nowhere if not given.
     pub metrics: Option<endpoint::Config>,
-    /// The socket at which the kubelet of this machine is given datasets as volumes; none if not given.
+    /// The CSI endpoint socket, if any.
     pub csi: Option<PathBuf>,
-    /// The folder of this machine's kubelet, which is told there of the driver at that socket.
+    /// The kubelet's directory, for registering the CSI driver.
     pub kubelet: Option<PathBuf>,
-    /// The cluster, if that is Kubernetes: its Datasets are looked after.
+    /// The Kubernetes cluster whose Datasets to reconcile, if any.
     pub kubernetes: Option<Platform>,
-    /// Where this machine has its control groups, if mount processes are to live in one of their own there: they go on when the
-    /// container ends that the agent is in.
+    /// The cgroup root. If set, mount processes get their own cgroup and outlive the agent's container.
     pub control_groups: Option<PathBuf>,
-    /// The only folder of this machine whose files datasets may have; any if not given.
+    /// Restricts datasets' host directories to this root, if set.
     pub folder: Option<PathBuf>,
-    /// What a pod gives of its PersistentVolumeClaims to the machines of the cluster.
+    /// The PVCs that this pod exports to the cluster's nodes.
     pub claims: Option<Claims>,
-    /// Of a pod that is no machine: what it has joined with.
+    /// The join configuration of a reader or PVC exporter pod.
     pub pod: Option<PodConfig>,
-    /// Whether an end in order takes every mount away, and interrupts every process. If not, they go on, and wait for the next agent.
+    /// Whether a graceful shutdown unmounts everything and interrupts all jobs. Otherwise they keep running for the
+    /// next agent.
     pub mounts_end: bool,
     /// The user and group of processes over datasets; the agent's own if not given.
     pub process_user: Option<(u32, u32)>,
@@ -159,7 +159,7 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Agent;
 
-/// An agent that runs. Dropped, it ends at once, resumably; [`RunningAgent::shutdown`] ends it in order.
+/// A running agent. Dropping it aborts the work, which can be resumed; [`RunningAgent::shutdown`] stops it gracefully.
 #[derive(Debug)]
 pub struct RunningAgent {
     agent: AgentFile,
@@ -174,7 +174,7 @@ pub struct RunningAgent {
     server: Option<RunningServer>,
 }
 
-/// What was opened.
+/// The agent's opened stores and credentials.
 struct Opened {
     dir: DataDir,
     agent: AgentFile,
@@ -191,7 +191,7 @@ struct Opened {
 }
 
 impl Agent {
-    /// Opens everything and starts the tasks. Needs no hub: what was asked for before goes on.
+    /// Opens the stores and starts the tasks. Needs no hub: existing assignments resume.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -432,7 +432,7 @@ fn open_ledger(dir: &DataDir) -> Result<Ledger, StartError> {
     }
 }
 
-/// What the agent says of itself is made of this.
+/// Builds the agent report.
 struct Profile {
     platform: &'static str,
     agent: AgentFile,
@@ -478,7 +478,7 @@ impl Profile {
         }
     }
 
-    /// Looks at it anew now and then.
+    /// Refreshes the report periodically and when nodes change.
     async fn keep(self, said: watch::Sender<AgentReport>, cancel: CancellationToken) {
         let (mut changed, mut noted) = (self.nodes.changed(), self.workers.noted());
         loop {
@@ -505,13 +505,13 @@ impl RunningAgent {
         &self.agent.cluster
     }
 
-    /// How it stands with the hubs; changes are seen by waiting on the receiver.
+    /// Watches the state of the hub connection.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<UplinkState> {
         self.state.clone()
     }
 
-    /// Ends every task in order; what is unfinished goes on at the next start.
+    /// Stops all tasks gracefully. Unfinished work resumes at the next start.
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         async move {
             if self.mounts_end {

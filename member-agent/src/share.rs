@@ -1,12 +1,12 @@
-//! ⑤ Sharing a cache between the nodes of a cluster: which node to ask, and answering those who ask.
+//! ⑤ Peer-to-peer cache sharing between a cluster's nodes: client and server.
 //!
-//! Who owns a range is decided alike on every node (`model::share`) from the list of nodes that the cluster's agent tells.
-//! A node that does not answer, or gave wrong bytes, is left out for a while: its ranges then have another owner, the same
-//! for every node that left it out.
+//! Every node computes the same range owner (`model::share`) from the cluster agent's node list. A node that is
+//! unresponsive or returns corrupt data is excluded for a while; all nodes that exclude it agree on the new owners of
+//! its ranges.
 //!
-//! Invariants: only nodes of this cluster are asked and answered, by the identities in their certificates, and pods that read a
-//! dataset by themselves, of that one; every wait has a deadline, after which the asker goes to the source itself. Who has none
-//! reads through [`NodesPlace`].
+//! Invariants: by certificate identity, only this cluster's nodes take part, plus reader pods for their own dataset;
+//! every wait has a deadline, after which the reader falls back to the source. Readers without a source use
+//! [`NodesPlace`].
 
 mod place;
 
@@ -37,21 +37,21 @@ pub use self::place::NodesPlace;
 use crate::dial::Dialler;
 use crate::workers::Workers;
 
-/// Bytes of one answer.
+/// Bytes per response message.
 const CHUNK: usize = 1 << 20;
 /// How long the owner may take until the first byte: it may have to fetch 8 MiB from a slow source.
 const FIRST: Duration = Duration::from_secs(15);
-/// And until the next.
+/// Timeout between chunks.
 const NEXT: Duration = Duration::from_secs(5);
-/// How long a node that does not answer is left out.
+/// How long an unresponsive node is excluded.
 pub(crate) const SILENT_FOR: Duration = Duration::from_secs(10);
-/// How long a node that gave wrong bytes is left out.
+/// How long a node that returned corrupt data is excluded.
 const DISTRUSTED_FOR: Duration = Duration::from_secs(600);
-/// A node may be told of a version a moment after the one that asks.
+/// How long to wait for a version, which this node may be assigned slightly later than the requester.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// The other nodes, to be asked.
+/// The client for reading from peer nodes.
 pub struct Sharing {
     cluster: String,
     /// This node's name.
@@ -63,14 +63,14 @@ pub struct Sharing {
 
 #[derive(Default)]
 struct Known {
-    /// By name, with the address that each leads to.
+    /// Address and channel, by node name.
     channels: HashMap<String, (String, Channel)>,
-    /// Nodes that are not asked, and until when.
+    /// Excluded nodes, with expiry times.
     left_out: HashMap<String, Instant>,
 }
 
 impl Sharing {
-    /// Those that keep a dataset are asked for it.
+    /// Creates a client that reads each dataset from its workers.
     #[must_use]
     pub fn new(cluster: &str, own: &str, dialler: Dialler, workers: Arc<Workers>) -> Self {
         let (cluster, own) = (cluster.to_owned(), own.to_owned());
@@ -81,7 +81,7 @@ impl Sharing {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// For no less time than it is left out already.
+    /// Excludes a node for `time`, never shortening an existing exclusion.
     pub(crate) fn leave_out(&self, node: &str, time: Duration) {
         let until = Instant::now() + time;
         let mut known = self.known();
@@ -89,7 +89,7 @@ impl Sharing {
         *left_out = until.max(*left_out);
     }
 
-    /// The node that owns a range among those that answer; nothing if it is this one.
+    /// The range's owner among reachable nodes, or `None` if it is this node.
     fn owner(&self, range: &SharedRange) -> Option<Node> {
         let now = Instant::now();
         let asked: Vec<Node> = {
@@ -123,14 +123,14 @@ impl Sharing {
         Some(channel)
     }
 
-    /// The pod that gives a folder of a PersistentVolumeClaim, `NAMESPACE/CLAIM/DIR`, if one does, and the way there.
+    /// The name of and a channel to the pod that exports `NAMESPACE/CLAIM/DIR`, if any.
     pub(crate) fn giving(&self, folder: &str) -> Option<(String, Channel)> {
         let pod = self.workers.giving(folder)?;
         let channel = self.channel(&pod)?;
         Some((pod.name, channel))
     }
 
-    /// Another machine of the cluster that answers, and the way there.
+    /// The name of and a channel to some other reachable node.
     pub(crate) fn machine(&self) -> Option<(String, Channel)> {
         let now = Instant::now();
         let machine = {
@@ -141,7 +141,8 @@ impl Sharing {
         Some((machine.name, channel))
     }
 
-    /// The range from the node that owns it, with that node's name; nothing if that is this one, or none answers.
+    /// Reads a range from its owner, returning the owner's name too. `None` if this node is the owner or none is
+    /// reachable.
     async fn read_from_owner(&self, range: &SharedRange) -> Option<(String, Result<Bytes, Status>)> {
         let node = self.owner(range)?;
         let channel = self.channel(&node)?;
@@ -199,7 +200,7 @@ impl Peers for Sharing {
     }
 }
 
-/// Answers other nodes. Clones are one.
+/// Serves cached ranges to peers. Clones share state.
 #[derive(Clone)]
 pub struct Shares {
     cache: Arc<NodeCache>,
@@ -207,14 +208,13 @@ pub struct Shares {
 }
 
 impl Shares {
-    /// From this node's cache, with so many ranges in memory: one whose node takes nothing any more is gone after the
-    /// listener's pings.
+    /// Buffers at most `ranges` ranges. The listener's keepalive pings free those held by stalled peers.
     #[must_use]
     pub fn new(cache: Arc<NodeCache>, ranges: usize) -> Self {
         Self { cache, turns: Arc::new(Semaphore::new(ranges)) }
     }
 
-    /// Serves a range of a version that this node may be about to be told of.
+    /// Serves a range, waiting briefly if its version has not been assigned yet.
     async fn serve(&self, range: SharedRange) -> Result<Bytes, EngineError> {
         let deadline = Instant::now() + TOLD_WITHIN;
         loop {
@@ -232,7 +232,7 @@ fn status(error: &EngineError) -> Status {
     let message = chain(error);
     match error {
         EngineError::Stopped { .. } => Status::unavailable(message),
-        // No other node has what is not in the version, or a version that is over.
+        // No other node would have a missing path or a superseded version either.
         EngineError::NotFound { .. } | EngineError::Superseded { .. } => Status::not_found(message),
         _ => Status::failed_precondition(message),
     }

@@ -1,12 +1,11 @@
-//! ④ ⑦ The uplink: one session with some hub, for as long as the agent lives.
+//! ④ ⑦ The uplink: maintains one session with a hub for the agent's lifetime.
 //!
-//! It dials out, goes from hub to hub while it fails, and waits longer and longer between attempts, with full jitter, so
-//! that a fleet that was cut off together does not come back together. One session is in [`session`], questions of the hub
-//! are answered in [`ask`], a new certificate is fetched in [`renew`], pauses are reckoned in [`pause`].
+//! It dials out and rotates through the hubs on failure, with exponential backoff and full jitter to avoid a thundering
+//! herd. [`session`] runs one session, [`ask`] answers hub queries, [`renew`] renews the certificate, and [`pause`]
+//! computes the backoff.
 //!
-//! Invariants: the hub is sure that a thing is known only when it is in the ledger; a report is repeated until it is
-//! stored; a certificate that is no longer accepted ends nothing but the uplink's zeal.
-//! Deliberately absent: acting on what arrives.
+//! Invariants: an assignment is acknowledged only once it is in the ledger; a report is resent until it is stored; a
+//! rejected certificate slows reconnects but stops no work. Deliberately absent: acting on assignments.
 
 mod ask;
 mod home;
@@ -37,16 +36,16 @@ use crate::join::PodConfig;
 use crate::ledger::{self, Ledger};
 use crate::rates::Rates;
 
-/// Between attempts of an agent whose place is taken by another installation.
+/// Retry interval while another agent holds this cluster's session.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(30);
-/// Conflicts in a row from which on it pauses so long.
+/// Consecutive conflicts after which `CONFLICT_PAUSE` applies.
 const PATIENT_AFTER: u32 = 4;
-/// Between attempts of an agent whose certificate is not accepted.
+/// Retry interval after the certificate is rejected.
 const REVOKED_PAUSE: Duration = Duration::from_secs(60);
-/// A session that lasted so long was a good one: the next attempt comes soon.
+/// A session that lasts this long resets the backoff.
 const GOOD_SESSION: Duration = Duration::from_secs(15);
 
-/// How the agent stands with the hubs.
+/// The state of the hub connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UplinkState {
     /// No session, trying.
@@ -58,12 +57,12 @@ pub enum UplinkState {
     },
     /// Another installation acts for this cluster.
     Conflict {
-        /// The hub's words.
+        /// The hub's error message.
         message: String,
     },
     /// The hubs do not accept this agent's certificate any more.
     Revoked {
-        /// The hub's words.
+        /// The hub's error message.
         message: String,
     },
     /// The agent has ended.
@@ -95,9 +94,9 @@ pub(crate) enum Lost {
 
 /// How a session ended without a fault.
 pub(crate) enum Ended {
-    /// The agent ends.
+    /// The agent is shutting down.
     Stop,
-    /// The hub sends the agent elsewhere.
+    /// The hub asked the agent to switch hubs after this delay.
     Move(Duration),
     /// There is a new certificate to connect with.
     Renewed,
@@ -107,19 +106,19 @@ pub(crate) enum Ended {
 pub struct Uplink {
     pub dir: DataDir,
     pub agent: AgentFile,
-    /// Of a pod that is no machine: what it joins with, which it does again for each certificate.
+    /// The join configuration of a reader or PVC exporter pod, which renews its certificate by rejoining.
     pub pod: Option<PodConfig>,
     pub ledger: Ledger,
     pub credentials: Arc<Reloadable>,
     pub denied: Denials,
     pub dialler: Dialler,
-    /// Of a node: the nodes that share their caches, as the cluster's agent tells.
+    /// On a node: the cache peer list from the cluster agent.
     pub sharing: watch::Sender<Vec<Node>>,
     pub rates: Rates,
     pub channel: watch::Sender<Option<Channel>>,
     pub state: watch::Sender<UplinkState>,
     pub profile: watch::Receiver<AgentReport>,
-    /// Whose logs the hub may ask for.
+    /// Job logs, for hub queries.
     pub logs: Logs,
     pub cancel: CancellationToken,
 }
@@ -128,12 +127,12 @@ impl Uplink {
     /// Holds sessions until the agent ends.
     pub async fn run(mut self) {
         let mut failures: u32 = 0;
-        // Agents of one fleet know the same list: each starts somewhere else in it.
+        // All agents have the same hub list; a random start spreads the load.
         let mut hub: usize = rand::random_range(0..self.agent.hubs.len().max(1));
         while !self.cancel.is_cancelled() {
             let Some(address) = self.agent.hubs.get(hub % self.agent.hubs.len().max(1)).cloned() else {
                 tracing::error!("no hub is known; join again");
-                // What was asked for before goes on without a hub.
+                // Existing assignments keep running without a hub.
                 self.cancel.cancelled().await;
                 break;
             };
@@ -188,7 +187,7 @@ impl Uplink {
 
     /// A session with the agent of the cluster.
     async fn hold_as_node(&mut self) -> Result<Ended, Lost> {
-        // Without a session there is nobody else to see to it.
+        // Renew here if due, since no session is running to do it.
         if matches!(renew::schedule(self, 0.5), Ok((Duration::ZERO, _))) && renew::renew(self, None).await.is_ok() {
             return Ok(Ended::Renewed);
         }
@@ -225,7 +224,7 @@ impl Uplink {
                     stop it, or join this data directory to a cluster of its own"
                 );
                 self.state.send_replace(UplinkState::Conflict { message });
-                // The other one may be about to end.
+                // The other agent may be shutting down, so retry quickly at first.
                 if failures < PATIENT_AFTER {
                     pause::after(failures, rand::random())
                 } else {

@@ -1,11 +1,11 @@
-//! ⑥ Volumes: the datasets that pods of this machine read and write, as its kubelet asks for them ([`crate::csi`]).
+//! ⑥ Volumes: the datasets that the kubelet requests for this node's pods ([`crate::csi`]).
 //!
-//! A volume is a mount like any other, of the version that the cluster's cache is to hold; when that changes, it follows. It
-//! is written down before it is mounted, so that an agent that is started again goes on with it. Pods that write share a second mount
-//! beside it, of the dataset's sources.
+//! A volume is an ordinary mount that tracks the version assigned to the cluster's cache. It is persisted before
+//! mounting, so a restarted agent resumes it. Pods that write share a second mount, of the dataset's sources.
 //!
-//! Invariants: a directory shows one dataset; a cache is not emptied while a volume reads it ([`Volumes::until_unused`]).
-//! Deliberately absent: the hub. Pods start while it is away, if their dataset was assigned to the cluster before.
+//! Invariants: a directory holds one dataset; a cache is not evicted while a volume uses it
+//! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
+//! already assigned to the cluster.
 
 mod first;
 
@@ -32,14 +32,14 @@ use crate::ledger::{Assignment, Ledger, Secrets};
 use crate::mounts::{self, MountState, MountWish, Mounts};
 use crate::reconciler::locate;
 
-/// What is staged, in the data directory.
+/// The list of staged volumes, in the data directory.
 const FILE: &str = "volumes.json";
-/// How long staging waits for its mount: less than a kubelet does for the answer.
+/// Staging timeout, shorter than the kubelet's request timeout.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// The pause after something that may pass.
+/// Retry delay after a transient error.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Why a volume is not there, or does not go.
+/// Errors from staging or unstaging a volume.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("dataset {dataset} is not in this cluster: make a Placement for it, or wait until the hub has told so")]
@@ -66,23 +66,23 @@ pub enum Error {
     Ending,
 }
 
-/// How a volume stands.
+/// A volume's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standing {
     /// Readers are served.
     pub mounted: bool,
-    /// What is wrong, if something is.
+    /// The current problem, or empty.
     pub problem: String,
 }
 
 /// A dataset at a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Volume {
-    /// The mount's name for ever.
+    /// The mount's stable id.
     mount: String,
     dataset: DatasetKey,
     directory: PathBuf,
-    /// It shows the sources, to be written, if pods may write the dataset.
+    /// Mounts the sources read-write, if the dataset is writable.
     #[serde(default)]
     writable: bool,
 }
@@ -92,7 +92,7 @@ impl Volume {
         format!("{}/{}", self.dataset.namespace, self.dataset.name)
     }
 
-    /// What mount tables show: by this it is known again, wherever it is bound to.
+    /// The source name in mount tables, which also identifies the volume's bind mounts.
     fn source(&self) -> String {
         mounts::source(&self.dataset, &self.mount)
     }
@@ -101,11 +101,11 @@ impl Volume {
 struct Staged {
     volume: Volume,
     standing: watch::Receiver<Standing>,
-    /// Ends what follows the dataset.
+    /// Cancels the volume's `Follower` on drop.
     _following: DropGuard,
 }
 
-/// The volumes. Clones are one.
+/// The volume manager. Clones share state.
 #[derive(Clone)]
 pub struct Volumes {
     shared: Arc<Shared>,
@@ -127,9 +127,9 @@ struct Shared {
     file: PathBuf,
     /// By directory.
     staged: Mutex<BTreeMap<PathBuf, Staged>>,
-    /// Changes whenever a volume goes.
+    /// Notified when a volume is removed.
     gone: watch::Sender<()>,
-    /// Of what is written: another text whenever something was, by the id of the dataset's cache.
+    /// A token that changes whenever pods write, by the dataset's cache id.
     written: watch::Sender<BTreeMap<String, String>>,
     /// Held by the call that changes what is staged.
     turn: tokio::sync::Mutex<()>,
@@ -138,10 +138,10 @@ struct Shared {
 }
 
 impl Volumes {
-    /// Goes on with what an agent before this one had staged, until `cancel`; the mounts stay then.
+    /// Resumes previously staged volumes and manages them until `cancel`, which leaves the mounts in place.
     ///
     /// # Errors
-    /// When that cannot be read.
+    /// If the volume list cannot be read.
     pub fn open(
         data_dir: &Path,
         (ledger, blocks, link): (Ledger, BlockStore, HubLink),
@@ -170,18 +170,18 @@ impl Volumes {
         self.shared.staged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows a dataset of this cluster, `NAMESPACE/NAME`, at a directory, and returns when it can be read there.
+    /// Mounts the dataset `NAMESPACE/NAME` at a directory and waits until it is readable.
     ///
     /// # Errors
-    /// When the cluster has no such dataset, or the mount is not there in time; then it is still tried.
+    /// If the dataset is not assigned to the cluster, or on timeout, after which mounting continues in the background.
     pub async fn stage(&self, dataset: (&str, &str), directory: &Path) -> Result<(), Error> {
         let until = Instant::now() + PATIENCE;
         let dataset = self.mount(dataset, directory, false, until).await?;
         self.until_loaded(&dataset, until).await
     }
 
-    /// Shows what the sources of a dataset of this cluster hold, to be written by every pod that gets there, and returns where that
-    /// is, in `folder`. Nothing if pods only read the dataset.
+    /// Mounts a dataset's sources under `folder`, writable by every pod that can reach them, and returns the path.
+    /// `None` if the dataset is read-only.
     ///
     /// # Errors
     /// As [`Volumes::stage`].
@@ -197,7 +197,7 @@ impl Volumes {
         Ok(Some(directory))
     }
 
-    /// Returns when a dataset is shown at a directory.
+    /// Mounts a dataset at a directory and waits until it is served.
     async fn mount(
         &self,
         dataset: (&str, &str),
@@ -240,10 +240,10 @@ impl Volumes {
         Err(Error::NotMounted { dataset: shown, problem })
     }
 
-    /// Takes the volume at a directory away, if there is one, and with the last one of its dataset what pods have written to.
+    /// Unstages the volume at a directory, if any. Unstaging a dataset's last volume also removes its writable mount.
     ///
     /// # Errors
-    /// When it does not go, or that cannot be noted.
+    /// If unmounting or persisting fails.
     pub async fn unstage(&self, directory: &Path) -> Result<(), Error> {
         let directory = mounts::resolve(directory).await?;
         let _turn = self.shared.turn.lock().await;
@@ -256,11 +256,11 @@ impl Volumes {
         if of_it.iter().all(|other| other.writable) {
             for writable in of_it {
                 self.take_away(&writable).await?;
-                // Both were made for it; the folder is another dataset's, too.
+                // Remove the mount point and its parent, unless another dataset still uses the parent.
                 for made in writable.directory.ancestors().take(2) {
                     let _ = std::fs::remove_dir(made);
                 }
-                // What it wrote last may not have been told.
+                // The last writes may not have been reported, so change the token.
                 self.shared.written.send_modify(|written| {
                     written.entry(writable.dataset.cache_id()).or_default().push('.');
                 });
@@ -277,13 +277,13 @@ impl Volumes {
         Ok(())
     }
 
-    /// Of what pods have written: another text whenever something was, by the id of the dataset's cache.
+    /// Watches a token that changes whenever pods write, by the dataset's cache id.
     #[must_use]
     pub fn written(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.shared.written.subscribe()
     }
 
-    /// How the volume stands that mount tables show with this source; nothing if it is none of the dataset's.
+    /// The status of the volume with this mount source, or `None` if it does not belong to the dataset.
     #[must_use]
     pub fn standing(&self, dataset: (&str, &str), source: &str) -> Option<Standing> {
         let staged = self.staged();
@@ -292,22 +292,22 @@ impl Volumes {
         same.then(|| ours.standing.borrow().clone())
     }
 
-    /// Whether a dataset is to be in this cluster.
+    /// Whether the dataset is assigned to this cluster.
     #[must_use]
     pub fn has(&self, dataset: (&str, &str)) -> bool {
         self.shared.ledger.wanted(dataset.0, dataset.1).is_some()
     }
 
-    /// Waits until no volume shows the dataset with this uid.
+    /// Waits until no volume uses the dataset with this uid.
     pub async fn until_unused(&self, uid: &str) {
         let mut gone = self.shared.gone.subscribe();
         while self.staged().values().any(|staged| staged.volume.dataset.uid == uid) {
-            // The sender is ours: it does not close.
+            // Cannot fail: `self` owns the sender.
             let _ = gone.changed().await;
         }
     }
 
-    /// Writes down what is staged, and `new` with it.
+    /// Persists the staged volumes plus `new`.
     async fn note(&self, new: Option<&Volume>) -> Result<(), Error> {
         let all: Vec<Volume> = self.staged().values().map(|staged| &staged.volume).chain(new).cloned().collect();
         let file = self.shared.file.clone();
@@ -319,7 +319,7 @@ impl Volumes {
         tokio::task::spawn_blocking(write).await.map_err(|_| Error::Ending)?
     }
 
-    /// Keeps a volume at the version that the cluster's cache is to hold.
+    /// Spawns a task that keeps the volume at the cache's assigned version.
     fn follow(&self, volume: Volume) -> watch::Receiver<Standing> {
         let (sender, standing) = watch::channel(Standing::default());
         let cancel = self.shared.cancel.child_token();
@@ -331,7 +331,7 @@ impl Volumes {
         standing
     }
 
-    /// Waits for the end of what follows the datasets, after it was cancelled.
+    /// Waits for the background tasks to exit after cancellation.
     pub async fn ended(&self) {
         self.shared.tasks.close();
         self.shared.tasks.wait().await;
@@ -339,7 +339,7 @@ impl Volumes {
 }
 
 impl Shared {
-    /// What the cluster's cache is to hold of a dataset, or was to hold last, with the secrets of its sources.
+    /// The dataset's current or most recent cache work, with its secrets.
     fn cache_work(&self, dataset: &DatasetKey) -> Option<(CacheWork, Secrets)> {
         match self.ledger.assignment(&dataset.cache_id())? {
             Assignment { work: Work::Cache(cache), secrets, .. } => Some((cache, secrets)),
@@ -348,14 +348,14 @@ impl Shared {
     }
 }
 
-/// Keeps one volume.
+/// Reconciles one volume.
 struct Follower {
     shared: Arc<Shared>,
     volume: Volume,
     standing: watch::Sender<Standing>,
 }
 
-/// A mount and what it shows.
+/// A mount's content and status.
 type Shown = Option<(Shows, watch::Receiver<MountState>)>;
 
 impl Follower {
@@ -382,14 +382,13 @@ impl Follower {
         }
     }
 
-    /// Shows the version that the cache is to hold, or was to hold last: what was taken from the cluster stays for as long as
-    /// somebody reads it.
+    /// Mounts the cache's current or most recent version. An unassigned dataset stays mounted while it is in use.
     async fn update(&self, shown: &mut Shown) -> Result<(), String> {
         let Volume { dataset, mount, .. } = &self.volume;
         let Some((work, secrets)) = self.shared.cache_work(dataset) else { return Ok(()) };
         let shows = if self.volume.writable && !work.homes.is_empty() {
             let homes = locate::homes(&work.homes, &work.read_only_paths, &secrets).map_err(|error| chain(&error))?;
-            // Who may write is whose pods have the claim.
+            // Write access is controlled by which pods can use the PVC.
             Shows::Homes { homes, staging: self.shared.mounts.staging(mount), for_all: true }
         } else {
             Shows::Version(work.root.parse().map_err(|error| chain(&error))?)
@@ -435,13 +434,13 @@ async fn after(pause: Option<Duration>) {
     }
 }
 
-/// Waits until a mount has something new to say.
+/// Waits for the mount's next status change.
 async fn news(shown: &mut Shown) -> MountState {
     if let Some((_, state)) = shown
         && state.changed().await.is_ok()
     {
         return state.borrow_and_update().clone();
     }
-    // There is none, or it was taken away.
+    // There is no mount yet, or it was removed.
     std::future::pending().await
 }

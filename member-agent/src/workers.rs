@@ -1,9 +1,10 @@
-//! ⑤ The nodes that keep a dataset for their cluster: all, or as many as its runtime has replicas.
+//! ⑤ A dataset's workers: the nodes that cache it for the cluster. Either all nodes, or as many as its runtime has
+//! replicas.
 //!
-//! Every node decides that alike (`model::share`) from the list of nodes that the cluster's agent tells. A node that is none of
-//! them holds what is read on it for as long as somebody reads there.
+//! Every node computes the same set (`model::share`) from the cluster agent's node list. A non-worker caches what it
+//! reads only while it has readers.
 //!
-//! Invariant: a node that does not know the others yet takes itself for one that keeps.
+//! Invariant: a node without a node list assumes that it is a worker.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -11,29 +12,29 @@ use fluvial_model::desired::CacheWork;
 use fluvial_model::share::{self, Node, Wish};
 use tokio::sync::watch;
 
-/// By node, which rules of datasets it does not meet.
+/// The dataset placement rules that each node fails, by node.
 pub type Unmet = HashMap<String, BTreeSet<String>>;
 
-/// Who keeps what.
+/// Maps datasets to their worker nodes.
 #[derive(Debug)]
 pub struct Workers {
     /// This node's name.
     own: String,
     nodes: watch::Receiver<Vec<Node>>,
-    /// Of the datasets that wish anything, by uid.
+    /// Non-default placement constraints, by dataset uid.
     wishes: watch::Sender<BTreeMap<String, Wish>>,
-    /// Known to the agent that speaks for the cluster, which tells the others.
+    /// Maintained by the cluster agent, which distributes it to the nodes.
     unmet: watch::Sender<Unmet>,
 }
 
 impl Workers {
-    /// With the list of nodes as it is kept.
+    /// Creates the mapping over a watched node list.
     #[must_use]
     pub fn new(own: &str, nodes: watch::Receiver<Vec<Node>>) -> Self {
         Self { own: own.to_owned(), nodes, wishes: watch::Sender::default(), unmet: watch::Sender::default() }
     }
 
-    /// Notes what a dataset wishes.
+    /// Records a dataset's placement constraints.
     pub fn want(&self, cache: &CacheWork) {
         self.wish(&cache.dataset.uid, Wish::of(cache));
     }
@@ -55,7 +56,7 @@ impl Workers {
                 known.insert(uid.to_owned(), wish);
             }
             if exclusive {
-                // The nodes are to be told of it.
+                // Trigger a node list update.
                 self.unmet.send_modify(|_| ());
             }
             true
@@ -71,13 +72,13 @@ impl Workers {
         });
     }
 
-    /// Changes with what nodes are to be told.
+    /// Notifies when the node list needs republishing.
     #[must_use]
     pub fn noted(&self) -> watch::Receiver<Unmet> {
         self.unmet.subscribe()
     }
 
-    /// Completes the list that the nodes are told by what datasets wish.
+    /// Annotates the node list with unmet rules and exclusive reservations.
     pub fn mark(&self, nodes: &mut [Node]) {
         let unmet = self.unmet.borrow();
         for node in nodes.iter_mut() {
@@ -90,13 +91,13 @@ impl Workers {
         self.wishes.borrow().get(uid).cloned().unwrap_or_default()
     }
 
-    /// The nodes that keep a dataset, as far as they are here.
+    /// The dataset's workers among the connected nodes.
     #[must_use]
     pub fn of(&self, uid: &str) -> Vec<Node> {
         share::workers(&self.nodes.borrow(), uid, &self.wish_of(uid)).into_iter().cloned().collect()
     }
 
-    /// How many nodes keep a dataset.
+    /// The number of workers for a dataset.
     #[must_use]
     pub fn count(&self, uid: &str) -> usize {
         let wish = self.wish_of(uid);
@@ -104,17 +105,17 @@ impl Workers {
         share::candidates(&self.nodes.borrow(), uid, &wish).take(most).count()
     }
 
-    /// Whether this node keeps a dataset.
+    /// Whether this node is a worker for the dataset.
     #[must_use]
     pub fn keep_here(&self, uid: &str) -> bool {
         let (nodes, wish) = (self.nodes.borrow(), self.wish_of(uid));
         let is_own = |node: &Node| node.name == self.own;
-        // Of a part of the list a node is one of the first if it is one of the first of all.
+        // A partial list is safe: a node that ranks among the first overall also does in any subset.
         wish.replicas != Some(0)
             && (!nodes.iter().any(is_own) || share::workers(&nodes, uid, &wish).into_iter().any(is_own))
     }
 
-    /// Waits until this node keeps a dataset, or does not any more.
+    /// Waits until this node's worker status for the dataset equals `kept`.
     pub async fn until_kept(&self, uid: &str, kept: bool) {
         let (mut nodes, mut wishes) = (self.nodes.clone(), self.wishes.subscribe());
         loop {
@@ -125,19 +126,19 @@ impl Workers {
             }
             tokio::select! {
                 Ok(()) = nodes.changed() => {}
-                // The sender is ours: it does not close.
+                // Cannot fail: `self` owns the sender.
                 Ok(()) = wishes.changed() => {}
             }
         }
     }
 
-    /// Whether other nodes can be asked.
+    /// Whether there are peers to read from.
     #[must_use]
     pub fn has_others(&self) -> bool {
         self.nodes.borrow().iter().any(|node| self.is_other(node))
     }
 
-    /// The first of the other machines that can be asked and that is `good`.
+    /// The first peer that satisfies `good`.
     #[must_use]
     pub fn other(&self, good: impl Fn(&Node) -> bool) -> Option<Node> {
         self.nodes.borrow().iter().find(|node| self.is_other(node) && good(node)).cloned()
@@ -147,13 +148,13 @@ impl Workers {
         node.name != self.own && node.capacity_bytes > 0 && !node.address.is_empty()
     }
 
-    /// Whether a node of this name is here.
+    /// Whether the node list contains this name.
     #[must_use]
     pub fn know(&self, name: &str) -> bool {
         self.nodes.borrow().iter().any(|node| node.name == name)
     }
 
-    /// Who gives a folder of a PersistentVolumeClaim, `NAMESPACE/CLAIM/DIR`, to read.
+    /// The pod that exports the PVC directory `NAMESPACE/CLAIM/DIR`.
     #[must_use]
     pub fn giving(&self, folder: &str) -> Option<Node> {
         self.nodes.borrow().iter().find(|node| node.claims.contains(folder)).cloned()
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_keeps_what_it_has_until_it_knows_of_better_ones() {
+    fn node_is_a_worker_until_it_learns_of_better_candidates() {
         let all = ["a", "b", "c"].map(node).to_vec();
         let worker = share::workers(&all, "set", &some(1))[0].name.clone();
         for own in &all {
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_are_told_where_a_dataset_may_not_be() {
+    fn node_list_carries_placement_constraints() {
         let workers = Workers::new("a", watch::Sender::default().subscribe());
         workers.wish("set", Wish { rule: Some("gpu".into()), ..some(2) });
         workers.wish("alone", Wish { exclusive: true, ..some(1) });
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_its_turn_hears_of_wishes_and_of_nodes() {
+    async fn waiter_wakes_on_constraint_and_node_changes() {
         let all = ["a", "b"].map(node).to_vec();
         let other = all.iter().find(|node| node.name != share::workers(&all, "set", &some(1))[0].name).unwrap();
         let nodes = watch::Sender::default();

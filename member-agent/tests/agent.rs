@@ -1,6 +1,6 @@
 //! The agent against a small real hub: joining, sessions, work that survives restarts.
 
-// All of this file is tests; the lints know only functions marked as such.
+// Clippy's test exemptions cover only test functions, not their helpers.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod support;
@@ -106,11 +106,11 @@ async fn state(states: &mut watch::Receiver<UplinkState>, wanted: impl Fn(&Uplin
     waited.expect("the agent came to this state in time").unwrap();
 }
 
-/// Waits until an assignment and its clean-up are over, looking into a copy of the ledger: the agent lets nobody else in.
+/// Waits until an assignment is cleaned up and removed. Reads a copy of the ledger, which the agent locks exclusively.
 async fn forgotten(data: &Path, id: &str) {
     let count = || -> Result<i64, Box<dyn std::error::Error>> {
         let copy = tempfile::tempdir()?;
-        // In this order: what goes from the log into the file meanwhile is in both.
+        // Copy the WAL first, so that a concurrent checkpoint loses nothing.
         for file in ["ledger.db-wal", "ledger.db"] {
             fs::copy(data.join(file), copy.path().join(file))?;
         }
@@ -126,7 +126,7 @@ async fn forgotten(data: &Path, id: &str) {
     tokio::time::timeout(Duration::from_secs(20), gone).await.expect("the assignment is forgotten in time");
 }
 
-/// Name, inode and time of last change of every file: what is written again has others.
+/// Each file's name, inode and ctime, for detecting rewrites.
 fn stamps(dir: &Path) -> Vec<(std::ffi::OsString, u64, i64, i64)> {
     let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let stamp = |entry: fs::DirEntry| {
@@ -201,7 +201,7 @@ async fn a_dataset_is_scanned_then_cached_then_evicted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_question_is_answered_with_bytes_or_a_problem() {
+async fn read_query_returns_data_or_a_problem() {
     let bed = Bed::new().await;
     bed.write("dir/a", b"0123456789");
     let agent = agent(&bed.data()).await;
@@ -228,7 +228,7 @@ async fn a_question_is_answered_with_bytes_or_a_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_goes_on_after_a_crash_and_is_done_once() {
+async fn migration_resumes_after_crash_and_runs_once() {
     let bed = Bed::new().await;
     for number in 0..40u32 {
         let contents: Vec<u8> = (0..1 << 20).map(|at: u32| (at.wrapping_mul(number + 1) >> 3) as u8).collect();
@@ -251,7 +251,7 @@ async fn a_migration_goes_on_after_a_crash_and_is_done_once() {
     assert!(bed.hub.memory().blocks.contains_key(&version.root.parse().unwrap()));
     running.shutdown().await;
 
-    // What would be done again would be seen: the target is touched by nobody.
+    // Modify the target, so that a repeated copy would be detected.
     fs::write(bed.path("target/dir/0"), b"mark").unwrap();
     let reports = bed.hub.memory().reports.len();
     let running = agent(&bed.data()).await;
@@ -287,7 +287,7 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_somebody_has_to_change_ends_the_work_with_a_reason() {
+async fn permanent_failure_is_reported_with_a_reason() {
     let bed = Bed::new().await;
     let agent = agent(&bed.data()).await;
     let work = ScanWork {
@@ -306,7 +306,7 @@ async fn what_somebody_has_to_change_ends_the_work_with_a_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_death_of_the_hub_only_news_comes_and_after_a_restore_everything() {
+async fn hub_restart_syncs_incrementally_and_restore_syncs_fully() {
     let mut bed = Bed::new().await;
     bed.write("a", b"12345");
     let agent = agent(&bed.data()).await;
@@ -320,7 +320,7 @@ async fn after_a_death_of_the_hub_only_news_comes_and_after_a_restore_everything
     let hello = bed.hub.memory().hellos.last().unwrap().1.clone();
     assert_eq!((hello.epoch, hello.cursor), (1, revision), "the agent goes on where it was");
 
-    // A hub of another history that wants something else with an older generation.
+    // A hub with a new epoch assigns different work at an older generation.
     bed.hub.die().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     let old = bed.scan(9);
@@ -340,7 +340,7 @@ async fn after_a_death_of_the_hub_only_news_comes_and_after_a_restore_everything
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn work_goes_on_while_the_hub_is_away_and_is_reported_until_it_is_stored() {
+async fn reports_survive_hub_outage_and_are_resent_until_stored() {
     let mut bed = Bed::new().await;
     bed.write("a", b"12345");
     bed.hub.with(|memory| memory.store_reports = false);
@@ -364,7 +364,7 @@ async fn work_goes_on_while_the_hub_is_away_and_is_reported_until_it_is_stored()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_renewed_and_used_without_a_restart() {
     let bed = Bed { hub: Hub::start().await, dir: tempfile::tempdir().unwrap() };
-    // Certificates begin a minute before they are issued: this one is past half of its life.
+    // Certificates are backdated by a minute, so this one is already past half its lifetime.
     bed.hub.with(|memory| memory.leaf_lifetime = Duration::from_secs(40));
     bed.hub.join(&bed.data()).await;
     let before = fs::read(bed.data().join("cert.pem")).unwrap();
@@ -380,7 +380,7 @@ async fn a_certificate_is_renewed_and_used_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_identity_is_told_apart_from_a_taken_one() {
+async fn revoked_identity_is_distinguished_from_conflict() {
     let bed = Bed::new().await;
     bed.hub.with(|memory| memory.refuse = Some(Status::permission_denied("revoked")));
     let running = agent(&bed.data()).await;
@@ -393,7 +393,7 @@ async fn a_refused_identity_is_told_apart_from_a_taken_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn joining_again_keeps_key_and_instance_and_no_other_cluster_gets_the_directory() {
+async fn rejoin_keeps_identity_and_rejects_another_cluster() {
     let bed = Bed::new().await;
     let read = |name: &str| fs::read_to_string(bed.data().join(name)).unwrap();
     let (key, agent) = (read("key.pem"), read("agent.json"));
@@ -411,7 +411,7 @@ async fn joining_again_keeps_key_and_instance_and_no_other_cluster_gets_the_dire
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_shown_to_no_hub_but_the_one_it_pins_and_the_key_is_kept_for_another_attempt() {
+async fn token_goes_only_to_pinned_hub_and_key_is_reused() {
     let (right, wrong) = (Hub::start().await, Hub::start().await);
     let dir = tempfile::tempdir().unwrap();
     let config = |hub: &Hub| JoinConfig {
@@ -429,7 +429,7 @@ async fn a_token_is_shown_to_no_hub_but_the_one_it_pins_and_the_key_is_kept_for_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_has_not_joined_starts_no_agent() {
+async fn agent_does_not_start_before_joining() {
     let dir = tempfile::tempdir().unwrap();
     let config = AgentConfig { data_dir: dir.path().to_owned(), ..Default::default() };
     let error = Agent::start(config).await.unwrap_err();
@@ -437,7 +437,7 @@ async fn a_directory_that_has_not_joined_starts_no_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_that_recovers_takes_nothing_away_and_one_that_was_replaced_is_not_listened_to() {
+async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     let mut bed = Bed::new().await;
     bed.write("a", b"12345");
     let agent = agent(&bed.data()).await;
@@ -459,7 +459,7 @@ async fn a_hub_that_recovers_takes_nothing_away_and_one_that_was_replaced_is_not
     }
     let (known, unknown) = (held[0].id(), held[1].id());
 
-    // Restored from before: one dataset is at an earlier version, the other was not there.
+    // The hub is restored from an older backup: one dataset has an earlier version, and the other is missing.
     let earlier = cache("known", &"0".repeat(64));
     bed.hub.die().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
@@ -478,7 +478,7 @@ async fn a_hub_that_recovers_takes_nothing_away_and_one_that_was_replaced_is_not
     for id in [&known, &unknown] {
         bed.hub.report(id, "what it holds, said again", ready).await;
     }
-    // What is new is done meanwhile.
+    // New work still runs during recovery.
     let found = bed.scanned(7).await;
     assert_eq!(found.root, version.root);
     bed.hub.withdraw(&known);
@@ -489,7 +489,7 @@ async fn a_hub_that_recovers_takes_nothing_away_and_one_that_was_replaced_is_not
         })
         .await;
 
-    // The hub of before, left running: not listened to, whatever it wants.
+    // The pre-restore hub is still running and must be ignored.
     bed.hub.die().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     let hellos = bed.hub.memory().hellos.len();
@@ -499,7 +499,7 @@ async fn a_hub_that_recovers_takes_nothing_away_and_one_that_was_replaced_is_not
     assert_eq!((hello.epoch, hello.newest_epoch), (1, 5), "what the recovering hub knew is not noted as known");
     assert!(!matches!(*states.borrow(), UplinkState::Connected { .. }));
 
-    // Caught up: what the hub does not know goes now.
+    // Recovery is over, so assignments unknown to the hub are removed.
     bed.hub.die().await;
     bed.hub.with(|memory| {
         memory.epoch = 5;

@@ -1,4 +1,4 @@
-//! What nodes give each other, over real TLS: to whom, and what becomes of bytes that are wrong.
+//! Peer cache sharing over real TLS: authorization, and handling of corrupt data.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use std::fs;
@@ -85,7 +85,7 @@ impl Machine {
         Arc::new(NodeCache::open(config).unwrap())
     }
 
-    /// Asks `other` for everything.
+    /// A peer client that reads everything from `other`.
     fn asking(&self, other: &Node) -> Arc<dyn Peers> {
         let dialler = Dialler::new(self.credentials.clone(), domain(), self.denied.clone());
         let nodes = watch::Sender::new(vec![other.clone()]).subscribe();
@@ -123,7 +123,7 @@ impl Machine {
     }
 }
 
-/// Reads the whole file as a reader does: piece by piece, each looked at as soon as it is there.
+/// Reads the whole file incrementally, consuming each piece as soon as it is filled.
 async fn read(cache: &NodeCache, request: &fluvial_engine::CacheRequest) -> Result<Vec<u8>, EngineError> {
     use std::os::unix::fs::FileExt;
     let path = RelativePath::parse(FILE).unwrap();
@@ -146,7 +146,7 @@ async fn read(cache: &NodeCache, request: &fluvial_engine::CacheRequest) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_gives_what_it_owns_to_the_nodes_of_its_cluster_and_to_nobody_else() {
+async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     let now = Timestamp::now();
     let (authority, strange) =
         (Authority::generate(domain(), now).unwrap(), Authority::generate(domain(), now).unwrap());
@@ -178,13 +178,13 @@ async fn a_node_gives_what_it_owns_to_the_nodes_of_its_cluster_and_to_nobody_els
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_without_a_digest_are_given_only_if_both_know_the_same_version() {
+async fn files_without_digest_are_shared_only_if_versions_match() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
     let owner = machine(&authority, &node("a", "owner"));
     let cache = owner.cache(None);
     let theirs = owner.prepare(&cache, false).await;
     let (server, at) = owner.serve(Shares::new(cache.clone(), 8)).await;
-    // It holds the file open, on its way, so that it knows which version it reads.
+    // Keep the incomplete file open, so that the owner knows its source version.
     let path = RelativePath::parse(FILE).unwrap();
     let _open = cache.open(&theirs.dataset.uid, theirs.root, &path).await.unwrap();
 
@@ -209,7 +209,7 @@ fn flip(file: &Path, offset: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cache_file_that_was_tampered_with_is_not_given_to_others() {
+async fn corrupted_cache_file_is_not_served_to_peers() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
     for digested in [true, false] {
         let owner = machine(&authority, &node("a", "owner"));
@@ -221,13 +221,13 @@ async fn a_cache_file_that_was_tampered_with_is_not_given_to_others() {
         let asker = machine(&authority, &node("a", "asker"));
         let askers = asker.cache(Some(asker.asking(&at)));
         let request = asker.prepare(&askers, digested).await;
-        // Each piece is right as it is read, not only all of them in the end.
+        // Each piece must be correct when read, not just the final file.
         assert!(read(&askers, &request).await.unwrap() == contents());
         server.shutdown(Duration::ZERO).await;
     }
 }
 
-/// A node that lies.
+/// A node that returns corrupt data.
 struct Liar(Arc<AtomicUsize>);
 
 #[tonic::async_trait]
@@ -247,7 +247,7 @@ impl ShareService for Liar {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_lies_is_found_out_and_not_asked_again() {
+async fn node_returning_corrupt_data_is_excluded() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
     let liar = machine(&authority, &node("a", "liar"));
     let asked = Arc::new(AtomicUsize::new(0));
@@ -259,7 +259,7 @@ async fn a_node_that_lies_is_found_out_and_not_asked_again() {
     let request = fluvial_engine::CacheRequest { paths: Vec::new(), ..asker.bed.request("set", root) };
     cache.prepare(&request).await.unwrap();
 
-    // What is held was verified, whoever gave it.
+    // Cached data is verified regardless of where it came from.
     let loaded = cache.load(&request).await.unwrap();
 
     assert_eq!(loaded, fluvial_engine::Loaded::Complete);

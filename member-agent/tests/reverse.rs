@@ -1,4 +1,4 @@
-//! Relays on connections that the source's agent dials, over real TLS: who may ask what on them, and when they end.
+//! Relays over reverse connections with real TLS: authorization and disconnection.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use std::fs;
@@ -32,7 +32,7 @@ fn domain() -> TrustDomain {
     TrustDomain::new("test.example").unwrap()
 }
 
-/// The agent of a cluster, as far as relays go.
+/// The relay components of a cluster agent.
 struct Agent {
     cluster: String,
     denied: Denials,
@@ -129,7 +129,7 @@ async fn cut(channel: &Channel) -> TransferError {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_cannot_be_dialled_is_read_on_the_connection_that_it_dials() {
+async fn unreachable_source_is_read_over_reverse_connection() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
     let (a, b) = (Agent::new(&authority, "a"), Agent::new(&authority, "b"));
     let (server, address) = b.listen().await;
@@ -139,11 +139,11 @@ async fn a_source_that_cannot_be_dialled_is_read_on_the_connection_that_it_dials
     let dialling = a.dialling("b", &address, OPERATION);
     assert_eq!(read_at_last(&channel).await, "of a");
 
-    // Who is at the other end is known: what is served to another cluster is not served to this one.
+    // The peer is authenticated, so it cannot read another cluster's operation.
     let refused = read(&channel, "op-2").await.unwrap_err();
     assert!(refused.to_string().contains("op-2 is not served to this caller"), "{refused}");
 
-    // It breaks, and is there again.
+    // The connection recovers after a break.
     drop(dialling);
     cut(&channel).await;
     let _dialling = a.dialling("b", &address, OPERATION);
@@ -153,12 +153,12 @@ async fn a_source_that_cannot_be_dialled_is_read_on_the_connection_that_it_dials
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_takes_the_place_of_the_agent_that_is_waited_for() {
+async fn reverse_connections_from_impostors_are_rejected() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
     let [a, b, c] = ["a", "b", "c"].map(|cluster| Agent::new(&authority, cluster));
     let stranger = Agent::new(&Authority::generate(domain(), Timestamp::now()).unwrap(), "a");
     let (_server, address) = b.listen().await;
-    // All of them would answer.
+    // All of them would serve the operation.
     let _served = [&a, &c, &stranger].map(|agent| agent.serve(OPERATION, "b"));
     let channel = b.channel("a");
     let _impostors = [&c, &stranger].map(|agent| agent.dialling("b", &address, OPERATION));
@@ -170,7 +170,7 @@ async fn nobody_takes_the_place_of_the_agent_that_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_is_revoked_ends_the_connection_at_either_end() {
+async fn revocation_at_either_end_closes_the_connection() {
     for revoking in ["a", "b"] {
         let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
         let (a, b) = (Agent::new(&authority, "a"), Agent::new(&authority, "b"));
@@ -185,7 +185,7 @@ async fn a_certificate_that_is_revoked_ends_the_connection_at_either_end() {
             b.deny("a")
         }
         cut(&channel).await;
-        // Who dials again does so within a second; a reader would wait longer for that.
+        // A redial happens within a second, so there is no need for the reader's full timeout.
         let still = tokio::time::timeout(Duration::from_secs(5), read(&channel, OPERATION)).await;
         assert!(!matches!(still, Ok(Ok(_))), "{revoking} denied the other, which is back");
     }

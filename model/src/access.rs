@@ -1,10 +1,9 @@
-//! ① Who may do what: roles, bindings, and the answer to one question, with Kubernetes' meaning of each field.
+//! ① RBAC: roles, bindings and authorization decisions. Each field means what it means in Kubernetes.
 //!
-//! Invariants: what no rule allows is refused; a binding to a role that does not exist gives nothing; a binding in a
-//! namespace gives nothing outside of it, nor at the cluster's scope; nobody can hand out by a role what they do not
-//! have.
+//! Invariants: access is denied by default; a binding to a missing role grants nothing; a RoleBinding grants nothing
+//! outside its namespace or at cluster scope; nobody can grant permissions that they do not hold.
 //!
-//! Deliberately absent: who the caller is (the TLS layer finds out), where roles are kept, aggregated roles, and service
+//! Deliberately absent: authentication (done by the TLS layer), storage of roles, aggregated roles, and service
 //! accounts, which Fluvial does not have: such a subject matches nobody.
 
 pub mod defaults;
@@ -25,9 +24,9 @@ pub use self::grant::{Ungranted, ungranted};
 
 /// The API group of roles and bindings.
 pub const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
-/// Who is in this group may do everything, whatever roles say: else nobody could mend a wrong role.
+/// Members of this group bypass all roles, so that a broken role can always be repaired.
 pub const MASTERS: &str = "system:masters";
-/// The group of all whose identity is known.
+/// The group of all authenticated callers.
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// Matches every verb, group, resource or path.
 const ANY: &str = "*";
@@ -37,21 +36,22 @@ const ANY: &str = "*";
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyRule {
     pub verbs: Vec<String>,
-    /// The core group is the empty text.
+    /// The core group is the empty string.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub api_groups: Vec<String>,
     /// `datasets`, `datasets/status`, `*/status` or `*`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<String>,
-    /// Which objects; empty for all. Calls that name no object (`list`, `create`) are then not allowed.
+    /// Restricts the rule to these objects; empty means all. If set, requests that name no object (`list`, `create`)
+    /// are not allowed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resource_names: Vec<String>,
-    /// Paths that are about no resource, whole or with `*` at the end. They count only through a ClusterRoleBinding.
+    /// Non-resource paths, exact or with a trailing `*`. They apply only through a ClusterRoleBinding.
     #[serde(rename = "nonResourceURLs", skip_serializing_if = "Vec::is_empty")]
     pub non_resource_urls: Vec<String>,
 }
 
-/// Whom a binding is for.
+/// The user or group that a binding applies to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Subject {
@@ -64,7 +64,7 @@ pub struct Subject {
     pub namespace: String,
 }
 
-/// The role that a binding gives.
+/// The role that a binding grants.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RoleRef {
@@ -74,7 +74,7 @@ pub struct RoleRef {
     pub name: String,
 }
 
-/// Who asks.
+/// The identity of a caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Who<'a> {
     pub user: &'a str,
@@ -82,7 +82,7 @@ pub struct Who<'a> {
 }
 
 impl Who<'_> {
-    /// Whether roles do not matter.
+    /// Whether the caller bypasses all roles.
     #[must_use]
     pub fn is_master(&self) -> bool {
         self.groups.iter().any(|group| group == MASTERS)
@@ -97,15 +97,15 @@ impl Who<'_> {
     }
 }
 
-/// What is asked for.
+/// A request to authorize.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Action<'a> {
-    /// In Kubernetes' words, all lower case.
+    /// The Kubernetes verb, in lower case.
     pub verb: &'a str,
     pub on: On<'a>,
 }
 
-/// What the action is about.
+/// The target of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum On<'a> {
     Resource {
@@ -119,7 +119,7 @@ pub enum On<'a> {
         /// Empty for a collection.
         name: &'a str,
     },
-    /// A path that is about no resource.
+    /// A non-resource path.
     Path(&'a str),
 }
 
@@ -141,7 +141,7 @@ impl fmt::Display for Action<'_> {
     }
 }
 
-/// No rule allows it. Reads as Kubernetes' refusals do.
+/// No rule allows the action. Worded like a Kubernetes Forbidden error.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("User \"{user}\" cannot {action}")]
 pub struct Refusal {
@@ -149,7 +149,7 @@ pub struct Refusal {
     pub action: String,
 }
 
-/// Where something is allowed.
+/// The namespaces in which an action is allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reach {
     /// In all namespaces, and at the cluster's scope.
@@ -175,7 +175,7 @@ struct Binding {
     role: RoleRef,
 }
 
-/// All roles and bindings there are, by namespace; the empty one holds those of the cluster's scope.
+/// All roles and bindings by namespace. Cluster-scoped ones are under the empty namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Policy {
     roles: HashMap<String, HashMap<String, Vec<PolicyRule>>>,
@@ -195,7 +195,7 @@ impl Policy {
         bindings.push(Binding { name: name.to_owned(), subjects, role });
     }
 
-    /// Takes a Role away, or, without a namespace, a ClusterRole.
+    /// Removes a Role, or a ClusterRole if the namespace is empty.
     pub fn remove_role(&mut self, namespace: &str, name: &str) {
         if let Some(roles) = self.roles.get_mut(namespace) {
             roles.remove(name);
@@ -205,7 +205,7 @@ impl Policy {
         }
     }
 
-    /// Takes a RoleBinding away, or, without a namespace, a ClusterRoleBinding.
+    /// Removes a RoleBinding, or a ClusterRoleBinding if the namespace is empty.
     pub fn remove_binding(&mut self, namespace: &str, name: &str) {
         if let Some(bindings) = self.bindings.get_mut(namespace) {
             bindings.retain(|binding| binding.name != name);
@@ -215,14 +215,14 @@ impl Policy {
         }
     }
 
-    /// The rules of the role that a binding in `place` would give, if there is such a role. `place` is empty for a
+    /// The rules that a binding in namespace `place` would grant, if the role exists. `place` is empty for a
     /// ClusterRoleBinding.
     #[must_use]
     pub fn rules_of(&self, place: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
         self.role(place, role)
     }
 
-    /// Where `who` may do `verb` to a resource, whole.
+    /// The namespaces in which `who` may apply `verb` to all objects of a resource.
     #[must_use]
     pub fn reach(&self, who: Who<'_>, verb: &str, group: &str, resource: &str) -> Reach {
         let may = |namespace: &str| {
@@ -236,7 +236,7 @@ impl Policy {
         Reach::Namespaces(places.cloned().collect())
     }
 
-    /// Whether `who` may do it, and why.
+    /// Authorizes an action and returns why it is allowed.
     ///
     /// # Errors
     /// If no rule allows it.
@@ -257,12 +257,12 @@ impl Policy {
         }
     }
 
-    /// Every rule that holds for `who` in a namespace, or, with an empty one, at the cluster's scope.
+    /// All rules that apply to `who` in a namespace, or at cluster scope if the namespace is empty.
     pub fn rules<'a>(&'a self, who: Who<'a>, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
         self.given(who, namespace).flat_map(|(_, _, rules)| rules)
     }
 
-    /// The bindings that `who` has in a namespace: those of the cluster, then its own.
+    /// The bindings that apply to `who` in a namespace: ClusterRoleBindings first, then RoleBindings.
     fn given<'a>(
         &'a self,
         who: Who<'a>,
@@ -277,7 +277,8 @@ impl Policy {
         })
     }
 
-    /// The rules that a binding in `place` means: a RoleBinding may name a ClusterRole, a ClusterRoleBinding no Role.
+    /// Resolves the role of a binding in namespace `place`. A RoleBinding may refer to a ClusterRole; a
+    /// ClusterRoleBinding cannot refer to a Role.
     fn role(&self, place: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
         let home = match role.kind.as_str() {
             "ClusterRole" => "",
@@ -289,7 +290,7 @@ impl Policy {
 }
 
 impl PolicyRule {
-    /// Whether the rule alone allows it.
+    /// Whether this rule allows the action.
     #[must_use]
     pub fn allows(&self, action: Action<'_>) -> bool {
         has(&self.verbs, action.verb)
@@ -309,7 +310,8 @@ fn has(list: &[String], word: &str) -> bool {
     list.iter().any(|known| known == ANY || known == word)
 }
 
-/// Whether a rule's resource means this one: `*` means all and their subresources, `*/status` that subresource of all.
+/// Matches a rule's resource pattern: `*` matches all resources and subresources, `*/status` that subresource of any
+/// resource.
 fn resource_matches(known: &str, resource: &str, subresource: &str) -> bool {
     match known.split_once('/') {
         None => known == ANY || (known == resource && subresource.is_empty()),
@@ -317,7 +319,7 @@ fn resource_matches(known: &str, resource: &str, subresource: &str) -> bool {
     }
 }
 
-/// Whether a rule's path means this one: whole, or all that begin so if it ends in `*`.
+/// Matches a rule's path: exactly, or by prefix if it ends in `*`.
 fn path_matches(known: &str, path: &str) -> bool {
     known == path || known.strip_suffix(ANY).is_some_and(|start| path.starts_with(start))
 }

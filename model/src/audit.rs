@@ -1,15 +1,15 @@
-//! ② Who did what: the words of the audit trail, and the chain that makes a change of it show.
+//! ② The audit log: its types, and the hash chain that makes it tamper-evident.
 //!
-//! A store appends [`Entry`]s in the transaction that they speak of, as [`Record`]s: numbered from 1 without gaps, each
-//! with a BLAKE3 over the one before and everything it says itself. Whoever keeps the number and the hash of one record
-//! can tell later whether anything up to it was changed, left out or put in ([`Verifier`]).
+//! A store appends [`Entry`]s as [`Record`]s in the transaction that they describe. Records are numbered from 1 without
+//! gaps, and each has a BLAKE3 hash over the previous hash and its own content. With the saved number and hash of one
+//! record, [`Verifier`] detects any change, removal or insertion up to that record.
 //!
-//! The hash is over [`Record::canonical`]: a version, then the fields in the order of the struct, integers as 8 bytes in
-//! network order, texts with their length before them, so that no two records have the same bytes.
+//! The hash is over [`Record::canonical`]: a version, then the fields in struct order, integers as 8 big-endian bytes,
+//! strings length-prefixed, so that no two records have the same encoding.
 //!
-//! Records that are let go by age or number leave a [`CHECKPOINT`] in the chain, which names the last of them.
+//! Pruning by age or count appends a [`CHECKPOINT`] that identifies the last pruned record.
 //!
-//! Deliberately absent: values of secrets and of anything else that was written; who may read the trail.
+//! Deliberately absent: written values, including secrets; access control for the log.
 
 mod verify;
 
@@ -21,64 +21,64 @@ use jiff::Timestamp;
 
 use crate::manifest::Digest;
 
-/// The verb of the record that stands for records that were let go: its name is the number of the last of them, its
-/// message that one's hash.
+/// The verb of a checkpoint record. Its name is the sequence number of the last pruned record, and its message is that
+/// record's hash.
 pub const CHECKPOINT: &str = "checkpoint";
-/// What a checkpoint is about.
+/// The `resource` of checkpoint records.
 pub const TRAIL: &str = "audit";
 
-/// The most bytes of each text, so that a caller's choice of words cannot fill the store: names have at most 253.
+/// Maximum bytes per string, so that caller input cannot fill the store. Names have at most 253.
 pub const MAX_TEXT: usize = 256;
-/// The most groups of a record: what one certificate holds.
+/// Maximum groups per record: as many as one certificate holds.
 pub const MAX_GROUPS: usize = 32;
 
-/// The most records that are kept: at about 400 bytes each, 400 MB.
+/// Maximum number of records kept: 400 MB at about 400 bytes each.
 pub const MAX_RECORDS: u64 = 1_000_000;
 /// How long records are kept, in seconds: 90 days.
 pub const MAX_AGE_SECONDS: i64 = 90 * 24 * 3600;
-/// After so many records it is looked whether the oldest are due, and at most twice as many go at a time: the trail
-/// shrinks faster than it grows, and no write waits for more than this.
+/// The pruning interval, in records. A pass removes at most twice this many, so the log shrinks faster than it grows
+/// and the delay to a write is bounded.
 pub const PRUNE_EVERY: u64 = 1000;
 
-/// What whoever carried out or refused a call says of it.
+/// An audit event: a request that was served or denied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// When it was carried out or refused, by the clock of the hub that did.
+    /// When the request was handled, by the clock of the hub that handled it.
     pub time: Timestamp,
-    /// Who called, as `certs::Identity::path` has it; `system:…` for the hub's own parts, empty for a caller without a
-    /// certificate.
+    /// The caller, in the format of `certs::Identity::path`; `system:…` for hub components, empty for a caller without
+    /// a certificate.
     pub user: String,
     pub groups: Vec<String>,
     /// Where the call came from, `IP:PORT`.
     pub address: String,
-    /// The number of the call: all records of one call have the same.
+    /// The request ID, shared by all records of one request.
     pub request: String,
     pub verb: String,
     pub api_group: String,
-    /// The kind in the plural, or what else the call was about; with `/SUBRESOURCE` if there is one.
+    /// The kind's plural name or another request target, followed by `/SUBRESOURCE` if there is one.
     pub resource: String,
     pub namespace: String,
     pub name: String,
     /// The outcome as an HTTP status.
     pub code: u32,
-    /// How many calls this stands for: refusals that are alike are counted, not listed.
+    /// The number of requests that this entry represents: similar denials are aggregated.
     pub count: u64,
-    /// What else there is to say; why it was refused.
+    /// Further detail, such as the reason for a denial.
     pub message: String,
 }
 
-/// A record's hash, and what stands before the first record.
+/// The hash of a record, or the genesis value.
 pub type Hash = [u8; 32];
 
-/// What comes before the first record.
+/// The `previous` hash of the first record.
 pub const GENESIS: Hash = [0; 32];
 
-/// An entry at its place in the chain.
+/// An entry with its position and hash in the chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// From 1.
     pub sequence: u64,
-    /// The store's revision after the change that it speaks of, or when it was appended.
+    /// The store revision after the audited change, or at the time of the append.
     pub revision: u64,
     pub entry: Entry,
     /// The hash of the record before.
@@ -87,7 +87,7 @@ pub struct Record {
 }
 
 impl Entry {
-    /// The same with every text cut to its limit. What is stored is always this.
+    /// Truncates every field to its limit. Entries are always stored in this form.
     #[must_use]
     pub fn bounded(mut self) -> Self {
         for text in [
@@ -113,7 +113,7 @@ impl Entry {
 }
 
 impl Entry {
-    /// Says one thing more of it.
+    /// Appends text to the message.
     pub fn add(&mut self, said: &str) {
         if !self.message.is_empty() {
             self.message.push_str("; ");
@@ -121,14 +121,14 @@ impl Entry {
         self.message.push_str(said);
     }
 
-    /// What is left of an entry that is counted with others.
+    /// Strips the details from an entry that is aggregated with different ones.
     fn of_several(&self) -> Self {
         let message = "calls of more kinds or callers than are listed".to_owned();
         Self { time: self.time, verb: "several".to_owned(), count: self.count, message, ..Self::default() }
     }
 }
 
-/// Cuts a text to [`MAX_TEXT`] bytes, at the end of a character.
+/// Truncates a string to [`MAX_TEXT`] bytes at a character boundary.
 fn cut(text: &mut String) {
     if text.len() > MAX_TEXT {
         let end = (0..=MAX_TEXT).rev().find(|at| text.is_char_boundary(*at)).unwrap_or_default();
@@ -151,7 +151,7 @@ impl Record {
         record
     }
 
-    /// The entry that stands for all records up to `last`.
+    /// The checkpoint entry for the pruned records up to `last`.
     #[must_use]
     pub fn checkpoint(last: &Head, time: Timestamp) -> Entry {
         Entry {
@@ -199,7 +199,7 @@ impl Record {
         } = entry;
         let mut bytes = b"fluvial audit record 1".to_vec();
         bytes.extend(previous);
-        // A time of ours is within 64 bits of nanoseconds until the year 2262.
+        // Timestamps fit in 64 bits of nanoseconds until the year 2262.
         let time = i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX);
         bytes.extend(sequence.to_be_bytes());
         bytes.extend(revision.to_be_bytes());
@@ -220,23 +220,23 @@ impl Record {
     }
 }
 
-/// Entries that wait to be appended, so many alike counted as one: what a flood of refusals costs.
+/// A buffer of entries to append. Similar entries are aggregated, which bounds the cost of a flood of denials.
 ///
-/// Callers with a certificate are told apart by all that they did, up to [`KNOWN`] of it, then by who they are, up to as many
-/// again; callers without one by their address, up to [`STRANGERS`] twice. What is more is counted as one.
+/// Authenticated callers are keyed by the full request for up to [`KNOWN`] entries, then by user for as many again.
+/// Unauthenticated callers are keyed by address, up to twice [`STRANGERS`]. The rest is counted in one overflow entry.
 #[derive(Debug, Default)]
 pub struct Waiting {
     known: BTreeMap<String, Entry>,
     strangers: BTreeMap<String, Entry>,
 }
 
-/// Half of the entries that may wait for callers with a certificate. With [`STRANGERS`], at 3 KB at the very most, 1.2 MB.
+/// Half the buffer capacity for authenticated callers. With [`STRANGERS`], and at most 3 KB per entry, 1.2 MB.
 pub const KNOWN: usize = 128;
-/// Half of those that may wait for callers without one.
+/// Half the buffer capacity for unauthenticated callers.
 pub const STRANGERS: usize = 64;
 
 impl Waiting {
-    /// Takes an entry.
+    /// Buffers an entry, aggregating it if possible.
     pub fn put(&mut self, entry: Entry) {
         let entry = entry.bounded();
         let Entry { user, verb, api_group, resource, namespace, name, code, .. } = &entry;
@@ -266,7 +266,7 @@ impl Waiting {
         }
     }
 
-    /// Takes out at most so many of both, the earliest names first.
+    /// Removes up to the given numbers of authenticated and unauthenticated entries, in key order.
     pub fn take(&mut self, known: usize, strangers: usize) -> Vec<Entry> {
         let mut taken = Vec::new();
         for (waiting, most) in [(&mut self.known, known), (&mut self.strangers, strangers)] {
@@ -278,13 +278,13 @@ impl Waiting {
         taken
     }
 
-    /// How many wait: of callers with a certificate, and without.
+    /// The numbers of buffered entries: authenticated and unauthenticated.
     #[must_use]
     pub fn len(&self) -> (usize, usize) {
         (self.known.len(), self.strangers.len())
     }
 
-    /// Whether none waits.
+    /// Whether the buffer is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == (0, 0)

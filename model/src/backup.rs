@@ -1,9 +1,9 @@
-//! ③ Backups: which agent writes a snapshot of a dataset, and what its reports mean.
+//! ③ The backup state machine: picks the agent that writes a dataset's snapshot and turns its reports into status.
 //!
-//! Pending → Executing (Planning, BackingUp) → Complete, Failed or Cancelled. The snapshot is whole or not there: a backup
-//! that is stopped or that loses its agent leaves nothing that has to be taken back.
+//! Pending → Executing (Planning, BackingUp) → Complete, Failed or Cancelled. Snapshots are atomic: a backup that is
+//! stopped or loses its agent needs no rollback.
 //!
-//! Deliberately absent: the bytes (an agent's), and what is forgotten by retention (the agent's, as restic counts).
+//! Deliberately absent: data transfer and retention (with restic's rules), which the agent does.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use crate::uri::Uri;
 pub mod repository;
 pub mod restore;
 
-/// The place of a repository, with its password among the secrets; `None` if its URI is none.
+/// The endpoint of a repository, with its password among the secrets; `None` if its URI is invalid.
 #[must_use]
 pub fn place(repository: &BackupRepository) -> Option<Endpoint> {
     let mut place = route::storage_endpoint(&as_storage(repository, ""), Uri::parse(&repository.spec.uri).ok()?);
@@ -35,7 +35,7 @@ pub fn place(repository: &BackupRepository) -> Option<Endpoint> {
     Some(place)
 }
 
-/// A repository as what routes lead to: reached by the cluster that it names, or by `cluster`.
+/// Represents a repository as a Storage for routing, in the repository's cluster or else in `cluster`.
 fn as_storage(repository: &BackupRepository, cluster: &str) -> Storage {
     let spec = &repository.spec;
     let cluster = if spec.cluster.is_empty() { cluster } else { &spec.cluster };
@@ -67,7 +67,7 @@ fn route(
     route::by_any(sources, |cluster| as_storage(repository, cluster), clusters)
 }
 
-/// Everything that the next step of a backup depends on.
+/// The inputs for reconciling a backup.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub operation: &'a DataBackup,
@@ -77,20 +77,20 @@ pub struct Facts<'a> {
     pub clusters: &'a BTreeMap<String, Cluster>,
     /// The Placements that name the dataset.
     pub placements: &'a [&'a Placement],
-    /// The assignment as it stands: the cluster and the work.
+    /// The current assignment: cluster and work.
     pub assigned: Option<(&'a str, &'a BackupWork)>,
-    /// What that cluster's agent says of it.
+    /// The assigned agent's report.
     pub report: Option<&'a BackupReport>,
-    /// Whose turn it is, if it runs after another operation.
+    /// The state of the dependency, if the backup runs after another operation.
     pub turn: Option<&'a Turn>,
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: DataBackupStatus,
-    /// The assignment that should exist, and where.
+    /// The desired assignment and its cluster.
     pub assignment: Option<(String, BackupWork)>,
 }
 
@@ -103,7 +103,7 @@ pub fn step(facts: &Facts<'_>) -> Next {
         return Next { status, assignment: None };
     }
     if facts.operation.spec.cancel || facts.operation.metadata.deletion_timestamp.is_some() {
-        // Withdrawn work is stopped; nothing of it can be seen.
+        // Unassigning stops the work, and leaves no visible snapshot.
         return finish(facts, status, OperationPhase::Cancelled, "Cancelled", "stopped: no snapshot was written");
     }
     match facts.assigned {
@@ -173,8 +173,8 @@ fn begin(facts: &Facts<'_>, mut status: DataBackupStatus) -> Next {
     Next { status, assignment: Some((route.executor, work)) }
 }
 
-/// What goes in with the data, as JSON: the dataset as it would be applied, and the Placements that name it. Secrets are
-/// named in it, as they are in the objects.
+/// The metadata saved with the snapshot, as JSON: the dataset in a form that can be applied, and its Placements.
+/// Secrets appear by reference only.
 fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
     let metadata = &dataset.metadata;
     let placed: Vec<_> =

@@ -1,13 +1,13 @@
-//! ③ What Links mean: the share of each transfer in the bandwidth of its way, and how long it takes and what it costs.
+//! ③ Link semantics: bandwidth allocation to transfers, and estimates of duration and cost.
 //!
-//! A transfer is on a Link if it reads in a cluster at the Link's `from` and writes in another one at its `to`. A cap is
-//! divided equally among the transfers on its Link; of several caps the one that leaves least counts. What a transfer
-//! cannot use, because another Link of its way leaves it less, is not given to others: shares depend on nothing that
-//! changes from moment to moment, and never add up to more than a cap.
+//! A transfer uses a Link if it reads in a cluster that matches `from` and writes in another that matches `to`. A cap
+//! is divided equally among the Link's transfers; with several Links, the smallest allocation applies. Bandwidth that a
+//! transfer cannot use because of another Link is not redistributed, so allocations are stable and never add up to more
+//! than a cap.
 //!
-//! A Link may have hours: what is on its way when they end rests until they begin again.
+//! A Link may have time windows; transfers are paused outside them.
 //!
-//! Deliberately absent: who is told when (`hub`), and holding to it (`member-agent`).
+//! Deliberately absent: distributing the allocations (`hub`) and enforcing them (`member-agent`).
 
 use std::collections::BTreeMap;
 
@@ -16,15 +16,15 @@ use jiff::Timestamp;
 use crate::kinds::link::{Carries, LinkEnd, MIN_BANDWIDTH};
 use crate::kinds::{Cluster, DataMigrate, Link, OperationPhase};
 
-/// What a share falls to at least when nobody renews it, in bytes per second.
+/// The floor for a rate allocation whose lease has expired, in bytes per second.
 pub const FLOOR: u64 = 64 << 10;
 
-/// Bytes on the way from one cluster to another.
+/// A data transfer from one cluster to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
     /// The uid of the operation.
     pub operation: String,
-    /// The cluster whose agent moves the bytes, and is told what it may.
+    /// The cluster whose agent moves the data and receives the rate allocation.
     pub executor: String,
     /// Empty if the source belongs to no cluster.
     pub from: String,
@@ -32,7 +32,7 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// The transfer of a migration, while an agent has its work.
+    /// The transfer of a migration, if it is executing.
     #[must_use]
     pub fn of(operation: &DataMigrate) -> Option<Self> {
         let status = operation.status.as_ref().filter(|status| status.operation.phase == OperationPhase::Executing)?;
@@ -46,7 +46,7 @@ impl Transfer {
     }
 }
 
-/// The Links on the way from one cluster to another, by name. Bytes that stay in a cluster are on none.
+/// The Links between two clusters, with their names. Transfers within a cluster use none.
 pub fn on_way<'a>(
     links: &'a BTreeMap<String, Link>,
     clusters: &'a BTreeMap<String, Cluster>,
@@ -60,7 +60,7 @@ pub fn on_way<'a>(
     })
 }
 
-/// Why nothing may go from one cluster to another at a moment: a Link on the way that carries nothing then.
+/// The reason why transfers between two clusters are blocked at `now`, if a Link on the path is closed.
 #[must_use]
 pub fn closed(
     links: &BTreeMap<String, Link>,
@@ -75,7 +75,7 @@ pub fn closed(
     })
 }
 
-/// The most bytes per second that each transfer may move at a moment, in their order; `None` where no Link has a cap.
+/// The rate limit of each transfer at `now`, in bytes per second and in input order; `None` if no Link has a cap.
 #[must_use]
 pub fn shares(
     links: &BTreeMap<String, Link>,
@@ -85,7 +85,7 @@ pub fn shares(
 ) -> Vec<Option<u64>> {
     let cap = |link: &Link| match link.spec.carries(now) {
         Carries::Upto(cap) => cap,
-        // What is still on it is about to rest.
+        // Transfers still on a closed Link are about to be paused.
         Carries::NothingUntil(_) => Some(MIN_BANDWIDTH),
     };
     let caps = |transfer: &Transfer| -> Vec<(String, u64)> {
@@ -98,30 +98,31 @@ pub fn shares(
     for (name, _) in ways.iter().flatten() {
         *users.entry(name).or_default() += 1;
     }
-    // A cap is at least 64 Ki, and fewer transfers than that run: nobody's share is nothing.
+    // A cap is at least 64 Ki and fewer transfers than that run, so no allocation is zero.
     let share = |(name, cap): &(String, u64)| (cap / users.get(name.as_str()).copied().unwrap_or(1)).max(1);
     ways.iter().map(|way| way.iter().map(share).min()).collect()
 }
 
-/// What is left of a share that was not renewed in time: a tenth, but [`FLOOR`] if the share had so much. Whoever is cut
-/// off soon takes little of what others use now, and still comes to an end.
+/// The rate after a lease expires: a tenth, but at least [`FLOOR`] and at most the original rate. A disconnected agent
+/// thus takes little bandwidth from others and still finishes.
 #[must_use]
 pub fn lapsed(share: u64) -> u64 {
     (share / 10).max(FLOOR).min(share)
 }
 
-/// What is known beforehand of a transfer that has its way to itself.
+/// Estimates for a transfer that has its Links to itself.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Forecast {
     /// At the smallest cap; `None` without one.
     pub seconds: Option<f64>,
     /// At the highest price; `None` without one.
     pub cost: Option<f64>,
-    /// Which Links say so.
+    /// The Links that the estimates are based on.
     pub reasons: Vec<String>,
 }
 
-/// How long `bytes` take and what they cost at least, if the Links tell. Of several prices the highest counts.
+/// Estimates the minimum duration and cost of transferring `bytes` from the Links' caps and prices. The highest price
+/// applies.
 #[must_use]
 #[allow(clippy::cast_precision_loss, reason = "figures for people")]
 pub fn forecast(
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_share_of_all_links_on_the_way_counts() {
+    fn smallest_allocation_on_the_path_applies() {
         let links = links(&[
             ("cloud:a", "*", Some(10 << 20), None),
             ("a1", "b1", Some(8 << 20), None),
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_stay_in_a_cluster_are_on_no_link() {
+    fn transfers_within_a_cluster_use_no_link() {
         let links = links(&[("*", "*", Some(MIN_BANDWIDTH), None)]);
         let transfers = [transfer("a1", "a1"), transfer("", "a1"), transfer("gone", "a1")];
         let half = Some(MIN_BANDWIDTH / 2);
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_has_its_hours_and_each_its_cap() {
+    fn each_link_window_has_its_own_cap() {
         let mut links = links(&[("a1", "b1", Some(8 << 20), None)]);
         let window = |start: &str, end: &str, bandwidth_bytes_per_second| Window {
             start: start.to_owned(),
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_is_what_an_agent_works_on() {
+    fn only_executing_migrations_are_transfers() {
         let mut operation = DataMigrate::new("default", "m", DataMigrateSpec::default());
         assert_eq!(Transfer::of(&operation), None);
         let mut status = crate::kinds::DataMigrateStatus::default();
@@ -280,7 +281,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn shares_never_add_up_to_more_than_a_cap_and_are_equal_on_one_way(
+        fn allocations_respect_caps_and_are_equal_on_the_same_path(
             links_drawn in prop::collection::vec((end(), end(), prop::option::of(MIN_BANDWIDTH..1 << 40)), 0..6),
             ways in prop::collection::vec((cluster(), cluster()), 0..40),
         ) {
@@ -309,7 +310,7 @@ mod tests {
         }
 
         #[test]
-        fn a_share_that_lapsed_is_smaller_but_something(share in 1..=u64::MAX) {
+        fn expired_allocation_is_reduced_but_not_zero(share in 1..=u64::MAX) {
             let left = lapsed(share);
             prop_assert!(left >= 1 && left <= share);
             prop_assert!(share <= FLOOR * 10 || left == share / 10);

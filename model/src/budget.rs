@@ -1,6 +1,6 @@
-//! ③ Budgets: what the migrations of a namespace may cost in a month, by the prices of the Links that their plans count on.
+//! ③ Budgets: the monthly cost limit for a namespace's migrations, based on the Link prices in their plans.
 //!
-//! A migration is charged once, when it begins, whatever becomes of it.
+//! A migration is charged once, when it starts, regardless of its outcome.
 
 use jiff::Timestamp;
 
@@ -15,13 +15,13 @@ pub fn refuse(status: &mut OperationStatus, message: &str, now: Timestamp) {
     status.end(OperationPhase::Failed, OVER_BUDGET, message, now);
 }
 
-/// What a quota says after a migration of this cost has begun; `None` if it has nothing to say of costs.
+/// The quota's status after charging `cost`; `None` if there is no cost limit or no cost.
 ///
 /// # Errors
-/// When the month's budget does not suffice, in words for people.
+/// A user-facing message if the month's budget would be exceeded.
 pub fn charge(quota: &Quota, cost: f64, now: Timestamp) -> Result<Option<QuotaStatus>, String> {
     let Some(most) = quota.spec.monthly_cost.filter(|_| cost > 0.0) else { return Ok(None) };
-    // As `2026-12` of `2026-12-31T…Z`.
+    // For example, `2026-12` from `2026-12-31T…Z`.
     let month: String = now.to_string().chars().take(7).collect();
     let known = quota.status.clone().unwrap_or_default();
     let spent = if known.month == month { known.cost } else { 0.0 };
@@ -41,7 +41,7 @@ mod tests {
     use crate::kinds::QuotaSpec;
 
     #[test]
-    fn a_month_has_its_budget_and_the_next_one_another() {
+    fn budget_is_enforced_and_resets_each_month() {
         let spec = QuotaSpec { monthly_cost: Some(10.0), ..QuotaSpec::default() };
         let mut quota = Quota::new("n", "q", spec);
         let at = |time: &str| time.parse::<Timestamp>().unwrap();

@@ -1,9 +1,9 @@
-//! ② The catalog's tables: what SQL sees of the objects, as a pure projection.
+//! ② The catalog's SQL tables, a pure projection of the objects.
 //!
-//! `fluvial-raft` applies a write and, in the same SQLite transaction, replaces the rows that the written key projects
-//! to. The tables can be rebuilt from the objects at any time, so nothing is kept here alone; [`AUDIT`] is another matter.
+//! `fluvial-raft` applies a write and replaces the key's projected rows in the same SQLite transaction. All tables
+//! except [`AUDIT`] can be rebuilt from the objects at any time.
 //!
-//! Deliberately absent: SQL text other than names and types, and secrets (a Secret projects to nothing).
+//! Deliberately absent: SQL text other than names and types, and secrets (a Secret projects to no rows).
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -25,14 +25,14 @@ pub struct Column {
     pub kind: ColumnType,
 }
 
-/// The objects that a table's rows are about.
+/// The resources that a table's rows are projected from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rows {
-    /// A resource of the cluster's scope: group and plural name.
+    /// A cluster-scoped resource: group and plural name.
     Fleet(&'static str, &'static str),
-    /// A resource of namespaces; the column `namespace` says of which.
+    /// A namespaced resource; the table has a `namespace` column.
     Namespaced(&'static str, &'static str),
-    /// Several of these: the column `kind` says which, by its kind, group and plural name.
+    /// Several namespaced resources (kind, group, plural name), distinguished by the `kind` column.
     ByKind(&'static [(&'static str, &'static str, &'static str)]),
 }
 
@@ -40,11 +40,11 @@ pub enum Rows {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Table {
     pub name: &'static str,
-    /// Whose rows they are: who may list the objects sees them.
+    /// The source of the rows. A caller who may list the objects sees their rows.
     pub rows: Rows,
     pub columns: &'static [Column],
-    /// Column lists, each of which gets an index. A question that needs no other column is answered by the index alone,
-    /// without a look at the rows: what is summed up by a column stands behind it.
+    /// The column list of each index. Aggregated columns follow the grouping column, so that the index covers such
+    /// queries.
     pub indexes: &'static [&'static [&'static str]],
 }
 
@@ -68,7 +68,7 @@ impl Cell {
         text.map_or(Self::Null, Self::text)
     }
 
-    /// SQL's integers are signed: a count beyond them is shown as the largest.
+    /// Saturates at `i64::MAX`, because SQL integers are signed.
     #[must_use]
     pub fn integer(n: u64) -> Self {
         Self::Integer(i64::try_from(n).unwrap_or(i64::MAX))
@@ -104,8 +104,8 @@ const fn real(name: &'static str) -> Column {
     Column { name, kind: ColumnType::Real }
 }
 
-/// The audit trail, record by record ([`crate::audit`]). No object projects to it: it is appended to.
-/// Who may list the resource `audit` sees it.
+/// The audit log, one row per record ([`crate::audit`]). It is appended to, not projected from objects. Visible to
+/// callers who may list the `audit` resource.
 pub const AUDIT: Table = Table {
     name: "audit",
     rows: Rows::Fleet(FLUVIAL_GROUP, "audit"),
@@ -338,8 +338,8 @@ mod tests {
     use crate::resource::Scope;
 
     #[test]
-    fn every_table_is_about_kinds_that_there_are() {
-        // The trail is nobody's object.
+    fn every_table_refers_to_existing_kinds() {
+        // The audit log has no kind.
         for table in TABLES.iter().filter(|table| table.name != "audit") {
             let first = table.columns[0].name;
             let (about, scope): (Vec<_>, _) = match table.rows {
@@ -358,7 +358,7 @@ mod tests {
                 assert_eq!(find(group, plural).map(|kind| kind.info.scope), Some(scope), "{}: {plural}", table.name);
             }
         }
-        // Every kind of an operation has its rows shown to somebody.
+        // Every operation kind must be listed, or its rows would be hidden.
         let operations = TABLES.iter().find(|table| table.name == "operations").map(|table| table.rows);
         let Some(Rows::ByKind(kinds)) = operations else { panic!("{operations:?}") };
         let is_operation = |kind: &str| kind.starts_with("Data") && !kind.starts_with("Dataset");

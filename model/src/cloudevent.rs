@@ -1,16 +1,15 @@
-//! ① Events of other systems, as CloudEvents 1.0 has them travel over HTTP: alone, with their attributes in headers or in the body,
-//! or many in one body. Pure.
+//! ① Pure parsing of CloudEvents 1.0 over HTTP, in binary, structured and batched mode.
 //!
-//! Deliberately absent: what events carry. That one has happened is all that counts here.
+//! Deliberately absent: event payloads. Only the occurrence of an event matters here.
 
 use serde_json::Value;
 use thiserror::Error;
 
 use crate::manifest::BlockHash;
 
-/// Letters of the digest that names an event: no two of a few hundred have the same.
+/// Length of the digest that identifies an event; enough to avoid collisions among a few hundred.
 const DIGEST: usize = 16;
-/// The longest type of an event.
+/// Maximum length of an event's type.
 const LONGEST_TYPE: usize = 256;
 
 /// One event.
@@ -18,7 +17,7 @@ const LONGEST_TYPE: usize = 256;
 pub struct CloudEvent {
     /// Its attribute `type`.
     pub kind: String,
-    /// What names it: another event of the same source has another one.
+    /// A digest of the event's `source` and `id`.
     pub name: String,
 }
 
@@ -31,10 +30,10 @@ pub enum EventError {
     Attribute { attribute: &'static str, expected: &'static str },
 }
 
-/// The events of a request with these headers (by names in small letters) and this body.
+/// Parses the events of a request. `header` is called with lower-case names.
 ///
 /// # Errors
-/// When there is none, or one lacks what every event has.
+/// If the request is not a CloudEvent, or a required attribute is missing or invalid.
 pub fn events(header: impl Fn(&str) -> Option<String>, body: &[u8]) -> Result<Vec<CloudEvent>, EventError> {
     if header("ce-id").is_some() {
         return Ok(vec![event(|attribute| header(&format!("ce-{attribute}")))?]);
@@ -78,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_the_same_in_headers_in_a_body_and_in_a_list() {
+    fn binary_structured_and_batched_modes_give_the_same_event() {
         let headers = [("ce-specversion", "1.0"), ("ce-id", "7"), ("ce-source", "/ci"), ("ce-type", "built")];
         let own = json!({ "specversion": "1.0", "id": "7", "source": "/ci", "type": "built", "data": { "any": 1 } });
         let binary = read(&headers, &json!("whatever it carries")).unwrap();
@@ -92,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_event_is_told() {
+    fn malformed_events_are_rejected() {
         assert_eq!(read(&[], &json!("text")), Err(EventError::Form));
         assert_eq!(read(&[], &json!([1])), Err(EventError::Form));
         let without = |attribute: &str| {

@@ -1,10 +1,10 @@
-//! ④ Desired state: what one agent is told to do, as assignments, and the rule by which it accepts them.
+//! ④ Desired state: the assignments of an agent, and the rule by which it accepts them.
 //!
-//! An assignment is kept in the store under `/assignments/CLUSTER/ID` and reaches the agent with a generation that
-//! grows with every change. It names secrets; their values are added on the way out and never stored with it.
+//! An assignment is stored under `/assignments/CLUSTER/ID` and sent with a generation that increases on every change.
+//! It refers to secrets by name; their values are added when it is sent and are never stored with it.
 //!
-//! Invariants: an id stands for one piece of work for ever; an agent never goes back to an older generation; the same
-//! generation never carries different content.
+//! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
+//! never has different content.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention, SecretKeySelec
 use crate::manifest::BlockHash;
 use crate::uri::Uri;
 
-/// The start of every assignment's key.
+/// The key prefix of all assignments.
 pub const ASSIGNMENTS: &str = "/assignments/";
 
-/// The start of one cluster's assignments.
+/// The key prefix of one cluster's assignments.
 #[must_use]
 pub fn assignments_prefix(cluster: &str) -> String {
     format!("{ASSIGNMENTS}{cluster}/")
@@ -36,13 +36,13 @@ pub fn split_assignment_key(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(ASSIGNMENTS)?.split_once('/')
 }
 
-/// The start of the ids of a dataset's cache work, however often a dataset of that name was made.
+/// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
 #[must_use]
 pub fn caches_of(namespace: &str, dataset: &str) -> String {
     format!("cache/{namespace}/{dataset}/")
 }
 
-/// A dataset, as an agent knows it.
+/// The identity of a dataset in assignments.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DatasetKey {
     pub namespace: String,
@@ -51,14 +51,14 @@ pub struct DatasetKey {
 }
 
 impl DatasetKey {
-    /// The id of the work of its cache.
+    /// The id of the dataset's cache assignment.
     #[must_use]
     pub fn cache_id(&self) -> String {
         caches_of(&self.namespace, &self.name) + &self.uid
     }
 }
 
-/// A place to read or write, with the names of the secrets that open it.
+/// A storage location to read or write, with references to its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Where it appears in the dataset's tree; empty for the root.
@@ -78,7 +78,7 @@ impl Endpoint {
         self.secrets.values().filter(|reference| reference.cluster.is_empty())
     }
 
-    /// The name under which a secret's value travels beside the assignment.
+    /// The key under which a secret's value is sent with the assignment.
     #[must_use]
     pub fn secret_id(reference: &SecretKeySelector) -> String {
         format!("{}/{}/{}", reference.namespace, reference.name, reference.key)
@@ -91,7 +91,7 @@ pub struct ScanWork {
     pub dataset: DatasetKey,
     /// The dataset's generation: a change asks for a new scan.
     pub generation: i64,
-    /// What this scan is for: another text asks for a new scan.
+    /// The request ID; a new value triggers a new scan.
     #[serde(default)]
     pub request: String,
     pub sources: Vec<Endpoint>,
@@ -113,53 +113,53 @@ pub struct CacheWork {
     pub paths: Vec<String>,
     #[serde(default)]
     pub pinned: bool,
-    /// Fetch nothing beforehand: files come as they are read.
+    /// Do not prefetch: files are cached as they are read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub on_demand: bool,
-    /// The cluster has brought the dataset itself: its API server has it.
+    /// The cluster registered the dataset from its own API server.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own: bool,
-    /// Fluid serves it there: what is asked is what its cache holds.
+    /// Fluid serves the dataset in this cluster; the agent only reports what Fluid's cache holds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
-    /// How many nodes of the cluster keep what comes as files are read; the others give it up when nobody reads there any more.
-    /// Every node keeps it if nothing is said.
+    /// How many nodes keep data that is cached on demand; the others evict it when they have no readers. All nodes if
+    /// unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,
-    /// Which nodes may keep it; any if nothing is said.
+    /// The nodes that may cache the dataset; any if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_nodes: Option<WorkerNodes>,
-    /// Most bytes that a node holds of what comes as files are read; as much as there is room for if nothing is said.
+    /// Per-node limit on bytes cached on demand; limited only by capacity if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
-    /// Pods begin only when all of it is so near.
+    /// Pods start only after the whole dataset is loaded into this tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_first: Option<LoadTier>,
-    /// What volumes of the dataset write to; nothing if pods only read it.
+    /// The endpoints that the dataset's volumes write to; empty if it is read-only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Endpoint>,
-    /// Paths of the dataset that they only read.
+    /// Paths that stay read-only in writable volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
 }
 
-/// Which nodes of a Kubernetes cluster may keep a dataset.
+/// The nodes of a Kubernetes cluster that may cache a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WorkerNodes {
-    /// By their labels and names; any if nothing is said.
+    /// Selects nodes by label and name; any node if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub required: Option<NodeSelector>,
-    /// Taints that do not keep it away.
+    /// The tolerated taints.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tolerations: Vec<Toleration>,
-    /// They keep no other dataset.
+    /// The nodes cache no other dataset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub exclusive: bool,
 }
 
 impl WorkerNodes {
-    /// A short name for what is asked of each node: the same for all datasets that ask the same.
+    /// A short hash of the selector and tolerations, equal for datasets with the same constraints.
     #[must_use]
     pub fn rule(&self) -> String {
         let asked = serde_json::json!([self.required, self.tolerations]);
@@ -167,17 +167,17 @@ impl WorkerNodes {
     }
 }
 
-/// Bring a dataset into a Storage.
+/// Copy a dataset into a Storage.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MigrateWork {
     pub dataset: DatasetKey,
-    /// The uid of the DataMigrate: the name of the work in every journal.
+    /// The uid of the DataMigrate, which identifies the work in all journals.
     pub operation: String,
     pub sources: Vec<Endpoint>,
     /// The version to copy, if the sources are a home; else what the sources hold now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// The exact place of the new home, owned by this work alone.
+    /// The location of the new home, owned exclusively by this work.
     pub target: Endpoint,
     /// The sources are read through another agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -190,24 +190,25 @@ pub struct MigrateWork {
     pub cancel: bool,
 }
 
-/// The agent through which an agent reads what it does not reach itself.
+/// An agent that relays sources which the executor cannot reach.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Relay {
     pub cluster: String,
-    /// Where it listens, `HOST:PORT`; empty if nowhere: then it dials.
+    /// The relay's listen address, `HOST:PORT`. If empty, the relay dials the executor.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub address: String,
 }
 
-/// Serve the sources of a migration to the agent that does it, for as long as this is assigned.
+/// Serve a migration's sources to its executor for as long as this is assigned.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServeWork {
     pub dataset: DatasetKey,
     /// The uid of the DataMigrate.
     pub operation: String,
-    /// The cluster whose agent may read, and nobody else.
+    /// The only cluster whose agent may read.
     pub peer: String,
-    /// Where that agent listens, `HOST:PORT`, to be dialled in case that it cannot dial this one; empty if nowhere.
+    /// The peer's listen address, `HOST:PORT`, dialled in case the peer cannot dial this agent; empty if it does not
+    /// listen.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub peer_address: String,
     pub sources: Vec<Endpoint>,
@@ -220,23 +221,23 @@ pub struct RemoveWork {
     pub target: Endpoint,
 }
 
-/// Show a dataset, which the cache work of the same dataset holds, as a directory of the member's machine.
+/// Mount a dataset on the member's machine. The dataset's cache assignment provides the data.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MountWork {
     pub dataset: DatasetKey,
     /// The uid of the DatasetMount.
     pub mount: String,
-    /// The version to show; empty if it is written.
+    /// The version to mount; empty for a writable mount.
     pub root: String,
-    /// Where, absolute.
+    /// The absolute path of the mount point.
     pub directory: String,
-    /// The node on whose machine; the agent's own if empty.
+    /// The node to mount on; the agent's own machine if empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// What a writable mount writes to; nothing if it only shows the version.
+    /// The endpoints that a writable mount writes to; empty for a read-only mount.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Endpoint>,
-    /// Paths of the dataset that a writable mount only reads.
+    /// Paths that stay read-only in a writable mount.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
 }
@@ -253,9 +254,9 @@ pub struct BackupWork {
     /// The version that the sources hold, if they are a home; else what they hold now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// The objects of the catalog that go in with the data, as JSON.
+    /// The catalog objects to save with the data, as JSON.
     pub catalog: String,
-    /// What is forgotten afterwards.
+    /// The retention policy to apply afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
     /// Check the repository's structure afterwards.
@@ -263,12 +264,12 @@ pub struct BackupWork {
     pub check: bool,
 }
 
-/// Bring a snapshot, or a part of one, to a place: a copy whose source is a repository.
+/// Restore all or part of a snapshot: a copy whose source is a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RestoreWork {
-    /// Where to, and whether to stop. Its sources are the repository.
+    /// The target and the cancel flag. The source is the repository.
     pub copy: MigrateWork,
-    /// The beginning of a snapshot's id, or `latest`.
+    /// A snapshot id prefix, or `latest`.
     pub snapshot: String,
     /// Namespace and name of the dataset whose newest snapshot `latest` means.
     pub origin: (String, String),
@@ -277,33 +278,33 @@ pub struct RestoreWork {
     pub paths: Vec<String>,
 }
 
-/// Look after a repository.
+/// Run a maintenance task on a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RepositoryWork {
     /// Name and uid of the BackupRepository; it has no namespace.
     pub repository: DatasetKey,
     pub place: Endpoint,
-    /// What this is for: another text asks for it again.
+    /// The request ID; a new value runs the task again.
     pub request: String,
     pub task: RepositoryTask,
 }
 
-/// What is to be done with a repository.
+/// A repository maintenance task.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "task", rename_all = "lowercase")]
 pub enum RepositoryTask {
-    /// Tell which snapshots it has; make it if there is none and `create` is given.
+    /// List the snapshots. With `create`, initialize a missing repository.
     List { create: bool },
     /// Check it, reading all contents if `read_data` is given.
     Check { read_data: bool },
-    /// Forget what retention does not keep, and remove what no snapshot needs.
+    /// Apply the retention policy and remove unreferenced data.
     Prune { retention: Option<Retention> },
 }
 
-/// The option of a repository's endpoint whose secret is its password.
+/// The endpoint option that holds a repository's password.
 pub const REPOSITORY_PASSWORD: &str = "password";
 
-/// Bring files of a dataset, which the cache work of the same dataset holds, into the cache now.
+/// Prefetch files into the cache that the dataset's cache assignment maintains.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LoadWork {
     pub dataset: DatasetKey,
@@ -314,34 +315,34 @@ pub struct LoadWork {
     /// Files and directories; everything if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
-    /// Into the page cache, too.
+    /// Also load the files into the page cache.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub page_cache: bool,
-    /// By Fluid, which serves the dataset there.
+    /// Fluid serves the dataset in this cluster and performs the load.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
 }
 
-/// Run a job or a script over a dataset, once. What it has written to its log stays for as long as this is assigned.
+/// Run a job or a script over a dataset, once. Its log is kept for as long as this is assigned.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProcessWork {
     pub dataset: DatasetKey,
     /// The uid of the DataProcess.
     pub operation: String,
-    /// Its name, for people.
+    /// The name of the DataProcess, for display.
     pub name: String,
-    /// Where a mount shows the dataset on the agent's machine; empty if the cluster runs pods, which have it as a volume.
+    /// The dataset's mount point on the agent's machine; empty if the cluster runs pods, which use a volume.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub directory: String,
-    /// Other datasets, which mounts show there as well.
+    /// Additional datasets mounted on that machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<ShownDataset>,
-    /// Where it is to see the dataset, or this part of it.
+    /// The path at which the process sees the dataset, or its `sub_path`.
     pub mount_path: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sub_path: String,
     pub processor: Box<Processor>,
-    /// How often it is run again if it fails.
+    /// The number of retries after a failure.
     pub retries: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_seconds: Option<u32>,
@@ -350,7 +351,7 @@ pub struct ProcessWork {
     pub cancel: bool,
 }
 
-/// A dataset that a mount shows in a directory, and where a process sees it, or a part of it.
+/// A mounted dataset: its mount point, and the path at which a process sees all or part of it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ShownDataset {
     pub directory: String,
@@ -359,14 +360,14 @@ pub struct ShownDataset {
     pub sub_path: String,
 }
 
-/// Take away what the agent has made in the API server of its cluster, which is being removed, and there the agent itself.
+/// The cluster is being removed: delete the objects that the agent created in its API server, and uninstall the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaveWork {
     /// Name and uid of the Cluster; it has no namespace.
     pub cluster: DatasetKey,
 }
 
-/// Leave a piece of work as it is, to go on with it later.
+/// Suspend work so that it can be resumed later.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PausedWork {
     pub paused: Box<Work>,
@@ -392,13 +393,13 @@ pub enum Work {
 }
 
 impl Work {
-    /// The work itself, whether it rests or not.
+    /// The underlying work, whether paused or not.
     #[must_use]
     pub fn itself(&self) -> &Self {
         if let Self::Paused(work) = self { &work.paused } else { self }
     }
 
-    /// The uid of the operation that it is a part of, if it is one's.
+    /// The uid of the operation that this work belongs to, if any.
     #[must_use]
     pub fn operation(&self) -> Option<&str> {
         match self.itself() {
@@ -430,7 +431,7 @@ impl Work {
             Self::Restore(w) => {
                 format!("restore/{}/{}/{}", w.copy.dataset.namespace, w.copy.dataset.name, w.copy.operation)
             }
-            // No namespace is called so.
+            // `-` is not a valid namespace name.
             Self::Repository(w) => format!("repository/-/{}/{}", w.repository.name, w.repository.uid),
             Self::Load(w) => format!("load/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
             Self::Process(w) => format!("process/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
@@ -472,7 +473,7 @@ impl Work {
         }
     }
 
-    /// Every place that the work opens: [`Self::sources`] first.
+    /// Every endpoint that the work opens, [`Self::sources`] first.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.itself() {
             Self::Cache(w) => (&w.homes, None),
@@ -493,7 +494,7 @@ impl Work {
 /// What to do with an assignment that arrives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acceptance {
-    /// Write it down, then act.
+    /// Persist it, then act on it.
     Accept,
     /// Known already.
     Duplicate,
@@ -503,7 +504,7 @@ pub enum Acceptance {
     Contradiction,
 }
 
-/// Decides on an offered `(generation, content)` against what is written down.
+/// Compares a received `(generation, content)` with the persisted one.
 #[must_use]
 pub fn accept<T: PartialEq>(known: Option<(u64, &T)>, offered: (u64, &T)) -> Acceptance {
     match known {
@@ -520,7 +521,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_never_goes_back() {
+    fn older_generations_are_never_accepted() {
         assert_eq!(accept(None, (1, &"a")), Acceptance::Accept);
         assert_eq!(accept(Some((3, &"a")), (4, &"b")), Acceptance::Accept);
         assert_eq!(accept(Some((3, &"a")), (3, &"a")), Acceptance::Duplicate);

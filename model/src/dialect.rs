@@ -1,12 +1,12 @@
-//! ③ Dialects: what the engines that Fluid drives call the options of object stores, so that a Dataset that was written for one of them
-//! opens here too.
+//! ③ Translates the object store option names of Fluid's engines, so that a Dataset written for one of them works here
+//! too.
 //!
-//! Names of Alluxio, Jindo, Hadoop's S3A, JuiceFS, Curvine and of Fluid's example of a ThinRuntime. Where an option has its own name
-//! as well, that one counts.
+//! Covers Alluxio, Jindo, Hadoop's S3A, JuiceFS, Curvine and Fluid's ThinRuntime example. The native name takes
+//! precedence over an alias.
 
 use std::collections::BTreeMap;
 
-/// An option, and what else it is called.
+/// An option and its aliases.
 struct Name {
     schemes: &'static [&'static str],
     own: &'static str,
@@ -72,16 +72,16 @@ const NAMES: [Name; 8] = [
     },
 ];
 
-/// How the names of options begin that concern an engine alone.
+/// Prefixes of engine-specific options.
 const ENGINES: [&str; 3] = ["alluxio.", "fs.", "aws."];
 
-/// Whether the value of an option that another engine calls so is a secret.
+/// Whether `key` is an alias of a secret option.
 #[must_use]
 pub fn is_secret(key: &str) -> bool {
     NAMES.iter().any(|name| name.is_secret && name.others.iter().any(|other| other.eq_ignore_ascii_case(key)))
 }
 
-/// Options of a place with this scheme that may be shown, as they are called and written here.
+/// Translates the non-secret options of a location to their native names and formats.
 #[must_use]
 pub fn options(scheme: &str, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut read = translate(scheme, given.clone());
@@ -91,7 +91,7 @@ pub fn options(scheme: &str, given: &BTreeMap<String, String>) -> BTreeMap<Strin
     read
 }
 
-/// Options of a place with this scheme, by the names that they have here. What concerns another engine alone is left out.
+/// Translates option names for a scheme to the native ones, and drops engine-specific options.
 #[must_use]
 pub fn translate<V>(scheme: &str, options: impl IntoIterator<Item = (String, V)>) -> BTreeMap<String, V> {
     let mut read = BTreeMap::new();
@@ -106,7 +106,7 @@ pub fn translate<V>(scheme: &str, options: impl IntoIterator<Item = (String, V)>
     read
 }
 
-/// An endpoint as those engines understand it: without a scheme it is spoken to over TLS, unless it has another port than 443.
+/// Interprets an endpoint as those engines do: without a scheme it uses TLS, unless it has a port other than 443.
 fn url(endpoint: &str) -> String {
     let port = || endpoint.trim_end_matches('/').rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let is_plain = !endpoint.contains("://") && port().is_some_and(|port| port != 443);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn every_engine_is_understood_and_the_own_name_counts_most() {
+    fn aliases_are_translated_and_native_names_take_precedence() {
         let (place, keys) = (("endpoint", "http://m:9000"), [("access_key_id", "a"), ("secret_access_key", "b")]);
         for options in [
             &[
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_without_a_scheme_is_spoken_to_as_its_port_says() {
+    fn missing_endpoint_scheme_is_inferred_from_the_port() {
         for (name, text, expected) in [
             ("fs.s3.endpoint", "minio.default.svc:9000", "http://minio.default.svc:9000"),
             ("fs.s3.endpoint", "s3.eu-1.example.org", "s3.eu-1.example.org"),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_known_by_every_name() {
+    fn secret_options_are_recognized_by_alias() {
         assert!(["aws.secretKey", "minio-access-secret", "fs.oss.accesskeysecret"].into_iter().all(is_secret));
         assert!(!is_secret("minio-url"));
     }

@@ -1,10 +1,10 @@
-//! ① Errors that name the field, the value and what would be right.
+//! ① Validation errors that name the field, the value and what was expected.
 
 use std::fmt;
 
 use crate::names::printable;
 
-/// Where in an object a value stands: `spec.mounts[0].mountPoint`.
+/// A field path, such as `spec.mounts[0].mountPoint`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path(String);
 
@@ -35,7 +35,7 @@ impl fmt::Display for Path {
     }
 }
 
-/// One broken rule.
+/// One validation error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldError {
     pub field: String,
@@ -48,7 +48,7 @@ impl fmt::Display for FieldError {
     }
 }
 
-/// Every broken rule of an object, in the order of the checks.
+/// All validation errors of an object, in the order of the checks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FieldErrors(pub Vec<FieldError>);
 
@@ -57,7 +57,7 @@ impl FieldErrors {
         self.0.push(FieldError { field: path.to_string(), message: message.into() });
     }
 
-    /// The value is there and wrong.
+    /// The value is present but invalid.
     pub fn invalid(&mut self, path: &Path, value: &str, problem: impl fmt::Display) {
         self.push(path, format!("invalid value \"{}\": {problem}", printable(value)));
     }

@@ -1,11 +1,11 @@
-//! ③ The state machine of a flow: which step's operation begins, and how the whole stands.
+//! ③ The workflow (DataFlow) state machine: starts the steps' operations and computes the overall status.
 //!
-//! Each step is an operation like any other, which the flow owns; the flow itself moves no data. What was begun is in its status, and is
-//! written together with the operation: so no step is lost or made twice, whoever leads. A step that failed is tried again by another
-//! operation, as often as it says; when the flow is tried again (`spec.attempt`), so are those that did not end well, and all that
-//! depends on them.
+//! Each step is an ordinary operation owned by the flow; the flow itself moves no data. A step's start is recorded in
+//! the status in the transaction that creates its operation, so no step is lost or duplicated across leader changes. A
+//! failed step is retried with a new operation, up to its `retries`. Raising `spec.attempt` reruns the unsuccessful
+//! steps and their dependents.
 //!
-//! Invariants: a step begins when all that it depends on has ended, and once; in one step of this machine at most one operation begins.
+//! Invariants: a step starts once, after all its dependencies have ended; one reconcile starts at most one operation.
 
 use std::collections::BTreeMap;
 
@@ -15,26 +15,26 @@ use serde_json::{Map, Value, json};
 use crate::kinds::dataflow::{ConditionOperator, FlowStep, RunWhen, StepCondition, StepStatus};
 use crate::kinds::{DataFlow, DataFlowStatus, OperationPhase, OperationStatus, Progress, StepKind, StepPhase};
 
-/// Everything that the next step depends on.
+/// The inputs for reconciling a flow.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub flow: &'a DataFlow,
-    /// How the operations of its steps stand, by their names: the status as JSON.
+    /// The status of each step's operation as JSON, by kind and name.
     pub operations: &'a BTreeMap<(StepKind, String), Value>,
     pub now: Timestamp,
 }
 
-/// An operation that begins.
+/// An operation to create for a step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Begin {
-    /// The number of its step.
+    /// The index of the step.
     pub step: usize,
     pub kind: StepKind,
     pub name: String,
     pub spec: Value,
 }
 
-/// What should be so now.
+/// The desired state after this reconcile.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: DataFlowStatus,
@@ -43,7 +43,7 @@ pub struct Next {
     pub cancel: Vec<(StepKind, String)>,
 }
 
-/// What is between `${` and `}` in the texts of a value.
+/// The `${…}` references in the strings of a value.
 #[must_use]
 pub fn references(value: &Value) -> Vec<String> {
     match value {
@@ -57,10 +57,10 @@ pub fn references(value: &Value) -> Vec<String> {
     }
 }
 
-/// A value with every reference replaced by what `lookup` says.
+/// Substitutes every reference in a value using `lookup`.
 ///
 /// # Errors
-/// The reference that nobody knows.
+/// The first unresolved reference.
 pub fn fill(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<Value, String> {
     Ok(match value {
         Value::String(text) => Value::String(fill_text(text, lookup)?),
@@ -110,13 +110,13 @@ pub fn step(facts: &Facts<'_>) -> Next {
         next.status.operation.begin("", String::new(), now);
     }
     next.status.operation.phase = OperationPhase::Executing;
-    // What ends now may have others begin or end.
+    // A step that ends may start or end others, so repeat until nothing changes.
     while (0..flow.spec.steps.len()).any(|number| advance(facts, &mut next, number)) {}
     sum_up(facts, &mut next.status);
     next
 }
 
-/// The operation of a step was not taken: for good, or for now.
+/// Records that a step's operation was rejected, permanently or temporarily.
 pub fn refuse(status: &mut DataFlowStatus, begin: &Begin, why: &str, for_good: bool, now: Timestamp) {
     let Some(step) = status.steps.get_mut(begin.step) else { return };
     step.runs -= 1;
@@ -129,7 +129,7 @@ pub fn refuse(status: &mut DataFlowStatus, begin: &Begin, why: &str, for_good: b
     }
 }
 
-/// Has all begin anew that did not end well, and all that depends on it.
+/// Resets the unsuccessful steps and their dependents.
 fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) {
     let mut again: Vec<bool> = status
         .steps
@@ -153,7 +153,7 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) {
     }
 }
 
-/// Takes one step further, if it can be; whether it did.
+/// Advances one step if possible. Returns whether its phase changed.
 fn advance(facts: &Facts<'_>, next: &mut Next, number: usize) -> bool {
     let (flow, now) = (facts.flow, facts.now);
     let Some(known) = next.status.steps.get(number).cloned() else { return false };
@@ -275,7 +275,7 @@ fn holds(condition: &StepCondition, lookup: &impl Fn(&str) -> Option<String>) ->
     Ok(is_in == (condition.operator == ConditionOperator::In))
 }
 
-/// What a reference stands for.
+/// Resolves a reference.
 fn look_up(facts: &Facts<'_>, steps: &[StepStatus], reference: &str) -> Option<String> {
     if let Some(name) = reference.strip_prefix("parameters.") {
         return facts.flow.spec.parameters.get(name).cloned();
@@ -289,16 +289,16 @@ fn look_up(facts: &Facts<'_>, steps: &[StepStatus], reference: &str) -> Option<S
         Some(Value::String(text)) => Some(text.clone()),
         Some(Value::Null) | None => match (field, facts.flow.spec.dry_run) {
             ("phase", _) => serde_json::to_value(step.phase).ok()?.as_str().map(str::to_owned),
-            // Nothing has been done that could say something.
+            // A dry run produces no results to refer to.
             (_, true) => Some(String::new()),
-            // What a step had no reason to say is nothing; one that was left out said nothing.
+            // An unset field, or any field of a skipped step, resolves to the empty string.
             (_, false) => said.map(|_| String::new()).or_else(|| (step.phase == StepPhase::Skipped).then(String::new)),
         },
         Some(other) => Some(other.to_string()),
     }
 }
 
-/// Says how the whole stands.
+/// Computes the overall status from the steps.
 fn sum_up(facts: &Facts<'_>, status: &mut DataFlowStatus) {
     let mut progress = Progress::default();
     for (step, of) in status.steps.iter().zip(&facts.flow.spec.steps) {

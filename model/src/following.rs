@@ -1,9 +1,11 @@
-//! ③ Operations that run after others (`runAfter`): whose turn it is.
+//! ③ Dependencies between operations (`runAfter`).
 //!
-//! Invariants: an operation begins only after the one before is complete; it fails as soon as that cannot be any more, because the
-//! one before failed, was cancelled or deleted, or runs after this one itself. So no chain waits for what will not come.
+//! Invariants: an operation starts only after its predecessor is complete. It fails as soon as that becomes impossible,
+//! because the predecessor failed, was cancelled or deleted, or the dependencies form a cycle. So no chain waits for a
+//! predecessor that cannot complete.
 //!
-//! Deliberately absent: the nodes of the operation before (`affinityStrategy`): a dataset's caches say where its operations run.
+//! Deliberately absent: affinity to the predecessor's nodes (`affinityStrategy`). A dataset's caches determine where
+//! its operations run.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +13,7 @@ use jiff::Timestamp;
 
 use crate::kinds::{Operation, OperationKind, OperationPhase, OperationStatus, RunAfter, WaitingFor};
 
-/// What of an operation those that run after it depend on.
+/// The state of a predecessor, as its dependents need it.
 #[derive(Debug, Clone)]
 pub struct Before {
     pub phase: OperationPhase,
@@ -31,7 +33,7 @@ impl Before {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn {
     Now,
-    /// Not yet. `known`: the one before is there.
+    /// Not yet. `known` is whether the predecessor exists.
     Later {
         message: String,
         known: bool,
@@ -42,7 +44,7 @@ pub enum Turn {
     },
 }
 
-/// Whose turn it is: `own` is the operation that is to run after another, `find` knows those of its namespace.
+/// Decides whether the operation `own` may start. `find` looks up operations in its namespace.
 #[must_use]
 pub fn turn(
     own: (OperationKind, &str),
@@ -54,7 +56,7 @@ pub fn turn(
     let never = |reason, message| Turn::Never { reason, message };
     let waiting = status.waits_for_another();
     if waiting == Some(false) {
-        // It was complete, and may be gone by now.
+        // The predecessor was seen complete, and may have been deleted since.
         return Turn::Now;
     }
     let Some(before) = find(after.kind, name) else {
@@ -82,7 +84,7 @@ pub fn turn(
     }
 }
 
-/// Whether those before it lead back to an operation.
+/// Whether the chain of predecessors leads back to `own`.
 fn is_in_circle(
     own: (OperationKind, &str),
     after: &RunAfter,
@@ -103,7 +105,7 @@ fn is_in_circle(
 }
 
 impl OperationStatus {
-    /// Notes whose turn it is, of an operation that runs after another one. `false`: it does not begin now.
+    /// Records the state of the dependency, if any. Returns whether the operation may start now.
     pub fn take_turn(&mut self, turn: Option<&Turn>, now: Timestamp) -> bool {
         let Some(turn) = turn else { return true };
         let waits = matches!(turn, Turn::Later { .. });
@@ -131,7 +133,8 @@ mod tests {
         RunAfter { api_version: None, kind: LOAD, name: name.to_owned(), namespace: None, affinity_strategy: None }
     }
 
-    /// Runs operations, each after the one that is named with it, until nothing changes; `fails` fails. Returns how they stand.
+    /// Runs `(name, predecessor)` operations until nothing changes, failing the one named `fails`. Returns their phases
+    /// and reasons.
     fn run(chain: &[(&str, Option<&str>)], fails: &str) -> BTreeMap<String, (OperationPhase, String)> {
         let mut all: BTreeMap<String, (Option<RunAfter>, OperationStatus)> =
             chain.iter().map(|(name, of)| ((*name).to_owned(), (of.map(after), OperationStatus::default()))).collect();
@@ -163,14 +166,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_in_a_circle_or_behind_one() {
+    fn operations_in_or_behind_a_cycle_fail() {
         let ends = run(&[("a", Some("b")), ("b", Some("c")), ("c", Some("a")), ("d", Some("a"))], "");
         assert!(ends.values().all(|(phase, _)| *phase == OperationPhase::Failed), "{ends:?}");
         assert_eq!(ends["a"].1, "RunsAfterItself");
     }
 
     #[test]
-    fn what_is_not_there_yet_is_waited_for_and_what_is_not_there_any_more_is_not() {
+    fn missing_predecessor_is_awaited_but_deleted_one_fails() {
         let mut status = OperationStatus::default();
         let gone = |_, _: &str| None::<Before>;
         let first = turn((LOAD, "b"), &after("a"), &status, gone);

@@ -1,9 +1,9 @@
-//! The words and the decisions of Fluvial, pure: data in, data out.
+//! Fluvial's types and decision logic, as pure functions.
 //!
-//! Reading order follows the path: [`kinds`] (① what users write), [`access`] (① who may), [`store`], [`catalog`] and
-//! [`audit`] (② what is kept), [`placement`], [`ranking`], [`route`], [`following`], [`repeating`], [`migration`], [`bandwidth`],
-//! [`backup`], [`loading`] and [`upkeep`] (③ what is decided), [`desired`] (④ what an agent is told), [`manifest`] (⑤ what a version of a
-//! dataset is), [`report`] (⑦ what agents say) and [`liveness`] (⑧ what it means).
+//! Reading order follows a dataset's path: [`kinds`] (① API objects), [`access`] (① authorization), [`store`],
+//! [`catalog`] and [`audit`] (② storage), [`placement`], [`ranking`], [`route`], [`following`], [`repeating`],
+//! [`migration`], [`bandwidth`], [`backup`], [`loading`] and [`upkeep`] (③ decisions), [`desired`] (④ assignments),
+//! [`manifest`] (⑤ dataset versions), [`report`] (⑦ agent reports) and [`liveness`] (⑧ cluster health).
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
 

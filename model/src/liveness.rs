@@ -1,23 +1,23 @@
-//! ⑧ What silence means: when a cluster is Ready, Suspect or Unreachable.
+//! ⑧ Failure detection: when a cluster is Ready, Suspect or Unreachable.
 //!
-//! Nothing is ever deleted on suspicion: the states steer new decisions only.
+//! Nothing is ever deleted on suspicion: the states affect only new decisions.
 
 use std::time::Duration;
 
 use crate::kinds::ClusterState;
 
-/// How often an agent says that it is there.
+/// The interval between an agent's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Two heartbeats missed.
 pub const SUSPECT_AFTER: Duration = Duration::from_secs(10);
 /// Six heartbeats missed.
 pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 
-/// The state of a cluster that was last heard from `silence` ago, or never, by hubs that have listened for `listening`.
-/// A cluster that is leaving stays so; one that was never heard from is pending.
+/// The state of a cluster whose last heartbeat was `silence` ago (`None`: never), when the hubs have been observing for
+/// `listening`. A Leaving cluster stays Leaving; one that never connected is Pending.
 ///
-/// Only a word makes a state better. Silence makes it worse as far as anybody has listened: a hub that took the lead a
-/// moment ago has not been told of those that others hear.
+/// Only a heartbeat improves the state. Silence counts only for the observed time, because a new leader does not yet
+/// know of the heartbeats that other hubs receive.
 #[must_use]
 pub fn state(previous: ClusterState, silence: Option<Duration>, listening: Duration) -> ClusterState {
     let unheard = silence.unwrap_or(Duration::MAX).min(listening);
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_judged_in_two_steps() {
+    fn missed_heartbeats_lead_to_suspect_then_unreachable() {
         for (previous, silence, expected) in [
             (Pending, None, Pending),
             (Pending, after(0), Ready),
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_suspects_nobody_before_it_has_listened_and_believes_nobody_without_a_word() {
+    fn new_leader_keeps_states_until_a_heartbeat_or_timeout() {
         for (previous, silence, listening, expected) in [
             (Ready, None, 2, Ready),
             (Ready, after(500), 2, Ready),

@@ -1,11 +1,11 @@
-//! ③ The state machine of a load: from what is known, what comes next.
+//! ③ The DataLoad (prefetch) state machine.
 //!
-//! Pending → Executing → Complete, Failed or Cancelled. Every cluster that holds the dataset when the load begins, or the one
-//! that is named, has its agent bring the files; a version that changes meanwhile is loaded in its new shape. A load leaves
-//! nothing that must be cleaned: withdrawing its work ends it, and what was brought stays as if it had been read.
+//! Pending → Executing → Complete, Failed or Cancelled. The files are fetched by the named cluster, or by every cluster
+//! that holds the dataset when the load starts. If the version changes meanwhile, the new one is loaded. A load needs
+//! no cleanup: unassigning ends it, and fetched files stay cached as if they had been read.
 //!
-//! Invariants: only a cluster whose cache is assigned the dataset is given work, and for the version that its cache is to hold;
-//! a report counts only for that version; a final phase never changes.
+//! Invariants: work goes only to clusters with a cache assignment for the dataset, and for that assignment's version; a
+//! report counts only for that version; a final phase never changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,33 +19,33 @@ use crate::offer;
 use crate::report::{CacheReport, LoadPhase, LoadReport};
 use crate::upkeep::rescan;
 
-/// Everything that the next step depends on.
+/// The inputs for reconciling a load.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub operation: &'a DataLoad,
     pub dataset: Option<&'a Dataset>,
-    /// The clusters that there are.
+    /// The names of all clusters.
     pub clusters: &'a BTreeSet<String>,
     /// The version that the caches of the dataset are to hold, by cluster.
     pub caches: &'a BTreeMap<String, String>,
-    /// What they hold, by cluster.
+    /// The cache reports, by cluster.
     pub held: &'a BTreeMap<String, &'a CacheReport>,
-    /// The assignments as they stand, by cluster.
+    /// The current assignments, by cluster.
     pub assigned: &'a BTreeMap<String, LoadWork>,
-    /// What the agents say of them.
+    /// The agents' load reports, by cluster.
     pub reports: &'a BTreeMap<String, &'a LoadReport>,
-    /// Whose turn it is, if it runs after another operation.
+    /// The state of the dependency, if the load runs after another operation.
     pub turn: Option<&'a Turn>,
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: DataLoadStatus,
     /// The assignments that should exist, by cluster.
     pub assignments: BTreeMap<String, LoadWork>,
-    /// The dataset's sources are to be listed again, by this text.
+    /// Requests a rescan of the dataset's sources, with this request ID.
     pub rescan: Option<String>,
 }
 
@@ -75,7 +75,7 @@ fn wait(mut status: DataLoadStatus, message: &str, rescan: Option<String>) -> Ne
     Next { status, assignments: BTreeMap::new(), rescan }
 }
 
-/// No agent has the work yet.
+/// Handles a load that is not assigned yet.
 fn begin(facts: &Facts<'_>, mut status: DataLoadStatus) -> Next {
     let spec = &facts.operation.spec;
     let fail = |status, reason: &str, message: &str| finish(facts, status, OperationPhase::Failed, reason, message);
@@ -144,7 +144,7 @@ fn begin(facts: &Facts<'_>, mut status: DataLoadStatus) -> Next {
     Next { status, assignments, rescan: None }
 }
 
-/// What a load would find, as far as the cluster's reports tell: of the whole dataset.
+/// The dry-run result for a cluster, from its cache report. The numbers cover the whole dataset.
 fn planned(facts: &Facts<'_>, cluster: &str) -> ClusterLoad {
     let (files_done, bytes_done) =
         facts.held.get(cluster).map_or((0, 0), |held| (held.cached_files, held.cached_bytes));
@@ -168,12 +168,12 @@ fn planned(facts: &Facts<'_>, cluster: &str) -> ClusterLoad {
     }
 }
 
-/// Agents have the work.
+/// Handles a load that is assigned.
 fn running(facts: &Facts<'_>, mut status: DataLoadStatus) -> Next {
     let mut assignments = facts.assigned.clone();
     for load in &mut status.clusters {
         if load.phase.is_final() {
-            // Its work stays until all are done: it is withdrawn with the others.
+            // A finished cluster stays assigned until all are done.
             continue;
         }
         let over = |load: &mut ClusterLoad, phase: OperationPhase, reason: &str, message: String| {
@@ -229,7 +229,7 @@ fn running(facts: &Facts<'_>, mut status: DataLoadStatus) -> Next {
     }
 }
 
-/// All clusters together. The time that is left is the longest.
+/// Sums the progress of all clusters. The ETA is the longest one.
 fn sum(loads: &[ClusterLoad]) -> Progress {
     let mut all = Progress::default();
     for load in loads {

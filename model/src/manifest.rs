@@ -1,17 +1,17 @@
-//! A dataset version as a Merkle tree: what every copy of it must equal.
+//! A dataset version as a Merkle tree, which every copy must match.
 //!
-//! A tree is made of blocks named by the BLAKE3 of their bytes ([`block`]). A directory is one page of sorted entries,
-//! or, when it is large, pages below index blocks; where a page ends depends on the names alone, so that one added
-//! file changes one page, and two versions share the rest. [`Root`] is the name of the topmost block: two trees are
-//! equal exactly when their roots are.
+//! A tree consists of blocks addressed by their BLAKE3 hash ([`block`]). A directory is one page of sorted entries or,
+//! if large, several pages under index blocks. Page boundaries depend only on the names, so adding a file changes one
+//! page and the two versions share the rest. [`Root`] is the hash of the top block: two trees are equal exactly when
+//! their roots are.
 //!
 //! Used at ③ (planner: roots and totals), ⑤ (reconciler: what to fetch) and by every copy.
 //!
 //! Invariants: the encoding is canonical (one tree, one root, however it was built); a block is at most
 //! [`block::MAX_BLOCK_BYTES`]; paths are valid [`RelativePath`]s; a decoded block is sorted and within its limits.
 //!
-//! Deliberately absent: source tags (etags, inodes), which differ between a copy and its source and live beside the
-//! tree; ownership; reading and writing blocks, which callers pass in as closures.
+//! Deliberately absent: version tokens (ETags, inodes), which differ between a copy and its source and are stored
+//! separately; ownership; block I/O, which callers pass in as closures.
 
 pub mod block;
 pub mod build;
@@ -50,7 +50,7 @@ pub enum Entry {
     },
 }
 
-/// What is known of a regular file.
+/// The metadata of a regular file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct File {
     /// Length in bytes.

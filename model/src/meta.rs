@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::field::{FieldErrors, Path};
 use crate::names::{NameRule, label_key_problem, label_value_problem};
 
-/// The most bytes that all annotations of an object may take, as in Kubernetes.
+/// The maximum total size of an object's annotations, as in Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 
 /// Standard object metadata. `resourceVersion` is never stored: it is the store's revision, filled in on the way out.
@@ -71,7 +71,7 @@ where
     Ok(Option::<T>::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// The object that this one belongs to; when it goes, this one goes.
+/// The owner of an object. Deleting the owner deletes the object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnerReference {

@@ -1,11 +1,11 @@
-//! ③ The state machine of a migration: from what is known, what comes next.
+//! ③ The migration state machine.
 //!
-//! Pending → Executing (Planning, Copying, Verifying, CuttingOver) → Complete, Failed or Cancelled. The bytes are an
-//! agent's work; this decides who does it, when the catalog may point at the copy, and what is left to clean.
+//! Pending → Executing (Planning, Copying, Verifying, CuttingOver) → Complete, Failed or Cancelled. An agent moves the
+//! data; this module picks the agent, and decides when the catalog may point at the copy and what must be cleaned up.
 //!
-//! Invariants: the catalog gains a home only when the agent says that the whole version stands there, verified; the
-//! home and the operation's end are one transaction; a final phase never changes; whatever an unfinished operation
-//! wrote is discarded by the agent that wrote it before the operation may go.
+//! Invariants: a home is added only after the agent reports the whole version copied and verified; adding the home and
+//! ending the operation are one transaction; a final phase never changes; the agent discards the output of an
+//! unfinished operation before the operation can be deleted.
 
 use std::collections::BTreeMap;
 
@@ -27,10 +27,10 @@ use crate::uri::Uri;
 
 pub mod outside;
 
-/// Streams of a copy, a migration's or a restore's, for which no number is asked.
+/// The default number of parallel streams for migrations and restores.
 pub const DEFAULT_STREAMS: u32 = 16;
 
-/// Everything that the next step depends on.
+/// The inputs for reconciling a migration.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub operation: &'a DataMigrate,
@@ -40,24 +40,24 @@ pub struct Facts<'a> {
     pub links: &'a BTreeMap<String, Link>,
     /// An operation on the same dataset that goes first.
     pub earlier: Option<&'a str>,
-    /// The assignment as it stands: the cluster and the work.
+    /// The current assignment: cluster and work.
     pub assigned: Option<(&'a str, &'a MigrateWork)>,
-    /// What that cluster's agent says of it.
+    /// The assigned agent's report.
     pub report: Option<&'a MigrateReport>,
-    /// Why the agent through which the sources are read does not serve them, if it says so.
+    /// The problem reported by the relay agent, if it cannot serve the sources.
     pub not_served: Option<&'a Problem>,
-    /// Whose turn it is, if it runs after another operation.
+    /// The state of the dependency, if the migration runs after another operation.
     pub turn: Option<&'a Turn>,
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: DataMigrateStatus,
-    /// The assignment that should exist, and where.
+    /// The desired assignment and its cluster.
     pub assignment: Option<(String, MigrateWork)>,
-    /// What the agent has to serve through which the sources are read, and its cluster.
+    /// The relay agent's cluster and assignment.
     pub serving: Option<(String, ServeWork)>,
     /// The dataset's homes and version after cutting over: written in the same transaction as the status.
     pub cut_over: Option<CutOver>,
@@ -65,7 +65,7 @@ pub struct Next {
     pub release: bool,
 }
 
-/// What the dataset becomes.
+/// The dataset's homes and version after the cutover.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CutOver {
     pub homes: Vec<Home>,
@@ -78,7 +78,7 @@ pub fn step(facts: &Facts<'_>) -> Next {
     let mut status = facts.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = facts.operation.metadata.generation;
     if status.operation.phase.is_final() {
-        // An agent may still hold the work: withdrawing it makes it forget.
+        // An agent may still hold the work; unassigning makes it drop its state.
         return Next { status, assignment: None, serving: None, cut_over: None, release: true };
     }
     let stop = facts.operation.spec.cancel || facts.operation.metadata.deletion_timestamp.is_some();
@@ -109,7 +109,7 @@ fn wait(mut status: DataMigrateStatus, message: String) -> Next {
     Next { status, assignment: None, serving: None, cut_over: None, release: false }
 }
 
-/// No agent has the work yet.
+/// Handles a migration that is not assigned yet.
 fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
     let fail = |status, reason: &str, message: String| finish(facts, status, OperationPhase::Failed, reason, &message);
     if !facts.operation.spec.dry_run && !status.operation.take_turn(facts.turn, facts.now) {
@@ -146,7 +146,7 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
         return already_there(facts, status, &known.homes, home);
     }
     let arrives = outside::source(facts.operation);
-    // How much is at a location is seen when it is read.
+    // The size of an external source is unknown until it is read.
     let (bytes, files) = if arrives.is_some() { (0, 0) } else { (known.total_bytes, known.files) };
     let sources = arrives.map_or_else(|| route::sources(dataset, facts.storages), |source| vec![source]);
     let route = match outside {
@@ -172,7 +172,7 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
         return fail(status, "Invalid", format!("{} cannot hold this dataset", target.spec.uri));
     };
     let mut plan = plan(&route, target, &target_uri, bytes, files);
-    // What has no digest yet must be read to get one.
+    // Files without digests must be read to compute them, which rules out a server-side copy.
     let inside = route::server_side(&route.source, &route::storage_endpoint(target, target_uri.clone()));
     match inside.filter(|_| known.digested) {
         Some(true) => {
@@ -224,13 +224,13 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
     Next { status, assignment: Some((route.executor, work)), serving, cut_over: None, release: false }
 }
 
-/// Why the bytes of a plan cannot be on their way now: a Link that carries nothing at this hour.
+/// The reason why the planned transfer cannot run now, if a Link on its path is outside its windows.
 fn closed(facts: &Facts<'_>, status: &DataMigrateStatus) -> Option<String> {
     let plan = status.plan.as_ref()?;
     bandwidth::closed(facts.links, facts.clusters, (&plan.from_cluster, &plan.to_cluster), facts.now)
 }
 
-/// What the agent must serve through which `executor`'s agent does `work`.
+/// The relay's assignment for serving the sources of `work` to `executor`.
 fn serving(facts: &Facts<'_>, work: &MigrateWork, executor: &str) -> Option<(String, ServeWork)> {
     let through = work.relay.as_ref().filter(|_| !work.cancel)?;
     let serve = ServeWork {
@@ -243,12 +243,12 @@ fn serving(facts: &Facts<'_>, work: &MigrateWork, executor: &str) -> Option<(Str
     Some((through.cluster.clone(), serve))
 }
 
-/// The agent through which the sources are read, where it listens now.
+/// The relay with its current listen address.
 fn relay_now(facts: &Facts<'_>, known: &Relay) -> Relay {
     Relay { cluster: known.cluster.clone(), address: route::address(&known.cluster, facts.clusters).to_owned() }
 }
 
-/// The version already stands at the target: a copy has nothing to do, a move has only the other homes to retire.
+/// The target already has the version: a copy has nothing to do, and a move only retires the other homes.
 fn already_there(facts: &Facts<'_>, mut status: DataMigrateStatus, homes: &[Home], home: &Home) -> Next {
     status.root = Some(home.root.clone());
     let version = facts.dataset.and_then(|d| d.status.as_ref()).map(|known| Version {
@@ -264,7 +264,8 @@ fn already_there(facts: &Facts<'_>, mut status: DataMigrateStatus, homes: &[Home
     next
 }
 
-/// Where the copy goes: a place of its own, so that an unfinished one is never mistaken for a home; elsewhere exactly where it is wished.
+/// The target URI. In a Storage it is unique to the operation, so that a partial copy is never mistaken for a home. An
+/// external location is used as given.
 fn home_uri(operation: &DataMigrate, target: &Storage) -> Option<Uri> {
     if operation.target().is_none() {
         return Uri::parse(&target.spec.uri).ok();
@@ -293,7 +294,7 @@ fn plan(route: &Route, target: &Storage, to: &Uri, bytes: u64, files: u64) -> Mi
     }
 }
 
-/// An agent has the work.
+/// Handles a migration that is assigned.
 fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work: &MigrateWork, stop: bool) -> Next {
     let keep = |status: DataMigrateStatus, cancel: bool| {
         let relay = work.relay.as_ref().map(|known| relay_now(facts, known));
@@ -302,14 +303,14 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
         Next { status, assignment: Some((cluster.to_owned(), work)), serving, cut_over: None, release: false }
     };
     status.operation.phase = OperationPhase::Executing;
-    // The cluster is gone for good: nobody will report any more.
+    // The cluster was removed, so no more reports will arrive.
     if !facts.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, whose agent did the work, was removed");
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
         return finish(facts, status, phase, "ClusterRemoved", &message);
     }
     if let Some(gone) = work.relay.as_ref().filter(|relay| !stop && !facts.clusters.contains_key(&relay.cluster)) {
-        // Withdrawing unfinished work makes its agent remove what it wrote.
+        // Unassigning unfinished work makes its agent remove what it wrote.
         let message = format!("cluster {}, through whose agent the sources were read, was removed", gone.cluster);
         return finish(facts, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
@@ -325,7 +326,7 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
         MigratePhase::Done if !stop && !work.cancel => match cut_over(facts, status.clone(), work, report) {
             Ok(next) => next,
             Err((reason, message)) => {
-                // The copy stands but no catalog entry may point at it: its agent removes it first.
+                // The copy is complete but must not enter the catalog. The agent removes it before the operation fails.
                 reason.clone_into(&mut status.operation.reason);
                 status.operation.message = message;
                 keep(status, true)
@@ -339,12 +340,12 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
             finish(facts, status, OperationPhase::Failed, &reason, &message)
         }
         MigratePhase::Failed if !stop && !work.cancel => {
-            // Withdrawing unfinished work makes its agent remove what it wrote.
+            // Unassigning unfinished work makes its agent remove what it wrote.
             let (reason, message) =
                 problem.map_or(("Internal", "the agent gave no reason"), |p| (p.reason.as_str(), p.message.as_str()));
             finish(facts, status, OperationPhase::Failed, reason, message)
         }
-        // The reason why the copy is being removed stays until it is.
+        // Keep the failure reason until the copy is removed.
         _ if work.cancel && !stop => keep(status, true),
         phase => {
             doing(phase, stop).clone_into(&mut status.operation.reason);
@@ -355,7 +356,7 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
     }
 }
 
-/// What an agent does, in a status's words.
+/// Maps the agent's phase to a status reason.
 pub(crate) const fn doing(phase: MigratePhase, stop: bool) -> &'static str {
     match phase {
         _ if stop => "Cancelling",
@@ -366,7 +367,7 @@ pub(crate) const fn doing(phase: MigratePhase, stop: bool) -> &'static str {
     }
 }
 
-/// The operation's end with the new home, or why there must be none: a reason and a message.
+/// Completes the migration and adds the new home, or returns the reason and message why it cannot.
 fn cut_over(
     facts: &Facts<'_>,
     mut status: DataMigrateStatus,
@@ -421,7 +422,7 @@ fn cut_over(
     let present = dataset.status.as_ref().map(|s| s.homes.clone()).unwrap_or_default();
     let mut homes = match facts.operation.spec.mode {
         MigrateMode::Move => retire_others(&present, &home),
-        // One Storage holds one version: an older one goes, whatever the mode.
+        // A Storage holds one version, so an older home there is retired in either mode.
         MigrateMode::Copy => {
             present.into_iter().map(|h| if h.storage == home.storage { retire(h) } else { h }).collect()
         }

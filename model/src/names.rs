@@ -16,7 +16,7 @@ pub enum NameRule {
     Dns1035Label,
     /// A DNS-1123 subdomain: labels that may start with a digit, joined by dots, at most 253 characters.
     Dns1123Subdomain,
-    /// A part of a path: whatever stands between two slashes, at most 253 bytes. Roles and their bindings are named so.
+    /// A URL path segment of at most 253 bytes. Used for roles and bindings.
     PathSegment,
 }
 
@@ -71,7 +71,7 @@ fn segment_problem(name: &str) -> Option<String> {
     (name.len() > MAX_SUBDOMAIN || name == "." || name == ".." || name.contains(bad)).then(|| rule.to_owned())
 }
 
-/// Why `key` is no label or annotation key (`[prefix/]name`), if so.
+/// Why `key` is not a valid label or annotation key (`[prefix/]name`); `None` if it is valid.
 #[must_use]
 pub fn label_key_problem(key: &str) -> Option<String> {
     let (prefix, name) = match key.split_once('/') {
@@ -90,7 +90,7 @@ pub fn label_key_problem(key: &str) -> Option<String> {
     None
 }
 
-/// Why `value` is no label value, if so. The empty value is one.
+/// Why `value` is not a valid label value; `None` if it is valid or empty.
 #[must_use]
 pub fn label_value_problem(value: &str) -> Option<String> {
     (!value.is_empty() && !qualified_text(value)).then(|| {

@@ -1,11 +1,12 @@
-//! ① What stores say when something in them changed, and which datasets that is about.
+//! ① Parses change notifications from object stores and matches them to datasets.
 //!
-//! Two forms of one message are read: the `Records` that S3 and everything like it sends (Amazon S3, MinIO, Ceph), and
-//! the event that Amazon EventBridge makes of it. Sources: "Event message structure" in the Amazon S3 user guide, "S3
-//! event message structure" of EventBridge, and MinIO's "bucket notifications".
+//! Two formats are supported: the `Records` sent by S3-compatible stores (Amazon S3, MinIO, Ceph), and the equivalent
+//! Amazon EventBridge event. Sources: "Event message structure" in the Amazon S3 user guide, "S3 event message
+//! structure" of EventBridge, and MinIO's "bucket notifications".
 //!
-//! Invariant: a message that cannot be read is an error, never "nothing changed".
-//! Deliberately absent: what exactly changed. A notice has the sources listed, and the listing says.
+//! Invariant: an unparsable message is an error, never "nothing changed".
+//!
+//! Deliberately absent: details of the change. A notification triggers a scan, which finds them.
 
 use serde_json::Value;
 use thiserror::Error;
@@ -21,7 +22,7 @@ pub struct ChangedObject {
     pub key: String,
 }
 
-/// Why a message is no notification.
+/// Why a notification could not be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NotificationError {
     #[error("expected a notification of S3: an object with \"Records\", or with \"detail\" as EventBridge sends it")]
@@ -32,10 +33,10 @@ pub enum NotificationError {
     Encoding { at: String, text: String },
 }
 
-/// Reads a notification. A store that only tries the address names no object.
+/// Parses a notification. A store's test event yields no objects.
 ///
 /// # Errors
-/// When it is none.
+/// If the message is not a valid notification.
 pub fn changed_objects(message: &Value) -> Result<Vec<ChangedObject>, NotificationError> {
     if let Some(records) = message.get("Records").and_then(Value::as_array) {
         let read = |(index, record): (usize, &Value)| {
@@ -61,7 +62,7 @@ fn text<'a>(value: &'a Value, pointer: &str, at: impl Fn() -> String) -> Result<
     value.pointer(pointer).and_then(Value::as_str).ok_or_else(|| NotificationError::Missing { at: at() })
 }
 
-/// Keys in `Records` are encoded as in a form: `%41` for a byte, `+` for a space.
+/// Decodes a form-encoded key from `Records`: `%41` for a byte, `+` for a space.
 fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationError> {
     let bad = || NotificationError::Encoding { at: at(), text: printable(key) };
     let mut bytes = Vec::with_capacity(key.len());
@@ -80,8 +81,8 @@ fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationErr
     String::from_utf8(bytes).map_err(|_| bad())
 }
 
-/// Whether one of the objects lies where a mount of the dataset is. The endpoint is not compared, for a notification does
-/// not say it: two stores with buckets of one name cost a listing too many.
+/// Whether any changed object is under one of the dataset's mounts. Notifications omit the endpoint, so equal bucket
+/// names in two stores cause an unnecessary scan.
 #[must_use]
 pub fn concerns(dataset: &Dataset, changed: &[ChangedObject]) -> bool {
     let mounts = dataset.spec.mounts.iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok());
@@ -119,20 +120,20 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_eventbridge_is_read_as_it_stands() {
+    fn eventbridge_keys_are_not_decoded() {
         let detail = json!({ "bucket": { "name": "b" }, "object": { "key": "a+b%20", "size": 1 } });
         let message = json!({ "source": "aws.s3", "detail-type": "Object Created", "detail": detail });
         assert_eq!(changed_objects(&message), Ok(vec![object("b", "a+b%20")]));
     }
 
     #[test]
-    fn a_try_of_the_address_names_no_object() {
+    fn s3_test_event_yields_no_objects() {
         assert_eq!(changed_objects(&json!({ "Event": "s3:TestEvent", "Bucket": "b" })), Ok(Vec::new()));
         assert_eq!(changed_objects(&json!({ "Records": [] })), Ok(Vec::new()));
     }
 
     #[test]
-    fn whatever_is_no_notification_is_an_error_that_names_the_place() {
+    fn malformed_notifications_are_rejected_with_the_field_path() {
         for message in [json!({}), json!([]), json!("Records"), json!({ "Records": 1 }), json!({ "Event": "other" })] {
             assert_eq!(changed_objects(&message), Err(NotificationError::Form), "{message}");
         }
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dataset_is_concerned_by_what_lies_where_it_is_mounted() {
+    fn notifications_match_datasets_by_bucket_and_prefix() {
         let mount = |uri: &str| Mount { mount_point: uri.into(), ..Mount::default() };
         let mounts = vec![mount("file:///data"), mount("oss://odd/uri"), mount("s3://bucket/a/b"), mount("s3://whole")];
         let dataset = Dataset::new("default", "d", DatasetSpec { mounts, ..DatasetSpec::default() });

@@ -1,8 +1,8 @@
-//! ① Datasets that the API server of a cluster has: under which name the hub takes them up, and what it makes of them. Its
-//! operations are in [`operation`].
+//! ① Dataset registration (offers): how the hub names and imports Datasets from a member cluster's API server.
+//! Operations are handled in [`operation`].
 //!
-//! Invariants: what a cluster offers is read by that cluster alone, and with its own secrets, which do not leave it; the hub
-//! changes nothing that the cluster did not bring, by whatever name it asks.
+//! Invariants: a registered dataset is read only by its cluster, with that cluster's secrets, which never leave it; a
+//! cluster can change only the hub objects that it registered, whatever name it requests.
 
 pub mod operation;
 
@@ -15,33 +15,33 @@ use crate::manifest::BlockHash;
 use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 
-/// The label of a Dataset that a cluster has brought: that cluster.
+/// The label that names the cluster which registered a Dataset.
 pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
-/// The annotation by which an object is open to others than its own: their names, with commas between them, or `*` for all. Of a
-/// Dataset in a cluster those are namespaces, of a Storage and a BackupRepository of the hub clusters.
+/// The annotation that shares an object: comma-separated names, or `*` for all. They are namespaces on a cluster's
+/// Dataset, and clusters on the hub's Storages and BackupRepositories.
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
 /// The annotations of a cluster's Dataset that the hub acts on.
 const FORWARDED: [&str; 2] = ["fluvial.io/rescan-every", "fluvial.io/rescan-requested"];
 /// Lists those that the hub's Dataset has from its cluster, so that they go when the cluster drops them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
-/// The start of the keys under which it is remembered what became of offers.
+/// The key prefix of dataset registration records.
 const OFFERS: &str = "/offers/";
-/// Letters of the digest that a shortened name ends with: 8 tell 10,000 names apart, but for one chance in a hundred.
+/// Hex digits of the hash that ends a shortened name. With 8, the chance of a collision among 10,000 names is about 1%.
 const DIGEST: usize = 8;
 
-/// The start of the keys for the offers of a cluster.
+/// The key prefix of one cluster's dataset registrations.
 #[must_use]
 pub fn offers_prefix(cluster: &str) -> String {
     format!("{OFFERS}{cluster}/")
 }
 
-/// The key for one offer.
+/// The key of one dataset registration.
 #[must_use]
 pub fn offer_key(cluster: &str, namespace: &str, name: &str) -> String {
     format!("{OFFERS}{cluster}/{namespace}/{name}")
 }
 
-/// A Dataset of a cluster.
+/// A Dataset that a cluster registers with the hub.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Offer {
     pub namespace: String,
@@ -51,14 +51,14 @@ pub struct Offer {
     /// Those that the hub acts on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// With the runtimes that are to serve it in the cluster; without any it is only to be known.
+    /// Includes the runtimes that serve the dataset in the cluster. Without any, the dataset is only catalogued.
     pub spec: DatasetSpec,
 }
 
-/// The hub's Dataset that an offer has become.
+/// The hub's Dataset that was created for a registration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
-    /// Its name; its namespace is the offer's.
+    /// The name on the hub. The namespace is the same as in the cluster.
     pub name: String,
     pub uid: String,
 }
@@ -95,7 +95,7 @@ impl Offer {
         }
     }
 
-    /// The names that the hub's Dataset may have, the best first: other clusters, and users of the hub, have datasets too.
+    /// Candidate names on the hub, in order of preference. Another cluster or a hub user may have taken the first.
     #[must_use]
     pub fn names(&self, cluster: &str) -> [String; 2] {
         let long = format!("{}-{cluster}", self.name);
@@ -131,20 +131,20 @@ impl Offer {
     }
 }
 
-/// The cluster that has brought a dataset.
+/// The cluster that registered a dataset.
 #[must_use]
 pub fn cluster_of(dataset: &Dataset) -> Option<&str> {
     dataset.metadata.labels.get(CLUSTER_LABEL).map(String::as_str)
 }
 
-/// Whether an object is open to `name`.
+/// Whether an object is shared with `name`.
 #[must_use]
 pub fn is_shared_with(object: &ObjectMeta, name: &str) -> bool {
     let with = object.annotations.get(SHARED_WITH).map(String::as_str).unwrap_or_default();
     with.split(',').map(str::trim).any(|one| one == "*" || one == name)
 }
 
-/// Whether Fluid serves a dataset in the cluster that has brought it.
+/// Whether `cluster` registered the dataset and Fluid serves it there.
 #[must_use]
 pub fn is_adopted(dataset: &Dataset, cluster: &str) -> bool {
     let is_adopted = |runtime: &BoundRuntime| runtime.adopted == Some(true);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_name_is_a_name_whatever_the_first_is() {
+    fn fallback_name_is_always_valid() {
         let short = offer("set").names("eu-west");
         assert_eq!(short, ["set", "set-eu-west"]);
         let long = "a".repeat(63);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_of_the_hub_is_meant() {
+    fn registered_datasets_cannot_refer_to_hub_secrets() {
         let spec = offer("set").spec("a");
         let options = spec.mounts.iter().flat_map(|mount| &mount.encrypt_options).chain(&spec.shared_encrypt_options);
         let clusters: Vec<_> = options.map(|option| option.value_from.secret_key_ref.cluster.as_str()).collect();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_cluster_says_of_itself_is_not_taken_for_whose_it_is() {
+    fn cluster_label_cannot_be_spoofed() {
         let labels = [(CLUSTER_LABEL.to_owned(), "b".to_owned()), ("team".to_owned(), "vision".to_owned())].into();
         let labels = Offer { labels, ..offer("set") }.labels("a");
         assert_eq!((labels[CLUSTER_LABEL].as_str(), labels["team"].as_str()), ("a", "vision"));

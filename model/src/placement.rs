@@ -1,7 +1,7 @@
-//! ③ Placement: which clusters a wish chooses, and why. A pure function with its reasons.
+//! ③ Placement: a pure function that selects clusters and gives a reason for each.
 //!
-//! Invariants: the same facts give the same answer; asking again with the answer as `previous` changes nothing; a
-//! cluster that holds the data and is only silent keeps it, for nothing is taken away on suspicion.
+//! Invariants: it is deterministic; passing the result back as `previous` changes nothing; a cluster that holds the
+//! data keeps it while merely unresponsive, because nothing is removed on suspicion.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -17,13 +17,13 @@ use crate::kinds::{Cluster, ClusterState, Dataset};
 pub struct Decision {
     pub clusters: Vec<String>,
     pub reasons: BTreeMap<String, String>,
-    /// When to ask again although nothing changed but the time.
+    /// When to re-evaluate even if no input changes.
     pub again: Option<Timestamp>,
 }
 
 impl Decision {
-    /// The reasons, at most `most` of them: those of clusters that were not chosen first, for they are asked for. Under
-    /// `*` stands how many there are beside.
+    /// At most `most` reasons, with rejected clusters first because users ask about those. The entry `*` counts the
+    /// omitted ones.
     #[must_use]
     pub fn told(&self, most: usize) -> BTreeMap<String, String> {
         if self.reasons.len() <= most {
@@ -40,7 +40,7 @@ impl Decision {
     }
 }
 
-/// When a cluster's place goes to another one.
+/// When an unreachable cluster is replaced.
 #[derive(Debug, Clone, Copy)]
 pub struct Failover {
     /// How long the cluster must be Unreachable; and how long it must be back before it may lose what it holds.
@@ -49,7 +49,7 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// When the cluster will have been in its state for long enough; a time that is past means that it has been.
+    /// When the grace period for the cluster's current state ends; may be in the past.
     fn settled(&self, cluster: &Cluster) -> Timestamp {
         let since = cluster.status.as_ref().and_then(|status| status.state_since);
         since.and_then(|since| since.checked_add(self.after).ok()).unwrap_or(Timestamp::MIN)
@@ -63,10 +63,11 @@ pub fn chooses(choice: &DatasetChoice, dataset: &Dataset) -> bool {
         || choice.selector.as_ref().is_some_and(|s| s.matches(&dataset.metadata.labels))
 }
 
-/// Chooses clusters. `previous` is what was chosen last time; without `failover` a silent cluster keeps its place.
+/// Selects clusters. `previous` is the last selection. Without `failover`, an unresponsive cluster is not replaced.
 ///
-/// With it, a cluster that has been Unreachable for long enough keeps what it holds, and another one is chosen beside it.
-/// If it comes back there is one too many: it goes that was there for the shortest time, once that was long enough.
+/// With `failover`, a cluster that stays Unreachable past the grace period keeps its data, and a replacement is added.
+/// If it recovers there is one cluster too many: the one that became available most recently is dropped, after the same
+/// grace period.
 #[must_use]
 pub fn place<'a>(
     choice: &ClusterChoice,
@@ -126,7 +127,7 @@ pub fn place<'a>(
     decision
 }
 
-/// What comes first within a domain: who holds it, then Ready before Suspect, then who has been so for longest, then by
+/// The sort key within a domain: current holders first, then Ready before Suspect, then longest in that state, then by
 /// name.
 type Rank<'a> = (bool, ClusterState, Option<Timestamp>, &'a str);
 
@@ -151,7 +152,7 @@ fn ranked<'a>(
     }
     let mut heads = BinaryHeap::new();
     for (domain, clusters) in &mut domains {
-        // The best one last, where it is taken from.
+        // Sort the best one last, so that `pop` returns it.
         clusters.sort_by_cached_key(|cluster| Reverse(rank(cluster, previous)));
         heads.extend(clusters.last().map(|best| Reverse((0_usize, rank(best, previous), *domain))));
     }
@@ -189,7 +190,7 @@ fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str, holds: bo
     reason
 }
 
-/// Why a cluster does not fit, if so.
+/// Why a cluster is ineligible, if it is.
 fn refusal(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
     let name = &cluster.metadata.name;
     if !choice.names.is_empty() && !choice.names.contains(name) {
@@ -212,7 +213,7 @@ fn refusal(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>)
     }
 }
 
-/// The label that a spread goes over.
+/// The label key that `spreadBy` refers to.
 fn spread_label(spread_by: &str) -> Option<&str> {
     match spread_by {
         "" => None,

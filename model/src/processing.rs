@@ -1,11 +1,12 @@
-//! ③ The state machine of a process over a dataset: from what is known, what comes next.
+//! ③ The DataProcess (job) state machine.
 //!
-//! Pending → Executing → Complete, Failed or Cancelled. The cluster that runs it is chosen once: the one that is named, or where the
-//! dataset is or comes to soonest ([`crate::ranking`]). On a machine the dataset is mounted first, by a DatasetMount that belongs to the
-//! operation; pods of a Kubernetes cluster have it as a volume, where a Placement has brought it, or the cluster's own runtime.
+//! Pending → Executing → Complete, Failed or Cancelled. The cluster is chosen once: the named one, or the one that has
+//! the dataset or can get it soonest ([`crate::ranking`]). On a host, the dataset is first mounted through a
+//! DatasetMount owned by the operation. On Kubernetes, pods use a volume, provided by a Placement or the cluster's own
+//! runtime.
 //!
-//! Invariants: one cluster is given the work, and only its agent's word ends it, so that nothing runs twice; the work stays assigned
-//! after its end, for the agent keeps the log as long; a final phase never changes.
+//! Invariants: the work is assigned to one cluster and only its agent's report ends it, so nothing runs twice; finished
+//! work stays assigned, because the agent keeps the log only that long; a final phase never changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,37 +24,37 @@ use crate::report::{ProcessPhase, ProcessReport};
 
 /// The platform whose agents run processes by themselves.
 const HOST: &str = "host";
-/// Where the mounts of processes are, on their machines.
+/// The host directory for the mounts of processes.
 pub const MOUNTS: &str = "/run/fluvial/processes";
 
-/// Everything that the next step depends on.
+/// The inputs for reconciling a DataProcess.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub operation: &'a DataProcess,
     pub dataset: Option<&'a Dataset>,
     pub clusters: &'a BTreeMap<String, Cluster>,
-    /// The clusters, the best place for the work first.
+    /// The candidate clusters, best first.
     pub ranked: &'a [Candidate],
-    /// Those whose caches are to hold the dataset.
+    /// The clusters with a cache assignment for the dataset.
     pub caches: &'a BTreeSet<String>,
     /// The operation's own mounts.
     pub mounts: &'a [&'a DatasetMount],
-    /// The assignment as it stands: the cluster and the work.
+    /// The current assignment: cluster and work.
     pub assigned: Option<(&'a str, &'a ProcessWork)>,
-    /// What that cluster's agent says of it.
+    /// The assigned agent's report.
     pub report: Option<&'a ProcessReport>,
-    /// Whose turn it is, if it runs after another operation.
+    /// The state of the dependency, if the process runs after another operation.
     pub turn: Option<&'a Turn>,
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: DataProcessStatus,
-    /// The mounts that the operation should have, the one of its dataset first.
+    /// The desired mounts, the main dataset's first.
     pub mounts: Vec<DatasetMountSpec>,
-    /// The assignment that should exist, and where.
+    /// The desired assignment and its cluster.
     pub assignment: Option<(String, ProcessWork)>,
 }
 
@@ -63,7 +64,7 @@ pub fn step(facts: &Facts<'_>) -> Next {
     let mut status = facts.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = facts.operation.metadata.generation;
     if status.operation.phase.is_final() {
-        // A cluster that leaves need not wait for logs.
+        // Keeping the log must not hold up a cluster that is leaving.
         let stays = |cluster: &str| facts.clusters.get(cluster).is_some_and(|it| it.state() != ClusterState::Leaving);
         let log = facts.assigned.filter(|(cluster, _)| stays(cluster));
         let assignment = log.map(|(cluster, work)| (cluster.to_owned(), work.clone()));
@@ -163,7 +164,7 @@ fn place(facts: &Facts<'_>, status: DataProcessStatus) -> Next {
     assign(facts, status, cluster, &[])
 }
 
-/// On a machine: where all that it sees is mounted.
+/// The mounts that the process needs on a host.
 fn mounts(operation: &DataProcess, cluster: &str) -> Vec<DatasetMountSpec> {
     let directory = format!("{MOUNTS}/{}", operation.metadata.uid);
     let mount = |dataset: &str, directory: String, read_only| DatasetMountSpec {
@@ -179,7 +180,7 @@ fn mounts(operation: &DataProcess, cluster: &str) -> Vec<DatasetMountSpec> {
     [mount(&operation.spec.dataset.name, directory.clone(), false)].into_iter().chain(others).collect()
 }
 
-/// Gives a cluster the work; `mounts` are those of a machine, in their order.
+/// Assigns the work to a cluster. `mounts` are the host mounts, in order.
 fn assign(facts: &Facts<'_>, mut status: DataProcessStatus, cluster: String, mounts: &[DatasetMountSpec]) -> Next {
     let Some(dataset) = facts.dataset else {
         return finish(facts, status, OperationPhase::Failed, "DatasetNotFound", "the dataset was deleted");
@@ -238,7 +239,7 @@ fn mounting(facts: &Facts<'_>, mut status: DataProcessStatus) -> Next {
     place(facts, status)
 }
 
-/// An agent has the work.
+/// Handles a process that is assigned.
 fn running(facts: &Facts<'_>, mut status: DataProcessStatus, cluster: &str, work: &ProcessWork, stop: bool) -> Next {
     if !facts.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, which ran it, was removed");

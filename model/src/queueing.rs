@@ -1,11 +1,11 @@
-//! ③ Operations that wait for a place: Clusters (`maxOperations`) and Links (`maxMigrations`) take as many at once as they may.
+//! ③ Admission of operations: Clusters (`maxOperations`) and Links (`maxMigrations`) have a limited number of slots.
 //!
-//! Who has the higher `priority` goes first, then who was made first. One that waits for one place keeps none at another: whoever comes
-//! after it and finds room everywhere goes on.
+//! The queue is ordered by `priority`, then creation time. An operation that waits for one slot reserves no others, so
+//! a later one that finds all its slots free goes ahead.
 //!
-//! Invariants: nothing begins where as many are under way as may be; nothing waits where there is room for it and for all before it.
+//! Invariants: no limit is exceeded; no operation waits if there are slots for it and for all before it.
 //!
-//! Deliberately absent: taking a place from one that is under way.
+//! Deliberately absent: preemption.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::fmt;
 
 use jiff::Timestamp;
 
-/// What has so many places, by name.
+/// A resource with a limited number of slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Host<'a> {
     Cluster(&'a str),
@@ -29,18 +29,18 @@ impl fmt::Display for Host<'_> {
     }
 }
 
-/// An operation that is to begin.
+/// An operation that is ready to start.
 #[derive(Debug, Clone)]
 pub struct Waiting<'a> {
     pub uid: &'a str,
     pub priority: i32,
     pub created: Option<Timestamp>,
-    /// Where it needs a place.
+    /// The resources on which it needs a slot.
     pub hosts: Vec<Host<'a>>,
 }
 
-/// Why an operation cannot begin yet, if it cannot. `running`: the places that are taken, each as often as it is; `others`: who else
-/// waits; `most`: how many a host takes at once.
+/// Why `own` cannot start yet; `None` if it can. `running` has one item per occupied slot, `others` are the other
+/// queued operations, and `most` gives each resource's limit.
 #[must_use]
 pub fn held_back<'a>(
     own: Waiting<'a>,
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_more_important_goes_first_and_who_waits_elsewhere_is_passed() {
+    fn higher_priority_goes_first_and_blocked_operations_are_overtaken() {
         let most = |host| (host == Host::Cluster("a") || host == Host::Cluster("b")).then_some(1);
         let (low, high) = (waiting("1", 0, &["a"]), waiting("2", 5, &["a"]));
         let why = held_back(low.clone(), [], vec![high.clone()], most).unwrap();
@@ -103,9 +103,9 @@ mod tests {
     }
 
     proptest! {
-        /// Operations begin one after another, as the planner has them, until none can.
+        /// Starts operations one by one, as the planner does, until none can start.
         #[test]
-        fn places_are_never_exceeded_and_never_empty_while_somebody_waits(
+        fn slots_are_never_exceeded_or_left_idle(
             drawn in prop::collection::vec((0..3_i32, prop::sample::subsequence(NAMES.to_vec(), 1..=3)), 1..20),
             most in 1..4_u32,
         ) {

@@ -1,9 +1,10 @@
-//! ③ Where a job that reads a dataset should run: every cluster, the best first, and why.
+//! ③ Ranks clusters for a job that reads a dataset, best first, with reasons.
 //!
-//! First come clusters that take new work and reach the dataset, then those whose cache has room for it, then where it costs least to
-//! bring what is missing, then where that is soonest, then where least is missing.
+//! Criteria in order: the cluster accepts new work and reaches the dataset; its cache has space; lowest cost to fetch
+//! the missing data; shortest time; fewest missing bytes.
 //!
-//! Deliberately absent: processors and memory. Which cluster has those free is known there ([`ClusterChoice`] names who may be asked).
+//! Deliberately absent: CPU and memory, whose availability only the cluster knows ([`ClusterChoice`] restricts the
+//! candidates).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,20 +15,20 @@ use crate::kinds::{CacheLocation, Cluster, ClusterChoice, Dataset, Link, Storage
 use crate::route::Source;
 use crate::{bandwidth, placement, route};
 
-/// Everything that the order depends on.
+/// The inputs for ranking.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub dataset: &'a Dataset,
-    /// Who may be chosen.
+    /// The eligible clusters.
     pub choice: &'a ClusterChoice,
     pub clusters: &'a BTreeMap<String, Cluster>,
     pub storages: &'a BTreeMap<String, Storage>,
     pub links: &'a BTreeMap<String, Link>,
-    /// Where the dataset is cached, of this dataset alone.
+    /// The cache locations of this dataset.
     pub caches: &'a [CacheLocation],
 }
 
-/// What speaks for and against a cluster.
+/// The evaluation of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Candidate {
@@ -37,12 +38,12 @@ pub struct Candidate {
     /// Bytes of the current version in its cache.
     pub cached_bytes: u64,
     pub missing_bytes: u64,
-    /// What is free in its cache; other datasets give way for what does not fit.
+    /// Free bytes in its cache. Other datasets are evicted if more is needed.
     pub room_bytes: u64,
-    /// How long what is missing takes at least, by the Links on the way; absent where none has a cap.
+    /// The minimum time to fetch the missing data, given the caps of the Links on the path; absent if none has a cap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<f64>,
-    /// What it costs, by the prices of the Links on the way; absent where none has one.
+    /// The cost of fetching it, given the prices of the Links on the path; absent if none has a price.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cost: Option<f64>,
     pub reasons: Vec<String>,
@@ -51,7 +52,7 @@ pub struct Candidate {
 /// All clusters, the best first.
 #[must_use]
 pub fn rank(facts: &Facts<'_>) -> Vec<Candidate> {
-    // All that fit are wanted here, not some of them; and nobody has it already.
+    // Select all eligible clusters: no count, and no previous selection.
     let choice = ClusterChoice { count: None, ..facts.choice.clone() };
     let chosen = placement::place(&choice, facts.clusters.values(), &[], None);
     let refused = |name: &String| {
@@ -88,7 +89,7 @@ pub fn rank(facts: &Facts<'_>) -> Vec<Candidate> {
     all
 }
 
-/// Says whether and how what is missing comes to a cluster.
+/// Evaluates whether and how a cluster can fetch the missing data.
 fn judge(facts: &Facts<'_>, sources: &[Source], refused: Option<String>, mut candidate: Candidate) -> Candidate {
     candidate.fits = refused.is_none();
     candidate.reasons.extend(refused);
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_goes_where_its_data_are_then_where_they_come_cheaply_and_never_where_it_cannot() {
+    fn ranking_prefers_cached_then_cheap_clusters_and_marks_unfit_ones() {
         let mount = Mount { mount_point: "s3://bucket/d".into(), ..Mount::default() };
         let mut dataset = Dataset::new("n", "d", DatasetSpec { mounts: vec![mount], ..DatasetSpec::default() });
         dataset.status =

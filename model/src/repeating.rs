@@ -1,25 +1,25 @@
-//! ③ Operations that repeat (`policy` Cron and OnEvent): when which run begins.
+//! ③ Scheduling of recurring operations (`policy` Cron and OnEvent).
 //!
-//! Such an operation does nothing itself. Each of its runs is an operation of the same kind, which it owns, and what is said of the
-//! newest one is said of it. What was decided until when is in its status, and is written together with the run that was decided: so
-//! no run is begun twice and none is lost, whoever leads.
+//! A recurring operation does no work itself. Each run is an owned operation of the same kind, and the parent's status
+//! mirrors the latest run. The scheduling state is in the status and is written in the transaction that creates the
+//! run, so no run is duplicated or lost across leader changes.
 //!
-//! Invariants: a time of the clock, and a change, is decided once; a run begins at most once a second; a final phase of a cancelled
-//! one never changes.
+//! Invariants: each scheduled time and each event is handled once; at most one run starts per second; the final phase
+//! of a cancelled operation never changes.
 
 use jiff::Timestamp;
 
 use crate::kinds::trigger::{Clockwork, ConcurrencyPolicy, Repetition};
 use crate::kinds::{EventKind, OperationPhase, OperationStatus, RunsStatus};
 
-/// Runs of one operation that go on at a time, also with `Allow`.
+/// Maximum concurrent runs of one operation, even with `Allow`.
 const MOST_ACTIVE: usize = 100;
 
 /// One run.
 #[derive(Debug, Clone, Copy)]
 pub struct Run<'a> {
     pub name: &'a str,
-    /// `None` before anybody has looked at it.
+    /// `None` before the run's first reconcile.
     pub status: Option<&'a OperationStatus>,
 }
 
@@ -29,24 +29,24 @@ impl Run<'_> {
     }
 }
 
-/// Everything that the next step depends on.
+/// The inputs for reconciling a recurring operation.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub name: &'a str,
     pub created: Timestamp,
     pub generation: i64,
     pub repetition: &'a Repetition,
-    /// No more runs are wished for, and none that go on.
+    /// Start no more runs, and cancel the active ones.
     pub cancel: bool,
     pub status: &'a OperationStatus,
     /// Its runs, the oldest first.
     pub runs: &'a [Run<'a>],
-    /// For each of its events what stands now, as a text that is another one whenever it has happened; empty if it has not.
+    /// For each event rule, a token that changes whenever the event occurs; empty if it has not occurred.
     pub events: &'a [String],
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: OperationStatus,
@@ -54,7 +54,7 @@ pub struct Next {
     pub begin: Option<String>,
     /// Runs that are to be cancelled.
     pub cancel: Vec<String>,
-    /// Ended runs that nobody needs any more.
+    /// Finished runs beyond the history limit, to be deleted.
     pub forget: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ pub fn step(facts: &Facts<'_>) -> Next {
         let waits = policy == ConcurrencyPolicy::Forbid && !active.is_empty() || active.len() >= MOST_ACTIVE;
         if waits {
             next.status.message = format!("the next run waits for the end of {}", active.join(", "));
-            // It is looked at again as long as it waits.
+            // Keep the run due, so that it is reconciled again while it waits.
             runs.next_schedule_time = runs.next_schedule_time.map(|_| due);
         } else {
             if policy == ConcurrencyPolicy::Replace {
@@ -115,7 +115,7 @@ pub fn step(facts: &Facts<'_>) -> Next {
     next
 }
 
-/// What is known of its newest run is said of an operation.
+/// Copies the latest run's status to the recurring operation.
 fn speak_for(status: &mut OperationStatus, newest: &Run<'_>) {
     let fresh = OperationStatus::default();
     let run = newest.status.unwrap_or(&fresh);
@@ -136,10 +136,10 @@ fn idle(facts: &Facts<'_>, runs: &RunsStatus) -> String {
     }
 }
 
-/// The time of the clock that is to be decided, if any is.
+/// The scheduled time that is due and not yet handled, if any.
 fn by_clock(facts: &Facts<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<Timestamp> {
     let trigger = &facts.repetition.trigger;
-    // What was due by another schedule, or while there was none, is over.
+    // Drop runs that were due under a previous schedule or while suspended.
     let goes_by = if trigger.suspend { String::new() } else { format!("{schedule} {}", trigger.time_zone) };
     if runs.decided_time.is_none() || runs.goes_by != goes_by {
         runs.decided_time = Some(if runs.decided_time.is_none() { facts.created } else { facts.now });
@@ -161,17 +161,17 @@ fn by_clock(facts: &Facts<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<
     due.filter(|_| late.is_none())
 }
 
-/// Now, if something has happened that was not decided yet.
+/// Returns the current time if there is an unhandled event.
 fn by_events(facts: &Facts<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
     runs.next_schedule_time = None;
     let goes_by = facts.repetition.trigger.events.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ");
     if facts.repetition.trigger.suspend || runs.goes_by != goes_by || runs.seen.len() != facts.events.len() {
-        // What stood before is no event.
+        // The existing state is the baseline, not an event.
         runs.seen = facts.events.to_vec();
         runs.goes_by = goes_by;
         return None;
     }
-    // What goes by a level happens again when it was above that in between.
+    // A threshold event is re-armed when the level rises above the threshold.
     let rules = facts.repetition.trigger.events.iter().map(|rule| rule.event == EventKind::CacheBelow);
     for ((seen, stands), by_level) in runs.seen.iter_mut().zip(facts.events).zip(rules) {
         if by_level && stands.is_empty() {

@@ -1,6 +1,6 @@
-//! ⑦ What an agent says of its work. Kept in the store under `/reports/CLUSTER/ID`, so that any hub can go on from it.
+//! ⑦ Agents' reports on their assignments. Stored under `/reports/CLUSTER/ID`, so that any hub can take over.
 //!
-//! Invariants: a report speaks of one assignment at one generation; a later report replaces the earlier whole.
+//! Invariants: a report describes one assignment at one generation; a later report fully replaces the earlier one.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
 
-/// The start of every report's key.
+/// The key prefix of all reports.
 pub const REPORTS: &str = "/reports/";
 
-/// The start of one cluster's reports.
+/// The key prefix of one cluster's reports.
 #[must_use]
 pub fn reports_prefix(cluster: &str) -> String {
     format!("{REPORTS}{cluster}/")
@@ -37,7 +37,7 @@ pub struct Problem {
     /// `SourceChanged`, `Corrupt`, `Unsupported`, `Invalid`, `Internal`, `WrongPassword`, `Locked`.
     pub reason: String,
     pub message: String,
-    /// Whether the agent goes on trying by itself.
+    /// Whether the agent retries automatically.
     pub retrying: bool,
 }
 
@@ -76,12 +76,12 @@ pub enum Report {
     Leave(LeaveReport),
 }
 
-/// A scan ended, or cannot end.
+/// The result of a scan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanReport {
     /// The dataset generation that was scanned.
     pub generation: i64,
-    /// What the scan was for.
+    /// The scan's request ID.
     #[serde(default)]
     pub request: String,
     pub found: Option<Version>,
@@ -91,46 +91,46 @@ pub struct ScanReport {
     pub problem: Option<Problem>,
 }
 
-/// What the agent has made in its cluster's API server is gone, or cannot go.
+/// The result of removing the agent's objects from its cluster's API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveReport {
     pub left: bool,
     pub problem: Option<Problem>,
 }
 
-/// How far a process is.
+/// The phase of a process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProcessPhase {
-    /// Something is in the way of its beginning.
+    /// It cannot start yet.
     #[default]
     Waiting,
     Running,
-    /// It has ended, and said that it went well.
+    /// It exited successfully.
     Done,
     Failed,
-    /// It was stopped because that was asked for.
+    /// It was stopped on request.
     Stopped,
 }
 
-/// A process runs, or has ended.
+/// The state of a process.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessReport {
     pub phase: ProcessPhase,
     /// What it waits for, or how it ended.
     pub message: String,
-    /// What it has to say to those that go on with it; at most [`MOST_RESULT`] bytes.
+    /// The process's output for later steps; at most [`MOST_RESULT`] bytes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub result: String,
     pub problem: Option<Problem>,
 }
 
-/// As much as Kubernetes takes of a container.
+/// The limit of a container's termination message in Kubernetes.
 pub const MOST_RESULT: u64 = 4096;
 
 /// What the cache holds of a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CacheReport {
-    /// Whose it is, such as `alluxio`; the native engine's if nothing is said.
+    /// The cache engine, such as `alluxio`; empty for the native engine.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub engine: String,
     /// `Filling`, `Ready`, `Partial` or `Failed`.
@@ -141,16 +141,16 @@ pub struct CacheReport {
     pub cached_files: u64,
     pub total_files: u64,
     pub nodes: Vec<NodeUsage>,
-    /// Another text whenever something was written through a volume.
+    /// A token that changes on every write through a volume.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
     pub problem: Option<Problem>,
 }
 
-/// What a cluster says of a cache when its agent's machine says `own` and its other nodes say `others`.
+/// Merges the cache reports of the agent's machine (`own`) and the other nodes into one for the cluster.
 ///
-/// What is placed every node is to hold, and what is read each node that reads it: the cluster holds at least what the
-/// node holds that has the most. It is as far as the node that is behind.
+/// Placed data is cached on every node, and on-demand data on each node that reads it, so the cluster holds at least as
+/// much as its fullest node. The phase is that of the least advanced node.
 #[must_use]
 pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
     // The worst first.
@@ -158,11 +158,11 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
     let mut merged = own;
     for other in others.filter(|other| other.phase == "Failed" || !other.root.is_empty()) {
         if !other.written.is_empty() {
-            // As long as one of them, however many they are.
+            // Hashing keeps the token's length fixed for any number of nodes.
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
         }
         merged.nodes.extend(other.nodes.iter().cloned());
-        // What a node holds of another version than the one that is wanted now is only so many bytes.
+        // A node that holds another version contributes only its space usage.
         if other.root != merged.root {
             merged.phase = if merged.phase == "Ready" { "Filling".to_owned() } else { merged.phase };
             continue;
@@ -180,7 +180,7 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
     merged
 }
 
-/// What a cluster says of a load that its nodes do, each for itself: all of it together, and as far as the one that is behind.
+/// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
 #[must_use]
 pub fn merge_loads(root: &str, said: &[LoadReport]) -> LoadReport {
     let sum = |of: fn(&Progress) -> u64| said.iter().map(|load| of(&load.progress)).sum();
@@ -215,7 +215,7 @@ pub fn merge_loads(root: &str, said: &[LoadReport]) -> LoadReport {
     }
 }
 
-/// Where a migration stands on the agent.
+/// The phase of a migration on the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigratePhase {
     Planning,
@@ -228,7 +228,7 @@ pub enum MigratePhase {
     Discarded,
 }
 
-/// How far a migration is.
+/// The progress of a migration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MigrateReport {
     pub phase: MigratePhase,
@@ -241,52 +241,52 @@ pub struct MigrateReport {
     pub problem: Option<Problem>,
 }
 
-/// A home was removed, or cannot be.
+/// The result of removing a home.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveReport {
     pub removed: bool,
     pub problem: Option<Problem>,
 }
 
-/// Sources are served to another agent, or cannot be.
+/// The state of relaying sources to another agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeReport {
     pub problem: Option<Problem>,
 }
 
-/// How a mount stands.
+/// The state of a mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MountReport {
     /// Readers are served.
     pub mounted: bool,
-    /// The version that is shown.
+    /// The mounted version.
     pub root: String,
     /// The process that serves it.
     pub process: Option<u32>,
     /// Complete files are read by the kernel from the cache.
     pub passthrough: bool,
-    /// Why they are not.
+    /// Why passthrough is not in use.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub without_passthrough: String,
-    /// It is written through, at the dataset's sources.
+    /// The mount is writable; writes go to the dataset's sources.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writable: bool,
-    /// Another text whenever something was written.
+    /// A token that changes on every write.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub written: String,
     pub problem: Option<Problem>,
 }
 
-/// How far a backup is.
+/// The progress of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct BackupReport {
     pub progress: Progress,
-    /// With the end: the snapshot, what was read for it, and how many were forgotten after it.
+    /// When finished: the snapshot, the bytes read, and the number of snapshots removed by retention.
     pub written: Option<WrittenSnapshot>,
     pub problem: Option<Problem>,
 }
 
-/// A snapshot that stands in its repository.
+/// A snapshot committed to its repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrittenSnapshot {
     pub snapshot: SnapshotInfo,
@@ -294,30 +294,30 @@ pub struct WrittenSnapshot {
     pub forgotten: u64,
     /// What the check found, if there was one.
     pub check_problems: Option<Vec<String>>,
-    /// Why retention or the check could not be done; the snapshot stands all the same.
+    /// Why retention or the check could not run. The snapshot exists regardless.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub remark: String,
 }
 
-/// How far a restore is.
+/// The progress of a restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RestoreReport {
-    /// As of a migration.
+    /// The progress of the copy, as for a migration.
     pub copy: MigrateReport,
-    /// With the end: which snapshot it was, …
+    /// When finished: the restored snapshot.
     pub snapshot: Option<SnapshotInfo>,
-    /// … and the objects of the catalog that came with it, as JSON.
+    /// When finished: the catalog objects saved in the snapshot, as JSON.
     pub catalog: Option<String>,
 }
 
-/// What came of looking after a repository.
+/// The result of a repository maintenance task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryReport {
-    /// What it was for.
+    /// The task's request ID.
     pub request: String,
     /// The snapshots that it has, once the task is done.
     pub found: Option<FoundSnapshots>,
-    /// After a check: what is wrong.
+    /// The problems found by a check.
     pub problems: Option<Vec<String>>,
     pub problem: Option<Problem>,
 }
@@ -325,12 +325,12 @@ pub struct RepositoryReport {
 /// Snapshots of a repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundSnapshots {
-    /// The newest, the newest first.
+    /// The most recent snapshots, newest first.
     pub newest: Vec<SnapshotInfo>,
     pub count: u64,
 }
 
-/// Where a load stands on the agent.
+/// The phase of a load on the agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LoadPhase {
     #[default]
@@ -339,48 +339,47 @@ pub enum LoadPhase {
     Failed,
 }
 
-/// How far a load is.
+/// The progress of a load.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct LoadReport {
     pub phase: LoadPhase,
-    /// From a node that does not keep the dataset: it has nothing to do unless it takes the place of one that does.
+    /// The node is not a cache worker for the dataset, and has nothing to do unless it replaces one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idle: bool,
     /// The version that is loaded.
     pub root: String,
     pub progress: Progress,
-    /// Bytes in the page cache, if they were to be there.
+    /// Bytes in the page cache, if that tier was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_cache_bytes: Option<u64>,
-    /// With `Done`: what is to be known of it.
+    /// With `Done`: a note on the result.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     pub problem: Option<Problem>,
 }
 
-/// A report and the assignment generation that it speaks of, as stored.
+/// A stored report with the assignment generation that it describes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StoredReport {
     pub generation: u64,
-    /// Larger in each later report of the generation; 0 from agents that do not count.
+    /// Increases with each report of a generation; 0 from agents that do not number their reports.
     #[serde(default)]
     pub sequence: u64,
     pub report: Report,
 }
 
-/// What an agent says of itself, when it connects and when it changes.
+/// An agent's description of itself, sent when it connects and when it changes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AgentReport {
     /// `host` or `kubernetes`.
     pub platform: String,
     pub version: String,
-    /// Tells one installation of the agent (one data directory) from another.
+    /// Identifies one installation of the agent (one data directory).
     pub instance: String,
-    /// Tells one process of that installation from another: made anew at each start.
+    /// Identifies one process of that installation; regenerated at each start.
     #[serde(default)]
     pub process: String,
-    /// Tells the machine, and what the agent sees of its file systems, from others: who reads the same text sees the
-    /// same mounts.
+    /// Identifies the machine and mount namespace: agents with the same value see the same mounts.
     #[serde(default)]
     pub machine: String,
     pub engines: Vec<String>,
@@ -388,7 +387,7 @@ pub struct AgentReport {
     /// Where other agents reach it, `HOST:PORT`; empty if they do not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub address: String,
-    /// Of a pod that gives folders of PersistentVolumeClaims of its namespace: which, `CLAIM/DIR`.
+    /// For a PVC exporter pod: the directories that it exports from its namespace, as `CLAIM/DIR`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
 }
@@ -404,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_as_far_as_the_node_that_is_behind_and_holds_what_one_holds() {
+    fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
         let (ready, filling) = (says("a", "Ready", "r", 100), says("b", "Filling", "r", 40));
         let merged = merge(ready.clone(), [&filling].into_iter());
         assert_eq!((merged.phase.as_str(), merged.cached_bytes, merged.nodes.len()), ("Filling", 100, 2));
@@ -417,12 +416,12 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_says_something_else_whenever_a_node_has_written() {
+    fn merged_write_token_changes_when_any_node_writes() {
         let wrote = |node: &str, written: &str| CacheReport { written: written.into(), ..says(node, "Ready", "r", 1) };
         let of = |a: &str, b: &str| merge(says("own", "Ready", "r", 1), [wrote("a", a), wrote("b", b)].iter()).written;
         assert_eq!(of("", ""), "");
         let all = BTreeSet::from([of("1", ""), of("2", ""), of("", "1"), of("1", "1"), of("1", "2"), of("2", "1")]);
-        // Whose it is does not matter: nobody writes at the moment of another.
+        // The token need not identify the node: two nodes do not write at the same instant.
         assert_eq!(all.len(), 5);
     }
 

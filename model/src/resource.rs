@@ -1,4 +1,4 @@
-//! ① What makes a Rust type a kind of the API, and the row that each kind adds to the table of kinds.
+//! ① The `Resource` trait for API kinds, and each kind's row in the table of kinds.
 //!
 //! The table drives routes, discovery, OpenAPI, `Table` output, validation, the catalog's rows and access rules: a new
 //! kind is one file and one line in `kinds.rs`.
@@ -31,7 +31,7 @@ pub enum Writers {
     Users,
     /// The hub alone: users read it.
     Hub,
-    /// The hub alone: users read it, and take it back by deleting it.
+    /// Only the hub writes it; users can read it, and revoke it by deleting it.
     HubUntilDeleted,
 }
 
@@ -84,14 +84,14 @@ impl KindInfo {
         if self.group.is_empty() { self.version.to_owned() } else { format!("{}/{}", self.group, self.version) }
     }
 
-    /// The start of every key of the kind in the store.
+    /// The store key prefix of the kind.
     #[must_use]
     pub fn prefix(&self) -> String {
         let group = if self.group.is_empty() { "core" } else { self.group };
         format!("/registry/{group}/{}/", self.plural)
     }
 
-    /// The start of the keys in one namespace.
+    /// The store key prefix of the kind in one namespace.
     #[must_use]
     pub fn namespace_prefix(&self, namespace: &str) -> String {
         format!("{}{namespace}/", self.prefix())
@@ -107,14 +107,14 @@ impl KindInfo {
     }
 }
 
-/// Why a document is no object of its kind.
+/// Why a document could not be decoded as its kind.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeError {
     #[error("{path}: {problem}")]
     Type { path: String, problem: String },
 }
 
-/// An object read strictly: what was understood, and the fields that were not.
+/// A strictly decoded object and its unknown fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decoded {
     /// The object with unknown fields pruned.
@@ -135,7 +135,7 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
     /// Reports every rule of the kind that the object breaks; `old` is what an update would replace.
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors);
 
-    /// What SQL sees of the object.
+    /// The object's rows in the SQL catalog.
     fn project(&self) -> Vec<Row> {
         Vec::new()
     }
@@ -145,7 +145,7 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
         Self::INFO.key(&self.meta().namespace, &self.meta().name)
     }
 
-    /// What dependents of the object name it by.
+    /// An owner reference to this object.
     fn as_owner(&self) -> OwnerReference {
         let meta = self.meta();
         OwnerReference {
@@ -157,32 +157,32 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
         }
     }
 
-    /// Reads a value.
+    /// Decodes a JSON value.
     ///
     /// # Errors
-    /// Where the value departs from the kind.
+    /// If the value does not match the kind's schema.
     fn from_value(value: &Value) -> Result<Self, DecodeError>;
 
-    /// Reads stored bytes.
+    /// Decodes stored bytes.
     ///
     /// # Errors
-    /// Where the bytes are no JSON or depart from the kind.
+    /// If the bytes are not JSON or do not match the kind's schema.
     fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError>;
 
-    /// The object as a value.
+    /// Encodes the object as a JSON value.
     ///
     /// # Errors
-    /// Where a number is none that JSON has.
+    /// If a number cannot be represented in JSON.
     fn to_value(&self) -> Result<Value, serde_json::Error>;
 
-    /// The object as it is stored.
+    /// Encodes the object for storage.
     ///
     /// # Errors
-    /// Where a number is none that JSON has.
+    /// If a number cannot be represented in JSON.
     fn to_bytes(&self) -> Result<Vec<u8>, serde_json::Error>;
 }
 
-/// Reads a value, and says which fields the type does not have.
+/// Decodes a value and returns the paths of unknown fields.
 fn read<R: DeserializeOwned>(value: &Value) -> Result<(R, Vec<String>), DecodeError> {
     let findings = Findings::default();
     let read = ValueDeserializer { value, place: &Place::root(&findings) }.read(PhantomData::<R>);
@@ -195,7 +195,7 @@ pub(crate) fn read_value<R: DeserializeOwned>(value: &Value) -> Result<R, Decode
     read(value).map(|(object, _)| object)
 }
 
-/// What does not fit is read again, for its place: to keep that all along costs time.
+/// Decodes bytes. Tracking field paths is slow, so that is done in a second pass, only after a failure.
 pub(crate) fn read_bytes<R: DeserializeOwned>(bytes: &[u8]) -> Result<R, DecodeError> {
     let problem = match serde_json::from_slice(bytes) {
         Ok(object) => return Ok(object),
@@ -294,7 +294,7 @@ macro_rules! object {
 }
 pub(crate) use object;
 
-/// What every kind does the same way. Written out for each, these are compiled here, and not again in each crate that
+/// The methods common to all kinds. Expanding them per kind compiles them once here, instead of in every crate that
 /// reads or writes objects.
 macro_rules! common_methods {
     () => {

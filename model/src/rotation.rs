@@ -1,17 +1,18 @@
-//! ① The replacement of a key that all hubs share: that of the fleet's authority, or that of its Secrets.
+//! ① Rotation of a key that all hubs share: the fleet's CA key, or the encryption key for Secrets.
 //!
-//! | phase | the former key | the next key | goes on when |
+//! | phase | old key | new key | advances when |
 //! |---|---|---|---|
-//! | `Distribute` | is used | is trusted | every hub has the next key |
-//! | `Use` | is trusted | is used | every hub uses the next key, and nothing needs the former any more |
+//! | `Distribute` | used | trusted | every hub has the new key |
+//! | `Use` | trusted | used | every hub uses the new key, and nothing needs the old one |
 //!
-//! Then the former key goes: [`Step::Finish`]. Nothing needs the former key of Secrets when all of them are sealed with the
-//! next one. The former authority is needed by the machines whose certificates it issued, all of which have ended by
-//! [`Rotation::settles_at`], and by users, of whom only an administrator knows: it goes when he says so ([`Finish`]).
+//! Then the old key is removed: [`Step::Finish`]. The old Secrets key is not needed once all Secrets are re-encrypted.
+//! The old CA is needed for machine certificates, which all expire by [`Rotation::settles_at`], and for user
+//! certificates, which only an administrator can account for, so its removal needs confirmation ([`Finish`]).
 //!
-//! Invariants: a key is used only when every hub has it, and trusted until no hub uses it. Private keys are in no record.
+//! Invariants: a key is used only when every hub has it, and is trusted until no hub uses it. No record contains a
+//! private key.
 //!
-//! Deliberately absent: making keys, and handing them from hub to hub.
+//! Deliberately absent: generating keys and transferring them between hubs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +20,7 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// How long the former key of Secrets is kept after the last of them was sealed anew, for what was read before.
+/// How long the old Secrets key is kept after the last re-encryption, to decrypt values that were read earlier.
 pub const SECRETS_SETTLE: SignedDuration = SignedDuration::from_secs(30);
 
 /// A key that all hubs share.
@@ -58,7 +59,7 @@ impl fmt::Display for SharedKey {
     }
 }
 
-/// How far a rotation has come.
+/// The phase of a rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// Every hub gets the next key, and trusts it; the former is used.
@@ -67,10 +68,10 @@ pub enum Phase {
     Use,
 }
 
-/// When the former authority may go.
+/// When the old CA may be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finish {
-    /// When no machine has a certificate of it any more.
+    /// After all machine certificates that it issued have expired.
     WhenSettled,
     /// As soon as no hub uses it: agents that were away must join again.
     Now,
@@ -81,24 +82,24 @@ pub enum Finish {
 #[serde(rename_all = "camelCase")]
 pub struct Rotation {
     pub phase: Phase,
-    /// The id of the key that goes.
+    /// The id of the old key.
     pub former: String,
-    /// The id of the key that comes.
+    /// The id of the new key.
     pub next: String,
-    /// Of an authority, in PEM: the certificates of both, and the one by which the first vouches for the second.
+    /// For a CA rotation, in PEM: both CA certificates, and the new CA cross-signed by the old one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub certificates: String,
     pub began: Timestamp,
-    /// From when on nothing needs the former key but users; not known while something uses it.
+    /// The end of the grace period, after which only users may need the old key; `None` while the key is still in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settles_at: Option<Timestamp>,
-    /// Whether, and when, an administrator wants the former authority to go.
+    /// The administrator's request to remove the old CA, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finish: Option<Finish>,
 }
 
 impl Rotation {
-    /// A rotation that begins.
+    /// Starts a rotation.
     #[must_use]
     pub fn begin(former: String, next: String, certificates: String, now: Timestamp) -> Self {
         Self { phase: Phase::Distribute, former, next, certificates, began: now, settles_at: None, finish: None }
@@ -113,7 +114,8 @@ impl Rotation {
         }
     }
 
-    /// What undoes it: nothing is left to do before the next key is used, then it is the way back.
+    /// The rotation that rolls this one back; `None` if the new key is not in use yet, so that there is nothing to
+    /// undo.
     #[must_use]
     pub fn undone(&self) -> Option<Self> {
         match self.phase {
@@ -129,31 +131,31 @@ impl Rotation {
     }
 }
 
-/// What a hub says of one key.
+/// A hub's report on one shared key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Holding {
-    /// The ids that it has.
+    /// The ids of the keys that the hub has.
     pub held: Vec<String>,
-    /// The id that it uses: its own certificate is of that authority.
+    /// The id of the key in use. For the CA, the issuer of the hub's own certificate.
     pub uses: String,
-    /// How long the certificates of machines are good for that it makes.
+    /// The lifetime of the machine certificates that the hub issues.
     pub lifetime_seconds: u64,
 }
 
-/// What follows from a rotation.
+/// The next step of a rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// For these reasons.
+    /// Wait, for these reasons.
     Wait(Vec<String>),
-    /// It has come further.
+    /// Store the updated rotation.
     Change(Rotation),
-    /// The former key goes.
+    /// Remove the old key.
     Finish,
 }
 
-/// What a rotation comes to at `now`. `hubs` are all that belong to the fleet, with what they say of the key; `resealed` says
-/// whether every Secret is sealed with the next key.
+/// Decides a rotation's next step. `hubs` has every hub of the fleet with its key report; `resealed` is whether all
+/// Secrets are encrypted with the new key.
 #[must_use]
 pub fn step(
     key: SharedKey,
@@ -185,7 +187,7 @@ pub fn step(
     }
 }
 
-/// When every hub uses the next key.
+/// Handles the grace period once every hub uses the new key.
 fn settle(
     key: SharedKey,
     rotation: &Rotation,
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_former_authority_goes_when_no_machine_and_no_user_needs_it() {
+    fn old_ca_is_removed_when_no_machine_or_user_needs_it() {
         let using = Rotation { phase: Phase::Use, ..begun() };
         let next =
             |rotation: &Rotation, hubs: &BTreeMap<_, _>, now| step(SharedKey::Authority, rotation, hubs, false, now);
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_former_key_of_secrets_goes_by_itself_when_none_is_sealed_with_it() {
+    fn old_secrets_key_is_removed_automatically_after_reencryption() {
         let using = Rotation { phase: Phase::Use, ..begun() };
         let hubs = BTreeMap::from([(1, holding(&["a", "b"], "b"))]);
         let next = |rotation: &Rotation, resealed, now| step(SharedKey::Secrets, rotation, &hubs, resealed, now);
@@ -290,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_undone_before_the_next_key_is_used_leaves_nothing_and_later_is_the_way_back() {
+    fn rollback_is_empty_before_use_and_swaps_the_keys_after() {
         assert_eq!(begun().undone(), None);
         let using = Rotation { phase: Phase::Use, settles_at: Some(at(9)), finish: Some(Finish::Now), ..begun() };
         let back = using.undone().unwrap();
@@ -299,7 +301,7 @@ mod tests {
     }
 
     proptest! {
-        /// Hubs see the rotation late, crash and come back in any order: whoever uses a key, all others have it.
+        /// Hubs see the rotation late, crash and restart in any order. Any key that one hub uses must be held by all.
         #[test]
         fn no_hub_ever_uses_a_key_that_another_one_does_not_have(turns in prop::collection::vec((0usize..4, any::<bool>()), 1..200)) {
             let mut stored = Some(begun());

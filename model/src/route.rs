@@ -1,15 +1,15 @@
-//! ③ Routes: which version of a dataset is read where, and which agent moves it.
+//! ③ Routing: where a dataset version is read from, and which agent moves it.
 //!
-//! A place on a machine (`file://`) is reached by its own cluster's agent alone, as is one whose keys a cluster keeps; any other
-//! object store by every agent. A mount
-//! on a machine that lies in no Storage may be one file system that several machines see: when nothing else is left, an
-//! agent may try whether it sees the same files. It compares them with the manifest first, so that trying is safe.
+//! A local path (`file://`), or a store whose credentials are kept in a cluster, is reachable only by that cluster's
+//! agent. Other object stores are reachable by all agents. A local mount outside any Storage may be a shared file
+//! system, so as a last resort another agent may try the same path. That is safe because it compares the files with the
+//! manifest first.
 //!
-//! When no agent reaches both ends, the target's agent reads through the source's (`relay`), if one of the two listens:
-//! it is the other one that dials.
+//! If no agent reaches both ends, the target's agent reads through the source's (`relay`). One of the two must listen;
+//! the other dials.
 //!
-//! Deliberately absent: prices, relays through a hub, and whether an address can be dialled from where the other agent is: the
-//! agents find out, and have the other way if both listen.
+//! Deliberately absent: prices, relaying through a hub, and checking that an address is reachable. The agents find that
+//! out, and can use the other direction if both listen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +27,9 @@ pub struct Source {
     pub cluster: Option<String>,
     /// The version held, if it is a home.
     pub root: Option<String>,
-    /// Local, and no Storage says that it is one cluster's own: others may see the same files.
+    /// The source is local and in no cluster's Storage, so other machines may see the same files.
     pub maybe_shared: bool,
-    /// For people: `home in STORAGE` or `the dataset's mounts`.
+    /// A description for messages: `home in STORAGE` or `the dataset's mounts`.
     pub what: String,
 }
 
@@ -45,7 +45,7 @@ impl Source {
     }
 }
 
-/// The secret options of a place, with the namespace filled in.
+/// The secret options of a location, with the namespace filled in.
 fn secrets(
     scheme: &str,
     options: &[EncryptOption],
@@ -62,7 +62,7 @@ fn secrets(
     dialect::translate(scheme, named)
 }
 
-/// A place inside a Storage.
+/// The endpoint for a URI inside a Storage.
 #[must_use]
 pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
     Endpoint {
@@ -115,9 +115,9 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
     found
 }
 
-/// Whether one store holds both ends and can be told to copy by itself: a home in S3, the same endpoint and region.
-/// `Some(true)` if the keys are the same too, `Some(false)` if they are in different Secrets, which may hold the same: only
-/// the agent sees. It also finds out whether the store does.
+/// Whether a server-side copy is possible: the source is a home in S3 with the target's endpoint and region.
+/// `Some(true)` if the credentials are also the same; `Some(false)` if they are in different Secrets, whose values only
+/// the agent can compare. The agent also detects whether the store supports it.
 #[must_use]
 pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
     let [from] = source.endpoints.as_slice() else { return None };
@@ -140,8 +140,8 @@ pub fn owners(endpoints: &[Endpoint], storages: &BTreeMap<String, Storage>) -> B
     storages.values().filter(holds).map(|storage| storage.spec.cluster.clone()).collect()
 }
 
-/// The source that `cluster`'s agent should read: what is its own first, then what it reaches, homes before mounts, then
-/// what it may see.
+/// The best source for `cluster`: its own, then any reachable one (homes before mounts), then a possibly shared file
+/// system.
 #[must_use]
 pub fn nearest<'a>(sources: &'a [Source], cluster: &str) -> Option<&'a Source> {
     let reachable = || sources.iter().filter(|s| s.reached_by(cluster));
@@ -149,7 +149,7 @@ pub fn nearest<'a>(sources: &'a [Source], cluster: &str) -> Option<&'a Source> {
     own.or_else(|| reachable().next()).or_else(|| sources.iter().find(|s| s.maybe_shared))
 }
 
-/// How a dataset travels.
+/// The route of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// `pull`, `push`, `local` or `relay`.
@@ -161,11 +161,11 @@ pub struct Route {
     pub reasons: Vec<String>,
 }
 
-/// Why no agent can move it, each a sentence.
+/// The reasons why no agent can do the transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NoRoute {
     pub reasons: Vec<String>,
-    /// Whether waiting may help (an agent is away), or the request can never work as it stands.
+    /// Whether waiting may help (an agent is offline). If not, the request can never succeed unchanged.
     pub may_change: bool,
 }
 
@@ -215,7 +215,7 @@ pub fn choose(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, 
         }
     }
     let target_ready = clusters.get(target_cluster).is_some_and(is_there);
-    // Who sees the same file systems as the source's agent sees the source.
+    // An agent with the same mounts as the source's agent can read the source directly.
     let machine = |cluster: &str| clusters.get(cluster).and_then(|c| c.status.as_ref()).map(|s| s.machine.as_str());
     let same_machine = |source: &Source| {
         let theirs = source.cluster.as_deref().and_then(machine).filter(|text| !text.is_empty());
@@ -263,11 +263,11 @@ pub fn direct(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, 
     Err(NoRoute { reasons, may_change: false })
 }
 
-/// A route to a place that is no cluster's own: by the agent nearest to the data that reaches both ends. `target` is that place as if it
-/// were this cluster's.
+/// Routes to a target that belongs to no cluster, through the agent nearest to the data that reaches both ends.
+/// `target` builds the target as a Storage of a given cluster.
 ///
 /// # Errors
-/// With the reason for every agent, when none does.
+/// With the reason for every agent, if none reaches both ends.
 pub fn by_any(
     sources: &[Source],
     target: impl Fn(&str) -> Storage,
@@ -293,7 +293,7 @@ fn relay_plan(source: &Source, target: &str, through: &str) -> String {
     format!("relay from {} by {target} through {through}", source.what)
 }
 
-/// The agent through which `target`'s agent reads a source that it does not reach; else why not, if it is worth a word.
+/// The relay through which `target`'s agent can read a source. The error has a reason if it is worth reporting.
 fn relay(source: &Source, target: &str, clusters: &BTreeMap<String, Cluster>) -> Result<Relay, Option<String>> {
     let owner = source.cluster.as_deref().filter(|owner| *owner != target).ok_or(None)?;
     let plan = || relay_plan(source, target, owner);
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_store_with_the_same_keys_copies_by_itself() {
+    fn server_side_copy_needs_the_same_store_and_credentials() {
         let home = Source { root: Some("r".to_owned()), ..source("a", "s3://one/x") };
         let endpoint = |uri: &str| source("b", uri).endpoints.remove(0);
         let target = endpoint("s3://two/y");
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reaches_no_source_reads_through_another_agent_if_one_of_them_listens() {
+    fn unreachable_source_is_relayed_if_either_agent_listens() {
         let mut ready = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Ready)]);
         let listens = |cluster: &str, address: &str, clusters: &mut BTreeMap<String, Cluster>| {
             address.clone_into(&mut clusters.get_mut(cluster).unwrap().status.as_mut().unwrap().address);
@@ -420,7 +420,7 @@ mod tests {
         let direct = choose(&[source("a", "file:///src")], &storage("b", "s3://bucket/x"), &ready).unwrap();
         assert_eq!((direct.name, direct.relay), ("push", None), "who reaches both ends needs nobody");
 
-        // Files that both may see: a relay is sure, unless it is known that both see the same.
+        // For possibly shared files, a relay is preferred unless both agents are known to see the same mounts.
         let shared = Source { maybe_shared: true, ..local };
         let choose =
             |ready: &_| choose(std::slice::from_ref(&shared), &storage("b", "file:///dst"), ready).unwrap().name;
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_no_storage_claims_may_be_seen_by_the_target_too() {
+    fn files_outside_any_storage_may_be_shared_with_the_target() {
         let states = [("a", ClusterState::Ready), ("b", ClusterState::Ready)];
         let shared = Source { maybe_shared: true, ..source("a", "file:///nfs/x") };
         let route = choose(std::slice::from_ref(&shared), &storage("b", "file:///dst"), &clusters(&states)).unwrap();
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_that_is_away_is_waited_for_unless_another_can_do_it() {
+    fn offline_agent_is_awaited_unless_another_can_do_the_transfer() {
         let target = storage("b", "s3://bucket/x");
         let away = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Unreachable)]);
         assert_eq!(choose(&[source("a", "s3://source/x")], &target, &away).unwrap().executor, "a");

@@ -1,11 +1,11 @@
-//! ① Schemas in the words of OpenAPI 3.0, which the hub's documents and Kubernetes' definitions of kinds are written in.
+//! ① OpenAPI 3.0 schemas, used for the hub's API documents and for CRDs.
 
 use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
-/// What schemas say of a time: an RFC 3339 text.
+/// The schema of a timestamp: an RFC 3339 string.
 #[derive(Debug)]
 pub struct Time;
 
@@ -23,13 +23,13 @@ impl JsonSchema for Time {
     }
 }
 
-/// What a Kubernetes API server checks of a field that stays as it was made; the hub checks it in `validate`.
+/// The CEL rule for an immutable field, enforced by Kubernetes API servers. The hub checks this in `validate`.
 #[must_use]
 pub fn immutable() -> Value {
     json!([{ "rule": "self == oldSelf", "message": "is immutable: delete the object and create another" }])
 }
 
-/// The schemas directly inside of one. Fields may have any name, also those of the words that schemas are written in.
+/// The direct subschemas of a schema. Handles properties that are named like schema keywords.
 pub fn children(schema: &mut Map<String, Value>) -> Vec<&mut Value> {
     let mut found = Vec::new();
     for (key, value) in schema.iter_mut() {
@@ -61,8 +61,8 @@ pub fn openapi(schema: &mut Value) {
     children(fields).into_iter().for_each(openapi);
 }
 
-/// An enum with documented variants is written as a choice of one-word schemas: say it as the list of words that it
-/// is. A choice of one is that one.
+/// Collapses a `oneOf` of string constants, generated for enums with documented variants, into a plain `enum`. A choice
+/// with a single alternative is inlined.
 fn collapse_choice(fields: &mut Map<String, Value>) {
     let words = |choices: &Vec<Value>| -> Option<Vec<Value>> {
         let mut words = Vec::new();
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_may_be_called_like_the_words_of_a_schema() {
+    fn properties_may_be_named_like_schema_keywords() {
         let text = json!({ "type": "string", "nullable": true });
         let named = json!({ "properties": text, "title": text, "items": text, "anyOf": text });
         let mut schema = json!({ "title": "T", "type": "object", "properties": named, "items": true });

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_form_chooses_as_kubernetes_does() {
+    fn string_selectors_match_as_in_kubernetes() {
         let eu = labels(&[("region", "eu"), ("gpu", "a100")]);
         for (text, expected) in [
             ("", true),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_text_is_refused_with_the_part_at_fault() {
+    fn malformed_selectors_are_rejected() {
         for text in ["a in b", "a in (b", "=x", "a=b c", "a='; drop table datasets"] {
             assert!(LabelSelector::parse(text).is_err(), "{text}");
         }

@@ -1,9 +1,10 @@
-//! ⑤ Which nodes of a cluster keep a dataset, and which of them fetches what from the source, for the others, too.
+//! ⑤ Cache sharing within a cluster: which nodes cache a dataset, and which node fetches each range from the source for
+//! the others.
 //!
-//! Files are cut into ranges of [`RANGE_BYTES`]; a smaller file is one range. The owner of a range is chosen by weighted
-//! rendezvous hashing over the nodes that live (Thaler and Ravishankar 1998; weights by Schindelhauer and Schomaker 2005:
-//! each node draws -w / ln h from the hash h of its name and the range, the greatest draw wins). No node has to be asked,
-//! and a node that comes or goes moves the ranges that it gains or loses, and no other.
+//! Files are split into ranges of [`RANGE_BYTES`]; a smaller file is one range. A range's owner is chosen by weighted
+//! rendezvous hashing over the live nodes (Thaler and Ravishankar 1998; weights by Schindelhauer and Schomaker 2005:
+//! each node scores -w / ln h, where h is the hash of its name and the range, and the highest score wins). This needs
+//! no coordination, and a node that joins or leaves moves only the ranges that it gains or loses.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,34 +24,34 @@ pub struct Node {
     pub name: String,
     /// Where it listens, `HOST:PORT`.
     pub address: String,
-    /// Bytes that its cache may hold: its weight. A node without room owns nothing.
+    /// The cache capacity, used as the node's weight. A node with zero capacity owns nothing.
     pub capacity_bytes: u64,
-    /// It is the agent that speaks for the cluster.
+    /// Whether this is the agent that represents the cluster to the hub.
     pub leads: bool,
-    /// What datasets ask of their nodes and this one does not have ([`WorkerNodes::rule`]).
+    /// The datasets' node constraints that this node does not satisfy ([`WorkerNodes::rule`]).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unmet: BTreeSet<String>,
-    /// The only dataset that it keeps, by uid, if one has it for itself.
+    /// The uid of the dataset that has this node exclusively, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only: Option<String>,
-    /// It is no machine but a pod that gives the others these folders of PersistentVolumeClaims to read, `NAMESPACE/CLAIM/DIR`.
+    /// For a PVC exporter pod: the directories that it exports to the nodes, as `NAMESPACE/CLAIM/DIR`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
 }
 
-/// What a dataset says of the nodes that are to keep it. Without that, all do that have room.
+/// A dataset's requirements for its cache nodes. By default, all nodes with capacity are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wish {
-    /// How many; all that may if nothing is said.
+    /// The number of nodes; all eligible ones if unset.
     pub replicas: Option<usize>,
-    /// What they have to have.
+    /// The hash of the constraints that the nodes must satisfy.
     pub rule: Option<String>,
-    /// They keep no other dataset.
+    /// The nodes cache no other dataset.
     pub exclusive: bool,
 }
 
 impl Wish {
-    /// What the work of its cache says of that.
+    /// The requirements in a cache assignment.
     #[must_use]
     pub fn of(work: &CacheWork) -> Self {
         Self {
@@ -70,8 +71,8 @@ impl Wish {
     }
 }
 
-/// What a file is called when its ranges are given to owners: its digest if it is known, else dataset, version and path.
-/// Every node gives the same file the same name.
+/// The hash key for assigning a file's ranges: its digest if known, otherwise a hash of dataset, version and path. It
+/// is the same on every node.
 #[must_use]
 pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) -> [u8; 32] {
     match digest {
@@ -80,7 +81,7 @@ pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) ->
     }
 }
 
-/// The node that owns the range of a file in which `offset` lies; none if no node has room.
+/// The owner of the range that contains `offset`; `None` if no node has capacity.
 #[must_use]
 pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a Node> {
     let drawn = |node: &'a Node| (draw(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
@@ -92,9 +93,9 @@ pub fn candidates<'a>(nodes: &'a [Node], uid: &str, wish: &Wish) -> impl Iterato
     nodes.iter().filter(move |node| wish.admits(node, uid))
 }
 
-/// The nodes that keep the dataset with this uid: of those that may, as many as it wishes, those with the greatest draws, the greatest
-/// first. With one more the others stay, and in the place of one that is gone comes one. All have the same weight: room changes as
-/// caches fill, and a dataset should stay where it is.
+/// The nodes that cache a dataset: the `replicas` eligible nodes with the highest scores, highest first. Adding a
+/// replica keeps the others, and a lost node is replaced by one other. Weights are equal, because free space changes as
+/// caches fill and a dataset should not move.
 #[must_use]
 pub fn workers<'a>(nodes: &'a [Node], uid: &str, wish: &Wish) -> Vec<&'a Node> {
     let may = candidates(nodes, uid, wish);
@@ -105,8 +106,7 @@ pub fn workers<'a>(nodes: &'a [Node], uid: &str, wish: &Wish) -> Vec<&'a Node> {
     drawn.into_iter().take(replicas).map(|(_, node)| node).collect()
 }
 
-/// Gives nodes to the datasets that wish to have theirs for themselves: first those that they had `before`, then free ones, one dataset
-/// after the other by their uids.
+/// Assigns nodes to exclusive datasets in uid order: first the nodes that they had `before`, then free ones.
 pub fn set_apart(nodes: &mut [Node], before: &[Node], wishes: &BTreeMap<String, Wish>) {
     let had: BTreeMap<&str, &str> =
         before.iter().filter_map(|node| Some((node.name.as_str(), node.only.as_deref()?))).collect();
@@ -123,7 +123,7 @@ pub fn set_apart(nodes: &mut [Node], before: &[Node], wishes: &BTreeMap<String, 
     }
 }
 
-/// Gives a dataset what it still lacks of free nodes that it may have.
+/// Assigns free, eligible nodes to a dataset up to its replica count.
 fn give(nodes: &mut [Node], uid: &str, wish: &Wish, may: impl Fn(&Node) -> bool) {
     let has = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
     let lacks = wish.replicas.map(|replicas| replicas.saturating_sub(has));
@@ -136,7 +136,7 @@ fn give(nodes: &mut [Node], uid: &str, wish: &Wish, may: impl Fn(&Node) -> bool)
         .for_each(|node| node.only = Some(uid.to_owned()));
 }
 
-/// Equal draws (of equal names) are told apart by name, so that the order of the list does not matter.
+/// Breaks ties by name, so that the order of the list does not matter.
 fn by_draw((one, a): &(f64, &Node), (other, b): &(f64, &Node)) -> Ordering {
     one.total_cmp(other).then_with(|| a.name.cmp(&b.name))
 }
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dataset_is_kept_where_it_may_be_and_alone_where_it_wishes_to() {
+    fn workers_respect_node_constraints_and_exclusivity() {
         let mut nodes = ["a", "b", "c", "d"].map(|name| node(name, 1));
         nodes[3].unmet.insert("gpu".into());
         let wish =
@@ -218,7 +218,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn who_comes_or_goes_moves_its_own_ranges_alone(
+        fn joining_or_leaving_node_moves_only_its_own_ranges(
             capacities in proptest::collection::vec(1u64..1_000_000, 2..8), gone in 0usize..8,
         ) {
             let nodes: Vec<_> = capacities.iter().enumerate().map(|(n, bytes)| node(&format!("n{n}"), *bytes)).collect();
@@ -249,7 +249,7 @@ mod tests {
         }
 
         #[test]
-        fn each_node_owns_its_part(capacities in proptest::collection::vec(1u64..10, 2..6)) {
+        fn ownership_is_proportional_to_capacity(capacities in proptest::collection::vec(1u64..10, 2..6)) {
             let nodes: Vec<_> =
                 capacities.iter().enumerate().map(|(n, part)| node(&format!("n{n}"), part << 30)).collect();
             let files = 2000;

@@ -1,12 +1,12 @@
-//! ② The words of the hub's store: keys, revisions, transactions, events.
+//! ② The data model of the hub's store: keys, revisions, transactions, events.
 //!
-//! A store is an ordered map from key to bytes with one growing revision. Every replica must reach the same map from
-//! the same transactions, so what a transaction means is defined here, as data, and carried out by `fluvial-raft`.
+//! A store is an ordered map from key to bytes with one increasing revision. Every replica must reach the same state
+//! from the same transactions, so transactions are defined here as data and applied by `fluvial-raft`.
 //!
-//! Invariants: a revision is given to at most one transaction and never falls; all writes of one transaction share its
-//! revision; a key is written at most once in a transaction.
+//! Invariants: a revision belongs to at most one transaction and never decreases; all writes of a transaction share its
+//! revision; a transaction writes a key at most once.
 //!
-//! Deliberately absent: the store itself (a trait in `fluvial-raft`), time, and any meaning of the bytes.
+//! Deliberately absent: the store itself (a trait in `fluvial-raft`), time, and any interpretation of the bytes.
 
 use std::fmt;
 
@@ -32,7 +32,7 @@ impl Revision {
     }
 }
 
-/// A stored value and where in history it stands.
+/// A stored value with its revisions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyValue {
     pub key: String,
@@ -54,7 +54,7 @@ pub enum Compare {
 }
 
 impl Compare {
-    /// The key that the condition speaks of.
+    /// The key that the condition checks.
     #[must_use]
     pub fn key(&self) -> &str {
         match self {
@@ -100,7 +100,7 @@ impl Op {
 pub struct Txn {
     pub compares: Vec<Compare>,
     pub ops: Vec<Op>,
-    /// What the audit trail is to say of it, if it happens.
+    /// Audit entries to append if the transaction commits.
     pub audit: Vec<audit::Entry>,
 }
 
@@ -146,11 +146,11 @@ impl Txn {
     }
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TxnOutcome {
-    /// The writes stand. A transaction that changed nothing (no ops, or deletes of absent keys) is committed at the
-    /// revision that the store already had.
+    /// The writes were applied. A transaction that changed nothing (no ops, or deletes of absent keys) commits at the
+    /// store's existing revision.
     Committed { revision: Revision },
     /// A compare did not hold: the first one that failed, with what its key holds now.
     Conflict { key: String, current: Option<KeyValue> },

@@ -1,10 +1,9 @@
-//! ③⑧ Upkeep of one dataset: which scans, caches and removals it needs, and what is known of it.
+//! ③⑧ The dataset controller: computes the scans, caches and removals that one dataset needs, and its status.
 //!
-//! A pure function of the dataset, what surrounds it and what agents reported: asked again with the same facts it
-//! gives the same answer, so that a lost write is repaired by asking again.
+//! A pure function of the dataset, related objects and agent reports, so a lost write is repaired by reconciling again.
 //!
-//! Invariants: a source is listed by one cluster at a time, the next in order only after the one before found nothing;
-//! a version is replaced only by one that was found; a home is forgotten only after it was removed.
+//! Invariants: one cluster at a time scans a source, and the next is tried only after the previous one found nothing; a
+//! version is replaced only by one that a scan found; a home leaves the status only after its data is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +30,7 @@ pub mod writes;
 /// The engine that fills caches.
 pub const ENGINE: &str = "nodecache";
 
-/// Everything that the dataset's upkeep depends on.
+/// The inputs for reconciling a dataset.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub dataset: &'a Dataset,
@@ -48,14 +47,14 @@ pub struct Facts<'a> {
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this reconcile.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: DatasetStatus,
     /// Scan, cache and removal work, by cluster.
     pub assignments: BTreeSet<(String, WorkById)>,
     pub cache_locations: Vec<CacheLocation>,
-    /// How each mount stands, by name.
+    /// The status of each mount, by name.
     pub mounts: BTreeMap<String, DatasetMountStatus>,
 }
 
@@ -144,7 +143,7 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
         match current {
             Some(ScanReport { found: Some(version), skipped, .. }) => {
                 let status = &mut next.status;
-                // What the sources hold is what they held: the version stays, with all that is known of it since.
+                // If the sources are unchanged, keep the version and everything learned about it since.
                 let same = known && status.scanned_root.as_ref() == Some(&version.root);
                 if !same {
                     status.root = Some(version.root.clone());
@@ -164,7 +163,7 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
                 let message = format!("listed by {cluster}{separator}{skipped}");
                 condition(facts, status, "Scanned", ConditionStatus::True, "Listed", &message);
                 await_files(facts, status, has_appeared, !same);
-                // Known now: nobody needs to list it any more.
+                // The scan succeeded, so unassign it everywhere.
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
                 return;
             }
@@ -183,7 +182,7 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
     }
     let all_failed = !said.is_empty() && !waiting;
     if known && !all_failed {
-        // The version that is known stays, and stays good.
+        // The known version remains valid.
         return;
     }
     let reason = if all_failed { "SourceUnreadable" } else { "Waiting" };
@@ -210,8 +209,9 @@ fn is_unreadable(status: &DatasetStatus) -> bool {
     status.conditions.iter().any(|c| c.kind == "Scanned" && c.reason == "SourceUnreadable")
 }
 
-/// The clusters that may be able to list the mounts, the likeliest first. Files in a Storage are its cluster's alone: on
-/// another machine the same path is another thing. What a cluster has brought it lists itself.
+/// The clusters that may be able to scan the mounts, most likely first. Only a Storage's own cluster scans files in it,
+/// since the same path on another machine is different data. A registered dataset is scanned by the cluster that
+/// registered it.
 fn scanners(facts: &Facts<'_>) -> Vec<String> {
     let brought_by = offer::cluster_of(facts.dataset).map(|cluster| BTreeSet::from([cluster.to_owned()]));
     let owners = brought_by.unwrap_or_else(|| route::owners(&route::mount_endpoints(facts.dataset), facts.storages));
@@ -230,7 +230,7 @@ fn scanners(facts: &Facts<'_>) -> Vec<String> {
     order
 }
 
-/// Homes that were replaced are removed by an agent that reaches them, and then forgotten.
+/// Assigns the removal of retired homes to an agent that reaches them, then drops them from the status.
 fn homes(facts: &Facts<'_>, next: &mut Next) {
     crate::copies::reconcile(&mut next.status, facts.storages, facts.now);
     let mut kept: Vec<Home> = Vec::new();
@@ -271,12 +271,12 @@ struct Wanted {
     /// An empty path is everything.
     paths: BTreeSet<String>,
     pinned: bool,
-    /// A Placement wants it; else files come as a mount's readers ask for them.
+    /// A Placement requests it. Otherwise files are cached on demand, as a mount reads them.
     placed: bool,
     limits: Limits,
 }
 
-/// Which nodes keep a dataset, and how much of it each, if its runtime says so.
+/// The node selection and per-node quota from a dataset's runtime.
 #[derive(Default)]
 struct Limits {
     replicas: Option<u32>,
@@ -288,7 +288,7 @@ impl Limits {
     fn of(dataset: &DatasetSpec) -> Self {
         let replicas = dataset.runtimes.iter().find_map(|runtime| runtime.replicas);
         let required = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
-        // Where every node keeps what its pods read, those are told by their own tolerations where they run.
+        // If every node caches what its pods read, the pods' own tolerations decide the nodes.
         let chosen = replicas.is_some() || required.is_some();
         let exclusive = replicas.is_some() && dataset.placement == "Exclusive";
         let worker_nodes =
@@ -298,10 +298,10 @@ impl Limits {
     }
 }
 
-/// Caches in every cluster that a Placement chose, below every mount, and where a cluster's own runtime is to serve the dataset.
+/// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
 fn caches(facts: &Facts<'_>, next: &mut Next) {
     let mut wanted: BTreeMap<&str, Wanted> = BTreeMap::new();
-    // What is written is read at the home.
+    // Writable mounts read directly from the source and need no cache.
     for mount in mounts::live(facts).filter(|mount| !writes::wanted(facts, mount)) {
         wanted.entry(&mount.spec.cluster).or_default();
     }
@@ -342,7 +342,7 @@ fn caches(facts: &Facts<'_>, next: &mut Next) {
             }
             (Some(root), Some(source)) => {
                 let all = paths.contains("");
-                // What is placed is on every node, all of it.
+                // A placed dataset is cached in full on every node.
                 let Limits { replicas, worker_nodes, quota_bytes } = if placed { Limits::default() } else { limits };
                 let writes::Homes { endpoints: homes, read_only_paths } = writes::of_volumes(facts, &next.status);
                 let work = Work::Cache(CacheWork {
@@ -372,7 +372,7 @@ fn caches(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
-/// What a cluster's report says of its cache, as it was heard at `now`.
+/// Converts a cache report received at `now` to a CacheLocation status.
 #[must_use]
 pub fn cache_status(said: &CacheReport, now: Timestamp) -> CacheLocationStatus {
     CacheLocationStatus {
@@ -417,7 +417,7 @@ fn summary(facts: &Facts<'_>, status: &mut DatasetStatus, locations: &[CacheLoca
     status.cache_states = cache_states(locations.iter().filter_map(|location| location.status.as_ref()));
 }
 
-/// What caches hold together, in the words that Fluid's clients read; nothing if there are none.
+/// The totals of all caches in Fluid's `cacheStates` format; empty if there are no caches.
 pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> BTreeMap<String, String> {
     let held: Vec<_> = held.collect();
     if held.is_empty() {
@@ -433,7 +433,7 @@ pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> 
     states.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
 }
 
-/// Bytes for people, in binary units as Fluid writes them: `1.50GiB`.
+/// Formats bytes in binary units, as Fluid does: `1.50GiB`.
 #[must_use]
 #[allow(clippy::cast_precision_loss, reason = "a figure for people")]
 pub fn human_bytes(bytes: u64) -> String {

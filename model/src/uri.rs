@@ -1,9 +1,10 @@
-//! ① Where bytes live, as users write it: `file:///dir`, `s3://bucket/prefix`, `oss://bucket/prefix`, `gs://bucket/prefix`,
-//! `azblob://container/prefix`, `webhdfs://host:port/dir`, `https://host/dir/`, and, in a Kubernetes cluster, `pvc://claim/dir`.
+//! ① Storage URIs: `file:///dir`, `s3://bucket/prefix`, `oss://bucket/prefix`, `gs://bucket/prefix`,
+//! `azblob://container/prefix`, `webhdfs://host:port/dir`, `https://host/dir/`, and, in a Kubernetes cluster,
+//! `pvc://claim/dir`.
 //!
 //! Invariants: a parsed URI has a known scheme, no user, password, query or fragment, and a path without `..`, NUL or
-//! empty parts; its text is canonical (no trailing slash, but over HTTP, where it says that the location is a tree, and
-//! none of [`ALIASES`]).
+//! empty segments. Its string form is canonical: it uses none of the [`ALIASES`], and has no trailing slash except for
+//! HTTP, where that marks a directory.
 
 use std::fmt;
 
@@ -14,9 +15,9 @@ use crate::names::{NameRule, printable};
 
 /// The schemes that this release can read.
 const SCHEMES: &[&str] = &["file", "s3", "oss", "gs", "azblob", "webhdfs", "http", "https", "pvc"];
-/// What the engines that Fluid drives call some of them.
+/// Scheme aliases used by Fluid's engines.
 const ALIASES: [(&str, &str); 3] = [("local", "file"), ("minio", "s3"), ("s3a", "s3")];
-/// Those among them that it can write.
+/// The schemes that this release can write.
 const WRITABLE: &[&str] = &["file", "s3", "oss", "gs", "azblob"];
 
 /// A checked location.
@@ -28,7 +29,7 @@ pub struct Uri {
     path: String,
 }
 
-/// Why a text is no usable location.
+/// Why a string is not a valid storage URI.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum UriError {
     #[error("\"{0}\" is not a URI: write SCHEME://…, for example file:///data/set or s3://bucket/prefix")]
@@ -55,13 +56,13 @@ pub enum UriError {
 
 const MAX_URI: usize = 1024;
 
-/// Which names buckets have, or what a store has in their place.
+/// A store's naming rule for buckets or containers.
 struct BucketRule {
     scheme: &'static str,
-    /// What the store calls it.
+    /// The store's term: bucket or container.
     of: &'static str,
     holds: fn(&str) -> bool,
-    /// Which characters they have beside lower-case letters.
+    /// The allowed characters besides lower-case letters.
     letters: &'static str,
 }
 
@@ -79,7 +80,7 @@ impl BucketRule {
     }
 }
 
-/// What a scheme that is read is called here; nothing if it is another engine's.
+/// The canonical name of a supported scheme; `None` for another engine's scheme.
 #[must_use]
 pub fn own_scheme(scheme: &str) -> Option<&'static str> {
     let alias = ALIASES.iter().find(|(alias, _)| *alias == scheme).map(|(_, own)| *own);
@@ -106,7 +107,7 @@ impl Uri {
             None => (rest, ""),
         };
         if authority.contains('@') {
-            // The text is not repeated: it may hold a password.
+            // Do not echo the URI, which may contain a password.
             return Err(UriError::Credentials(format!("{scheme}://…")));
         }
         if scheme == "file" && (!authority.is_empty() || !path.starts_with('/')) {
@@ -159,7 +160,7 @@ impl Uri {
         self.is_folder() || self.is_claim()
     }
 
-    /// Whether it is a folder of machines.
+    /// Whether this is a local directory (`file://`).
     #[must_use]
     pub fn is_folder(&self) -> bool {
         self.scheme == "file"
@@ -177,16 +178,16 @@ impl Uri {
         !WRITABLE.contains(&self.scheme.as_str())
     }
 
-    /// Whether what is written through a mount can go there: byte ranges of files, in place or as parts of an upload.
+    /// Whether writable mounts support this scheme. They write byte ranges, in place or as upload parts.
     #[must_use]
     pub fn takes_mount_writes(&self) -> bool {
         matches!(self.scheme.as_str(), "file" | "s3")
     }
 
-    /// The location one part below this one.
+    /// Appends a path segment.
     ///
     /// # Errors
-    /// If `part` could not stand in a path, or the whole grows too long.
+    /// If `part` is not valid in a path, or the URI becomes too long.
     pub fn join(&self, part: &str) -> Result<Self, UriError> {
         Self::parse(&format!("{}/{part}", self.to_string().trim_end_matches('/')))
     }
@@ -216,17 +217,17 @@ fn bucket_name(name: &str) -> bool {
         && bytes.iter().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-'))
 }
 
-/// A bucket of OSS: one of S3 without dots.
+/// OSS bucket names follow the S3 rules, without dots.
 fn oss_bucket_name(name: &str) -> bool {
     bucket_name(name) && !name.contains('.')
 }
 
-/// A bucket of GCS: one of S3 that may have `_` inside.
+/// GCS bucket names follow the S3 rules, and may have `_` inside.
 fn gcs_bucket_name(name: &str) -> bool {
     bucket_name(&name.replace('_', "-")) && !name.starts_with('_') && !name.ends_with('_')
 }
 
-/// A container of Azure: a bucket's name without dots, and no two hyphens together.
+/// Azure container names follow the S3 rules, without dots or consecutive hyphens.
 fn container_name(name: &str) -> bool {
     bucket_name(name) && !name.contains('.') && !name.contains("--")
 }
@@ -316,13 +317,13 @@ mod tests {
     }
 
     #[test]
-    fn credentials_in_a_location_are_never_repeated() {
+    fn errors_never_echo_credentials() {
         let error = Uri::parse("s3://key:hunter2@bucket/x").unwrap_err();
         assert!(!error.to_string().contains("hunter2"));
     }
 
     #[test]
-    fn containment_is_by_whole_parts() {
+    fn containment_compares_whole_segments() {
         let parent = Uri::parse("s3://bucket/a").unwrap();
         assert!(parent.contains(&Uri::parse("s3://bucket/a/b").unwrap()));
         assert!(parent.contains(&parent));

@@ -1,10 +1,10 @@
-//! ① Reads the types of kinds from JSON values, and says where a value does not fit and which fields nobody asked for.
+//! ① Deserializes kinds from JSON values, and reports the paths of errors and unknown fields.
 //!
-//! `serde_path_to_error` and `serde_ignored` do the same around any deserializer. Each of them is a type of its own, so that
-//! all kinds would be compiled once more for each: this is one type for all that reads values.
+//! `serde_path_to_error` and `serde_ignored` do the same by wrapping any deserializer, but each wrapper is a new type
+//! for which all kinds would be compiled again. This one type serves all reads of values.
 //!
-//! Invariant: what `serde_json` reads from a value is read alike, but for a list in place of an object: `serde_json` takes its
-//! items for the fields in their order, which nobody means.
+//! Invariant: it behaves like `serde_json`, except that it rejects an array in place of an object, which `serde_json`
+//! would read as positional fields.
 
 use std::cell::RefCell;
 use std::fmt::Write as _;
@@ -19,16 +19,16 @@ use serde_json::{Error, Value, map};
 
 use crate::names::printable;
 
-/// What was noticed on the way, as paths such as `spec.mounts[0].name`. The object itself is `.`.
+/// Diagnostics collected while deserializing, as paths such as `spec.mounts[0].name`. The root is `.`.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// Where the first value that did not fit is.
+    /// The path of the first invalid value.
     pub(crate) misfit: RefCell<Option<String>>,
     /// Fields that the type does not have.
     pub(crate) unknown: RefCell<Vec<String>>,
 }
 
-/// A place in the document: a step from the place around it.
+/// A position in the document, linked to its parent.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'p> {
     around: Option<&'p Place<'p>>,
@@ -76,13 +76,13 @@ impl<'p> Place<'p> {
         if path.is_empty() { ".".to_owned() } else { path }
     }
 
-    /// Keeps the place of an error. Errors come from the inside out: the first one has the longest path.
+    /// Records the path of an error. Errors propagate outward, so the first call has the most specific path.
     fn note_misfit(&self) {
         self.findings.misfit.borrow_mut().get_or_insert_with(|| self.path());
     }
 }
 
-/// A value at its place.
+/// A value and its position in the document.
 #[derive(Clone, Copy)]
 pub(crate) struct ValueDeserializer<'de, 'p> {
     pub(crate) value: &'de Value,
@@ -90,7 +90,7 @@ pub(crate) struct ValueDeserializer<'de, 'p> {
 }
 
 impl<'de> ValueDeserializer<'de, '_> {
-    /// Reads a value, and keeps the place of what does not fit.
+    /// Deserializes the value, recording its path on failure.
     pub(crate) fn read<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
         let read = seed.deserialize(self);
         if read.is_err() {
@@ -245,7 +245,7 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'de, '_> {
         visitor.visit_enum(variant)
     }
 
-    /// Only what the type has no field for is read like this.
+    /// Serde calls this only for unknown fields.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.place.findings.unknown.borrow_mut().push(self.place.path());
         visitor.visit_unit()
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_named_with_its_place_in_the_words_of_serde_json() {
+    fn errors_have_a_path_and_the_serde_json_message() {
         for (value, place) in [
             (json!("text"), "."),
             (json!({ "text": 1 }), "text"),
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_no_object() {
+    fn array_is_rejected_in_place_of_an_object() {
         let (read, place) = read(&json!({ "items": [["a", 1]] }));
         assert!(read.unwrap_err().contains("a list, where an object is expected"));
         assert_eq!(place.as_deref(), Some("items[0]"));

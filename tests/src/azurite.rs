@@ -11,19 +11,19 @@ use tempfile::TempDir;
 use crate::bed::{bed_bin, free_port};
 use crate::wait::wait_for;
 
-/// It is a program of Node, which takes seconds to load; ten tests starting one each on two cores take many times that.
+/// Azurite runs on Node.js and takes seconds to load, and far longer when ten tests start it on two cores.
 const READY_DEADLINE: Duration = Duration::from_secs(120);
 /// A request to loopback that takes longer than this has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The account that every emulator has.
 const ACCOUNT: &str = "devstoreaccount1";
-/// What permits everything on that account until 2099: an account SAS, signed with [`Azurite::KEY`].
+/// An account SAS with full permissions until 2099, signed with [`Azurite::KEY`].
 const TOKEN: &str = "sv=2018-11-09&ss=b&srt=sco&sp=rwdlac&se=2099-01-01T00%3A00%3A00Z&\
                      sig=CPoOux8rQhR0b5pwICKRhVPCypVOv2XSgLfWcXpc32c%3D";
 
 /// A running Azurite.
 pub struct Azurite {
-    /// With the account, without a trailing slash.
+    /// The URL, including the account and without a trailing slash.
     pub endpoint: String,
     child: Child,
     agent: ureq::Agent,
@@ -51,7 +51,7 @@ impl Azurite {
         let server = Self { endpoint: format!("http://127.0.0.1:{port}/{ACCOUNT}"), child, agent, _data: data };
         let url = format!("{}/container?restype=container&{TOKEN}", server.endpoint);
         wait_for(READY_DEADLINE, "Azurite to make a container", || match server.agent.put(&url).send_empty() {
-            // Asked twice, when the first answer was lost.
+            // 409 means that an earlier attempt succeeded but its response was lost.
             Ok(_) | Err(ureq::Error::StatusCode(409)) => Ok(()),
             Err(error) => Err(error),
         });
@@ -67,7 +67,7 @@ impl Azurite {
         text.split("<Name>").skip(1).filter_map(|rest| Some(rest.split_once("</Name>")?.0.to_owned())).collect()
     }
 
-    /// The arguments with which the command line reaches it, with this key of its account.
+    /// The CLI arguments for connecting with this account key.
     pub fn options(&self, key: &str) -> Vec<String> {
         let values = [("--option", "endpoint", &*self.endpoint), ("--option", "account_name", ACCOUNT)];
         let values = values.into_iter().chain([("--secret-option", "account_key", key)]);
@@ -77,7 +77,7 @@ impl Azurite {
 
 impl Drop for Azurite {
     fn drop(&mut self) {
-        // Already gone is as good: there is nothing to report while a test ends.
+        // Best effort: the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

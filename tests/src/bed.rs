@@ -44,8 +44,8 @@ pub fn fluvial_bin() -> PathBuf {
     program
 }
 
-/// Cargo, for a build inside of a program that cargo runs. What cargo says to that program of its package stays out of it: build
-/// scripts that look at it would run again, and with them all that stands on them, in this build and in the next one outside.
+/// A command for a nested cargo build. Removes the outer cargo's package variables, which would rerun build scripts and
+/// rebuild their dependents, both now and in the next outer build.
 pub fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     let of_package = |name: &OsString| {
@@ -60,13 +60,13 @@ pub fn cargo() -> Command {
     cargo
 }
 
-/// A TCP port on loopback that was free a moment ago, and that no other call of this process was given. Nothing keeps it free:
-/// who starts a server on it must be ready to try again with another. The kernel gives none of these to connections.
+/// Returns a free loopback TCP port outside the ephemeral range, unique within this process. It is not reserved, so
+/// callers must be ready to retry with another.
 pub fn free_port() -> u16 {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 22_000;
     static CALLS: AtomicU32 = AtomicU32::new(0);
-    // Tests that run side by side are processes with numbers close to each other: each begins somewhere else.
+    // Parallel tests have adjacent pids, so scatter their starting points.
     let begin = std::process::id().wrapping_mul(7919);
     let mut ports = (0..COUNT).map(|_| {
         let port = FIRST + begin.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % COUNT;

@@ -1,8 +1,8 @@
-//! Clients of a few registers, whose every call and answer is written down.
+//! Clients that operate on a few registers and record a history of every call and response.
 //!
-//! A register is a Link: its bandwidth is the value. A write is a merge patch, a swap one that names the
-//! `resourceVersion` that it expects, a read a GET: the same calls that `kubectl` makes. Each client is one task with one
-//! connection to one hub, and has one call under way.
+//! A register is a Link, whose bandwidth is the value. A write is a merge patch, a compare-and-swap is a patch with a
+//! `resourceVersion`, and a read is a GET, as with `kubectl`. Each client is one task with one connection to one hub
+//! and one call in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,15 +25,15 @@ use crate::history::{Kind, Operation, linear, revisions, watches};
 const LINKS: &str = "/apis/fluvial.io/v1alpha1/links";
 const JSON: &str = "application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
-/// How long a client waits for an answer: short beside a fault, so that it asks often while there is one.
+/// Request timeout. Short relative to a fault, so that clients make many calls during one.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two attempts to connect.
+/// Reconnect delay.
 const REST: Duration = Duration::from_millis(100);
-/// Between an answer and the next call of a client.
+/// Delay between a client's calls.
 const PAUSE: Duration = Duration::from_millis(5);
-/// Between two acknowledged writes of any client, this much is more than chance: nine of them write all the time.
+/// A longer gap between acknowledged writes counts as an outage, since nine clients write continuously.
 const OUTAGE: Duration = Duration::from_millis(300);
-/// The smallest bandwidth that a Link takes: values count from there.
+/// A Link's minimum bandwidth, where register values start.
 const LEAST: u64 = 64 << 10;
 
 /// What all clients share.
@@ -44,34 +44,34 @@ struct Shared {
     next_value: AtomicU64,
     acknowledged: AtomicU64,
     stop: AtomicBool,
-    /// The latest revision that a client was given, when all have ended: watchers go on until they were told of it.
+    /// The highest revision that any client saw, set once all have stopped. Watchers run until they reach it.
     latest: AtomicU64,
 }
 
-/// Clients at work.
+/// Running clients.
 pub struct Clients {
     runtime: Runtime,
     shared: Arc<Shared>,
     tasks: JoinSet<Vec<(usize, Operation)>>,
     watchers: JoinSet<Vec<Vec<Told>>>,
-    /// The value of each register before all.
+    /// Each register's initial value.
     initial: Vec<u64>,
-    /// The latest revision before all.
+    /// The revision at the start of the run.
     from: u64,
 }
 
-/// What came of a run.
+/// The statistics of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Writes, and swaps that were done, that were acknowledged.
+    /// Acknowledged writes and successful swaps.
     pub writes: usize,
     /// Reads that were answered.
     pub reads: usize,
-    /// Operations of which it is not known whether they happened.
+    /// Operations with an unknown outcome.
     pub unknown: usize,
-    /// Changes that watchers were told of.
+    /// Events delivered to watchers.
     pub told: usize,
-    /// How long nothing was acknowledged, each time that it was longer than [`OUTAGE`].
+    /// Gaps between acknowledged writes that exceeded [`OUTAGE`].
     pub outages: Vec<Duration>,
 }
 
@@ -87,10 +87,10 @@ fn call(method: Method, path: String, content_type: &'static str, body: Option<&
 }
 
 impl Clients {
-    /// Makes the registers and starts so many clients at these hubs, and a watcher at each.
+    /// Creates the registers, and starts `clients` clients across these hubs plus one watcher per hub.
     ///
     /// # Panics
-    /// When a register cannot be made.
+    /// If a register cannot be created.
     #[track_caller]
     pub fn start(federation: &Federation, hubs: &[usize], clients: usize, registers: usize) -> Self {
         let runtime = Runtime::new().expect("a runtime can be started");
@@ -126,10 +126,10 @@ impl Clients {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Ends the clients and judges what they saw.
+    /// Stops the clients and checks their history.
     ///
     /// # Panics
-    /// When no register could have answered so, a revision contradicts the clock, or a watcher was not told all.
+    /// If it is not linearizable, revisions contradict real-time order, or a watcher missed an event.
     #[track_caller]
     pub fn judge(mut self) -> Outcome {
         self.shared.stop.store(true, Ordering::Relaxed);
@@ -197,13 +197,13 @@ async fn make(shared: &Shared, address: &str) -> Result<Vec<(u64, u64)>> {
     Ok(initial)
 }
 
-/// What an answer says.
+/// A call's outcome.
 enum Answer {
     Now(u64, u64),
     Conflict,
-    /// It did not leave this client.
+    /// The request was never sent.
     NotSent,
-    /// It was not done, or it is not known whether it was.
+    /// The call failed, or its outcome is unknown.
     None,
 }
 
@@ -240,10 +240,10 @@ async fn work(
 ) -> Vec<(usize, Operation)> {
     let mut operations = Vec::new();
     let mut connection = None;
-    // What this client saw last of each register: what it expects when it swaps.
+    // The last observed state of each register, which swaps expect.
     let mut seen = initial;
     let mut turn = client;
-    // The last write to these may have happened: they are looked at before anything else.
+    // Registers whose last write has an unknown outcome. Their next operation is a read.
     let mut unsure = vec![false; shared.registers.len()];
     while !shared.stop.load(Ordering::Relaxed) {
         turn += 1;
@@ -297,12 +297,12 @@ async fn work(
     operations
 }
 
-/// Watches every register from a revision on, at one hub, and goes on where it was when the connection ends.
+/// Watches all registers on one hub from a revision, resuming after disconnects.
 async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Told>> {
     let mut told = vec![Vec::new(); shared.registers.len()];
     let mut last = from;
     while last < shared.latest.load(Ordering::Relaxed) {
-        // Its end is not an error: whatever it is, the next one goes on.
+        // Ignore errors: the next iteration resumes the watch.
         let _ = watch_once(&shared, &address, &mut last, &mut told).await;
         tokio::time::sleep(REST).await;
     }

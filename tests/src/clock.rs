@@ -1,5 +1,4 @@
-//! Wall clocks of single processes, moved by a test: a small library that is loaded before all others answers in the
-//! system's place. The machine's clock is never touched.
+//! Shifts the wall clock of individual processes with an `LD_PRELOAD` library. The system clock is never changed.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -15,7 +14,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Makes one named `name` in `folder`, at the right time.
+    /// Creates a clock named `name` in `folder`, with no offset.
     #[track_caller]
     pub fn new(folder: &Path, name: &str) -> Self {
         let library = folder.join("shift.so");
@@ -33,13 +32,13 @@ impl Clock {
         clock
     }
 
-    /// From now on it shows so many seconds more than the machine's.
+    /// Sets the offset from the system clock, in seconds.
     #[track_caller]
     pub fn shift(&self, seconds: i64) {
         self.shift.write_all_at(&seconds.to_ne_bytes(), 0).expect("a file can be written");
     }
 
-    /// What the environment of the process must have.
+    /// The environment variables that make a process use this clock.
     pub fn environment(&self) -> Vec<(String, String)> {
         let text = |path: &Path| path.display().to_string();
         vec![("LD_PRELOAD".into(), text(&self.library)), ("FLUVIAL_TEST_CLOCK".into(), text(&self.path))]

@@ -1,7 +1,8 @@
-//! The HTTP client of benchmarks and of clients that are watched: a connection over TLS that is kept, HTTP/1.1 for JSON and
+//! The HTTP client for benchmarks and history-recording clients: one persistent TLS connection, HTTP/1.1 for JSON and
 //! HTTP/2 for gRPC.
 //!
-//! A simulated client is one connection with one request at a time, so "64 clients" is the same thing on both sides.
+//! A simulated client is one connection with one request in flight, so "64 clients" means the same for both sides of a
+//! benchmark.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,10 +27,10 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Longer than any election: what takes longer has failed.
+/// Request timeout, longer than any election.
 pub const CALL_LIMIT: Duration = Duration::from_secs(20);
 
-/// Which HTTP is spoken.
+/// The HTTP version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Http1,
@@ -45,7 +46,7 @@ pub struct Call {
     pub body: Bytes,
 }
 
-/// What it answered.
+/// A response.
 #[derive(Debug)]
 pub struct Reply {
     pub status: StatusCode,
@@ -59,7 +60,7 @@ enum Sender {
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-/// One kept connection.
+/// A persistent connection.
 pub struct Connection {
     sender: Sender,
     address: String,
@@ -73,7 +74,7 @@ impl Drop for Connection {
     }
 }
 
-/// A client's TLS: trusts these authorities, shows this certificate.
+/// Builds a TLS client configuration from CA roots and a client certificate.
 pub fn client_tls(roots: &[u8], chain: &[u8], key: &[u8]) -> Result<ClientConfig> {
     let mut store = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(roots) {
@@ -119,7 +120,7 @@ impl Connection {
         tls.alpn_protocols = vec![alpn.to_vec()];
         let name = ServerName::try_from(host.to_owned())?;
         let io = TokioIo::new(TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?);
-        // How a connection ends is seen by the call that is under way.
+        // Connection errors surface through the in-flight call.
         let (sender, driver) = match protocol {
             Protocol::Http1 => {
                 let (sender, driver) = http1::handshake(io).await?;
@@ -133,7 +134,7 @@ impl Connection {
         Ok(Self { sender, address: address.to_owned(), driver })
     }
 
-    /// Sends a call and returns the answer's head; the body can be read bit by bit.
+    /// Sends a call and returns the response with a streaming body.
     pub async fn begin(&mut self, call: Call) -> Result<http::Response<Incoming>> {
         let request = Request::builder().method(call.method).header(CONTENT_TYPE, call.content_type);
         let sent = match &mut self.sender {
@@ -161,7 +162,7 @@ impl Connection {
         Ok(Reply { status: head.status, body: body.to_bytes(), grpc })
     }
 
-    /// The same, if it succeeds.
+    /// Sends a call and returns the body, failing on an error status.
     pub async fn succeed(&mut self, call: Call) -> Result<Bytes> {
         let what = format!("{} {}", call.method, call.path);
         let reply = self.call(call).await?;

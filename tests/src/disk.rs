@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::wait::wait_for;
 
-/// Until nothing uses it any more.
+/// How long to wait for the disk to become unused.
 const UNMOUNT_DEADLINE: Duration = Duration::from_secs(30);
 /// `FS_IOC_SHUTDOWN` with `FS_SHUTDOWN_FLAGS_NOLOGFLUSH`.
 const CUT: &str =
@@ -46,14 +46,14 @@ impl Disk {
         disk
     }
 
-    /// Mounts it on its folder, which is a shared mount itself: who has copied all mounts for itself loses the disk when it is
-    /// unmounted. As long as there is a copy, the file system is the one whose power was cut.
+    /// Mounts the disk on its directory, a shared mount, so that unmounts propagate to other mount namespaces. Any
+    /// remaining copy would keep the shut-down file system alive.
     #[track_caller]
     fn mount(&self) {
         run(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.directory]));
     }
 
-    /// Leaves so many MiB of room, by one large file.
+    /// Fills the disk with a ballast file, leaving `mib` MiB free.
     #[track_caller]
     pub fn leave(&self, mib: u64) {
         let ballast = File::create(self.ballast()).expect("a file can be made");
@@ -67,25 +67,25 @@ impl Disk {
         self.directory.join("ballast")
     }
 
-    /// Takes the large file away.
+    /// Removes the ballast file.
     #[track_caller]
     pub fn make_room(&self) {
         std::fs::remove_file(self.ballast()).expect("the large file is there");
     }
 
-    /// Lets every write and sync wait until [`Disk::thaw`].
+    /// Blocks all writes and syncs until [`Disk::thaw`].
     #[track_caller]
     pub fn freeze(&self) {
         run(Command::new("fsfreeze").arg("-f").arg(&self.directory));
     }
 
-    /// Lets writes go on.
+    /// Resumes writes.
     #[track_caller]
     pub fn thaw(&self) {
         run(Command::new("fsfreeze").arg("-u").arg(&self.directory));
     }
 
-    /// Leaves no room, by one large file.
+    /// Fills the disk completely with a ballast file.
     #[track_caller]
     pub fn fill(&self) {
         let mut ballast = File::create(self.ballast()).expect("a file can be made");
@@ -95,7 +95,7 @@ impl Disk {
         }
     }
 
-    /// Makes it refuse writes, or take them again.
+    /// Remounts the disk read-only or read-write.
     #[track_caller]
     pub fn set_read_only(&self, read_only: bool) {
         let options = if read_only { "remount,ro" } else { "remount,rw" };
@@ -112,13 +112,14 @@ impl Disk {
         run(Command::new("perl").args(["-e", CUT]).arg(&self.directory));
     }
 
-    /// Starts it again, once nobody has files of it open.
+    /// Remounts the disk once no files are open on it.
     #[track_caller]
     pub fn start_again(&self) {
         self.start_again_without(|| ());
     }
 
-    /// The same; `end` ends who may have files open, and is called until nobody has: some may be about to begin.
+    /// Like `start_again`, calling `end` to kill the disk's users. It is called repeatedly, since new ones may be
+    /// starting.
     #[track_caller]
     pub fn start_again_without(&self, end: impl Fn()) {
         wait_for(UNMOUNT_DEADLINE, "nobody to use the disk", || {
@@ -137,7 +138,7 @@ impl Disk {
         self.mount();
     }
 
-    /// What takes room on it: its folders, and files that processes have open though they have no name any more.
+    /// Describes disk usage: directories, and unlinked files that are still open.
     pub fn use_of(&self) -> String {
         let du = Command::new("du").args(["-m", "--max-depth=2"]).arg(&self.directory).output().expect("du runs");
         let mut text = format!("{} MiB free\n{}", self.free_mib(), String::from_utf8_lossy(&du.stdout));
@@ -162,9 +163,9 @@ impl Disk {
         (found.blocks_available() * found.fragment_size()) >> 20
     }
 
-    /// MiB that are in use and in no file with a name: the file system's own, and removed files that are still open.
+    /// MiB used outside named files: file system overhead, and unlinked open files.
     pub fn nameless_mib(&self) -> u64 {
-        // The blocks of a removed file are free when that is on the disk.
+        // A deleted file's blocks are freed only once the deletion is synced.
         let directory = File::open(&self.directory).expect("the disk is mounted");
         nix::unistd::syncfs(directory).expect("the disk can be synced");
         let found = nix::sys::statvfs::statvfs(&self.directory).expect("the disk is mounted");
@@ -182,9 +183,9 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // A test that failed may have left it frozen: nothing that writes to it could end.
+        // A failed test may have left the disk frozen, which would block writers from exiting.
         let _ = Command::new("fsfreeze").arg("-u").arg(&self.directory).stderr(std::process::Stdio::null()).status();
-        // The disk, and the folder below it.
+        // Unmount the disk and the bind mount beneath it.
         for _ in 0..2 {
             let _ = Command::new("umount").arg("-l").arg(&self.directory).stderr(std::process::Stdio::null()).status();
         }

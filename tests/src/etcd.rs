@@ -1,7 +1,7 @@
-//! A real etcd for one test or benchmark: so many members as processes, with its defaults: fsync as it comes.
+//! A real etcd cluster for one test or benchmark, with default settings, including fsync.
 //!
-//! Invariants: killed, and its data removed, on drop. With TLS, members and clients show certificates to each other,
-//! and one certificate serves all of them; its name is a user of its own ([`USER`]) for an etcd that asks.
+//! Invariants: killed and wiped on drop. With TLS, members and clients authenticate each other with one shared
+//! certificate, whose name ([`USER`]) is the etcd user if auth is enabled.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::wait::wait_for;
 /// The name in the certificate of `cert.pem`.
 pub const USER: &str = "bed";
 
-/// Members that run.
+/// A running etcd cluster.
 #[derive(Debug)]
 pub struct Etcd {
     program: PathBuf,
@@ -92,7 +92,7 @@ impl Etcd {
         }
     }
 
-    /// Removes what a member that was killed has kept.
+    /// Deletes a killed member's data.
     pub fn wipe(&self, member: usize) {
         std::fs::remove_dir_all(self.file(&format!("m{member}"))).expect("its folder can be removed");
     }
@@ -102,7 +102,7 @@ impl Etcd {
         self.members.keys().copied()
     }
 
-    /// The process of a member that runs.
+    /// A running member's pid.
     pub fn process(&self, member: usize) -> u32 {
         self.members[&member].id()
     }
@@ -123,7 +123,7 @@ impl Etcd {
     /// Runs `etcdctl` against all members.
     ///
     /// # Errors
-    /// With what it says.
+    /// The command's stderr.
     pub fn ctl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(bed_bin("etcdctl"));
         command.args(["--endpoints", &self.endpoints().join(",")]).args(arguments);
@@ -155,7 +155,7 @@ impl Etcd {
         self.folder.path().join(name)
     }
 
-    /// The version, as it says.
+    /// The etcd version.
     pub fn version(&self) -> String {
         let output = Command::new(&self.program).arg("--version").output().expect("etcd can be started");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -1,8 +1,8 @@
-//! One fault under clients that work: before it, while it lasts, after it; then a judgement and its figures.
+//! The fault-injection harness: runs clients before, during and after a fault, then checks their history.
 //!
-//! [`under`] is the frame of every test of hubs under faults. The fault itself says, in words, how it was seen to take
-//! effect: a fault that did not is a failed test. Figures go to standard error as one JSON line, and to the file that
-//! `FLUVIAL_FIGURES` names, from which the program `faults` makes its table.
+//! Every hub fault test uses [`under`]. The fault must return evidence that it took effect, or the test fails.
+//! Statistics go to stderr as one JSON line, and to the file named by `FLUVIAL_FIGURES`, which the `faults` program
+//! tabulates.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -15,10 +15,10 @@ use crate::wait::wait_for;
 
 const CLIENTS: usize = 9;
 const REGISTERS: usize = 3;
-/// Writes that show that a federation works.
+/// The number of writes that demonstrates progress.
 const SOME: u64 = 60;
 
-/// Waits for so many more acknowledged writes.
+/// Waits for `SOME` more acknowledged writes.
 #[track_caller]
 pub fn more(federation: &Federation, clients: &Clients, what: &str) {
     let (since, aim) = (Instant::now(), clients.acknowledged() + SOME);
@@ -30,15 +30,15 @@ pub fn more(federation: &Federation, clients: &Clients, what: &str) {
     eprintln!("{what}: after {:?}", since.elapsed());
 }
 
-/// Lets clients work before, during and after `fault`, and judges what they saw; then all hubs must have the same.
-/// `fault` returns how it was seen to take effect; `seed` is what it was drawn from, if it was.
+/// Runs clients before, during and after `fault`, checks their history, and waits for the hubs to converge. `fault`
+/// returns evidence that it took effect; `seed` is its random seed, if any.
 #[track_caller]
 pub fn under(federation: &mut Federation, seed: Option<u64>, fault: impl FnOnce(&mut Federation, &Clients) -> String) {
     let hubs = federation.running();
     under_at(federation, &hubs, seed, fault);
 }
 
-/// The same, with clients at these hubs alone: a hub that leaves for good tells its watchers nothing more.
+/// Like `under`, with clients only on these hubs, since a removed hub stops serving watches.
 #[track_caller]
 pub fn under_at(
     federation: &mut Federation,
@@ -76,7 +76,7 @@ fn registers(federation: &Federation, hub: usize) -> Result<String, String> {
     Ok(items.map(|item| format!("{} {}\n", item["metadata"], item["spec"])).collect())
 }
 
-/// The line of one test. What was lost or stale is nothing: the judgement fails a test otherwise.
+/// One test's result line. `lost` and `stale` are 0, or the history check would have failed.
 fn figures(proof: &str, seed: Option<u64>, outcome: &Outcome) -> Value {
     let mut outages: Vec<u64> = outcome.outages.iter().filter_map(|gap| gap.as_millis().try_into().ok()).collect();
     outages.sort_unstable();
@@ -101,7 +101,7 @@ fn tell(figures: &Value) {
     eprintln!("{figures}");
     if let Some(path) = std::env::var_os("FLUVIAL_FIGURES") {
         let file = std::fs::File::options().create(true).append(true).open(path);
-        // One write: tests run beside each other.
+        // Use a single write, because tests append concurrently.
         file.and_then(|mut file| file.write_all(format!("{figures}\n").as_bytes())).expect("figures can be written");
     }
 }
@@ -111,15 +111,15 @@ pub fn answers(federation: &Federation, hub: usize) -> bool {
     federation.on(hub, &["--request-timeout=2s", "get", "namespace", "default"]).is_ok()
 }
 
-/// What a hub says when it is asked whether it is ready: an error, if it is not.
+/// Queries a hub's `/readyz`.
 ///
 /// # Errors
-/// With what it says.
+/// The error output, if the hub is not ready.
 pub fn ready(federation: &Federation, hub: usize) -> Result<String, String> {
     federation.on(hub, &["--request-timeout=2s", "get", "--raw", "/readyz"])
 }
 
-/// The number of another hub than `old` that leads, as `witness` says.
+/// Waits until `witness` reports a leader other than `old`, and returns it.
 #[track_caller]
 pub fn another_leads(federation: &Federation, witness: usize, old: usize) -> usize {
     wait_for(DEADLINE, "another leader", || {
@@ -128,7 +128,7 @@ pub fn another_leads(federation: &Federation, witness: usize, old: usize) -> usi
     })
 }
 
-/// Waits until a hub is one of the others again.
+/// Waits until a hub has rejoined and serves reads.
 #[track_caller]
 pub fn follows(federation: &Federation, hub: usize) {
     wait_for(DEADLINE, "it to follow", || {

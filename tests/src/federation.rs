@@ -25,7 +25,7 @@ pub const DEADLINE: Duration = Duration::from_secs(60);
 /// How the hub's API is reached.
 #[derive(Debug, Clone)]
 pub struct Api {
-    /// The administrator's.
+    /// The administrator's kubeconfig.
     pub kubeconfig: PathBuf,
 }
 
@@ -43,7 +43,7 @@ pub struct Up {
     process: Option<Process>,
     /// Added to its environment from the next [`Up::run`] on.
     pub environment: Vec<(String, String)>,
-    /// The line that it printed when it was ready.
+    /// The JSON line printed on readiness.
     pub ready: Value,
     pub api: Api,
 }
@@ -54,28 +54,28 @@ pub struct Federation {
     /// Running hubs by number, from 1.
     hubs: BTreeMap<usize, Process>,
     members: BTreeMap<String, Process>,
-    /// Further machines of clusters, by name.
+    /// Node agents, by name.
     nodes: BTreeMap<String, Process>,
-    /// What every `hub run` is given beside its folder.
+    /// Extra arguments for `hub run`.
     hub_arguments: Vec<String>,
-    /// What the environment of a hub has beside that of the test.
+    /// Extra environment variables, by hub.
     pub hub_environment: BTreeMap<usize, Vec<(String, String)>>,
     /// Added to the environment of every member and node.
     pub agent_environment: Vec<(String, String)>,
-    /// What every `hub init` and `hub join` is given beside its folder and address.
+    /// Extra arguments for `hub init` and `hub join`.
     made_with: Vec<String>,
-    /// What every `member run` is given beside its folder and name.
+    /// Extra arguments for `member run`.
     pub member_arguments: Vec<String>,
     /// `https://HOST:PORT` of each hub.
     pub urls: Vec<String>,
     pub api: Api,
-    /// What the hubs keep everything on, if each has a disk of its own.
+    /// The hubs' disks, if each has its own.
     pub disks: Vec<Disk>,
-    /// Where the hubs are, if each is on a machine of its own; …
+    /// The test network, if each hub has its own network namespace.
     pub network: Option<Network>,
-    /// … else the address of this machine that they listen on.
+    /// The hubs' listen address when there is no test network.
     host: String,
-    /// Goes last: disks are in it.
+    /// Dropped last, because it contains the disks.
     folder: TempDir,
 }
 
@@ -87,7 +87,7 @@ impl Process {
         Self { child }
     }
 
-    /// The process's number, to signal it.
+    /// The pid.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
@@ -98,7 +98,7 @@ impl Process {
     }
 
     fn end(&mut self) {
-        // It may have ended by itself: that is what some tests are about.
+        // The process may have exited already, as some tests expect.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -145,17 +145,17 @@ impl Api {
     /// Applies YAML with `kubectl`.
     ///
     /// # Errors
-    /// With what kubectl says.
+    /// The command's stderr.
     pub fn apply(&self, yaml: &str) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().expect("a temporary file can be made");
         std::fs::write(file.path(), yaml).expect("a temporary file can be written");
         self.kubectl(&["apply", "-f", &file.path().display().to_string()])
     }
 
-    /// Makes objects of YAML with `kubectl`, which remembers nothing of them: they may be large.
+    /// Creates objects with `kubectl create`, which stores no last-applied annotation and so allows large ones.
     ///
     /// # Errors
-    /// With what kubectl says.
+    /// The command's stderr.
     pub fn create(&self, yaml: &str) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().expect("a temporary file can be made");
         std::fs::write(file.path(), yaml).expect("a temporary file can be written");
@@ -174,7 +174,7 @@ impl Api {
         self.wait_long(DEADLINE, kind, name, pointer, good)
     }
 
-    /// The same, with a deadline of its own.
+    /// Like `wait_until`, with a custom deadline.
     #[track_caller]
     pub fn wait_long(
         &self,
@@ -190,10 +190,10 @@ impl Api {
         })
     }
 
-    /// The rows of a query.
+    /// Returns the rows of a query.
     ///
     /// # Errors
-    /// With what the hub says.
+    /// The hub's error message.
     pub fn query(&self, sql: &str) -> Result<Value, String> {
         let text = self.fluvial(&["query", "-o", "json", sql])?;
         Ok(serde_json::from_str(&text).expect("the answer is JSON"))
@@ -201,7 +201,7 @@ impl Api {
 }
 
 impl Up {
-    /// Starts `fluvial up` with so many hubs and these members, and waits until it is ready.
+    /// Starts `fluvial up` with `hubs` hubs and these members, and waits until it is ready.
     #[track_caller]
     pub fn start(hubs: usize, members: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
@@ -222,7 +222,7 @@ impl Up {
         up
     }
 
-    /// Runs it on its folder, after [`Up::kill`] too.
+    /// Starts the process, or restarts it after [`Up::kill`].
     #[track_caller]
     pub fn run(&mut self) {
         let log = self.folder.path().join("up.log");
@@ -263,20 +263,20 @@ impl Up {
 }
 
 impl Federation {
-    /// Starts so many hubs, and the members, which join by tokens; returns when all clusters are Ready.
+    /// Starts `hubs` hubs, joins the members, and waits until all clusters are Ready.
     #[track_caller]
     pub fn start(hubs: usize, members: &[&str]) -> Self {
         Self::start_with(hubs, members, &[])
     }
 
-    /// The same, with arguments for every `hub run`.
+    /// Like `start`, with extra arguments for `hub run`.
     #[track_caller]
     pub fn start_with(hubs: usize, members: &[&str], hub_arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         Self::start_on((folder, Vec::new(), None), hubs, members, hub_arguments, &[])
     }
 
-    /// One hub at this address of the machine: others reach it there.
+    /// Starts one hub that listens on `host`.
     #[track_caller]
     pub fn start_at(host: &str) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
@@ -286,14 +286,14 @@ impl Federation {
         federation
     }
 
-    /// The same, with arguments for every `hub init` and `hub join`.
+    /// Like `start`, with extra arguments for `hub init` and `hub join`.
     #[track_caller]
     pub fn start_made_with(hubs: usize, members: &[&str], made_with: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         Self::start_on((folder, Vec::new(), None), hubs, members, &[], made_with)
     }
 
-    /// So many hubs, each on a machine and a disk of its own.
+    /// Starts hubs, each with its own network namespace and disk.
     #[track_caller]
     pub fn start_on_disks(hubs: usize) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
@@ -302,14 +302,14 @@ impl Federation {
         Self::start_on((folder, disks, Some(Network::new(hubs))), hubs, &[], &[], &[])
     }
 
-    /// So many hubs, each on a machine of its own.
+    /// Starts hubs, each in its own network namespace.
     #[track_caller]
     pub fn start_apart(hubs: usize) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         Self::start_on((folder, Vec::new(), Some(Network::new(hubs))), hubs, &[], &[], &[])
     }
 
-    /// The same, with room for so many machines in all, and with arguments for every `hub run`.
+    /// Like `start_apart`, with `machines` namespaces in total and extra arguments for `hub run`.
     #[track_caller]
     pub fn start_apart_with(hubs: usize, machines: usize, hub_arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
@@ -371,7 +371,7 @@ impl Federation {
         self.run_member(name);
     }
 
-    /// Makes one more hub, or, if it is the first, the federation; returns when it answers.
+    /// Initializes or joins a hub, runs it, and waits until it responds.
     #[track_caller]
     pub fn make_hub(&mut self, number: usize) {
         self.set_up_hub(number);
@@ -410,7 +410,7 @@ impl Federation {
         self.urls.push(format!("https://{listen}"));
     }
 
-    /// Waits until so many hubs vote, as hub `witness` says, and no other is there.
+    /// Waits until `witness` reports exactly `voters` hubs, all of them voters.
     #[track_caller]
     pub fn until_voters(&self, witness: usize, voters: usize) {
         wait_for(DEADLINE, "the hubs vote", || {
@@ -437,10 +437,10 @@ impl Federation {
         record["nodeId"].as_u64().expect("it has an id")
     }
 
-    /// Takes a hub out of the federation for good, asking hub `at`.
+    /// Removes a hub from the federation through hub `at`.
     ///
     /// # Errors
-    /// With what it says.
+    /// The command's stderr.
     pub fn remove_hub(&self, at: usize, number: usize) -> Result<String, String> {
         let kubeconfig = std::fs::read_to_string(&self.api.kubeconfig).expect("there is a kubeconfig");
         let other = self.folder.path().join(format!("kubeconfig-{at}"));
@@ -449,27 +449,27 @@ impl Federation {
         api.fluvial(&["hub", "remove", &self.hub_id(number).to_string(), "--timeout", "30s"])
     }
 
-    /// A new token for what `arguments` of `fluvial token create` say.
+    /// Runs `fluvial token create` with `arguments` and returns the token.
     #[track_caller]
     pub fn token(&self, arguments: &[&str]) -> String {
         let line = self.api.fluvial(&[&["token", "create"], arguments].concat()).expect("a token is made");
         line.split_whitespace().skip_while(|word| *word != "--token").nth(1).expect("it has a token").to_owned()
     }
 
-    /// Lets a member join, in its folder.
+    /// Joins a member, using its data directory.
     ///
     /// # Errors
-    /// With what it says.
+    /// The command's stderr.
     pub fn join_member(&self, name: &str, token: &str) -> Result<String, String> {
         let data_dir = self.member_dir(name);
         let data_dir = data_dir.to_str().expect("a UTF-8 path");
         self.api.fluvial(&["member", "join", "--hub", &self.urls[0], "--token", token, "--data-dir", data_dir])
     }
 
-    /// `kubectl` on one hub.
+    /// Runs `kubectl` against one hub.
     ///
     /// # Errors
-    /// With what it says.
+    /// The command's stderr.
     pub fn on(&self, hub: usize, arguments: &[&str]) -> Result<String, String> {
         self.api.kubectl(&[&["--server", &self.urls[hub - 1]], arguments].concat())
     }
@@ -483,10 +483,10 @@ impl Federation {
         })
     }
 
-    /// The number of the hub that leads, as hub `witness` says.
+    /// The leader's number according to hub `witness`.
     ///
     /// # Errors
-    /// If it does not know, or gives no answer within two seconds.
+    /// If it knows no leader, or does not respond within two seconds.
     pub fn leader_seen_by(&self, witness: usize) -> Result<usize, String> {
         let hubs = self.on(witness, &["--request-timeout=2s", "get", "--raw", "/apis/fluvial.io/v1alpha1/hubs"])?;
         let hubs: Value = serde_json::from_str(&hubs).map_err(|error| error.to_string())?;
@@ -517,12 +517,12 @@ impl Federation {
         self.hubs.keys().copied().collect()
     }
 
-    /// How a hub ended by itself, if it did.
+    /// A hub's exit status, if it has exited.
     pub fn hub_ended(&mut self, number: usize) -> Option<ExitStatus> {
         self.hubs.get_mut(&number)?.child.try_wait().expect("a child can be waited for")
     }
 
-    /// Waits until a hub ends by itself, and lets it be started again.
+    /// Waits for a hub to exit, after which it can be restarted.
     #[track_caller]
     pub fn hub_ends(&mut self, number: usize) -> ExitStatus {
         let status = wait_for(DEADLINE, "the hub to end by itself", || {
@@ -548,7 +548,7 @@ impl Federation {
         assert!(Command::new("kill").args([signal, &process]).status().expect("kill can be started").success());
     }
 
-    /// The process of a hub.
+    /// A hub's pid.
     pub fn hub_process(&self, number: usize) -> u32 {
         self.hubs[&number].id()
     }
@@ -564,12 +564,12 @@ impl Federation {
         self.members.insert(name.to_owned(), process);
     }
 
-    /// The process of a member.
+    /// A member's pid.
     pub fn member_process(&self, name: &str) -> u32 {
         self.members[name].id()
     }
 
-    /// How a member ended by itself, if it did.
+    /// A member's exit status, if it has exited.
     pub fn ended(&mut self, name: &str) -> Option<ExitStatus> {
         self.members.get_mut(name)?.child.try_wait().expect("a child can be waited for")
     }
@@ -612,7 +612,7 @@ impl Federation {
         std::fs::read_to_string(self.folder.path().join(format!("{process}.log"))).unwrap_or_default()
     }
 
-    /// The last lines of that, the last one first.
+    /// A process's last log lines, newest first.
     pub fn last_said(&self, process: &str) -> Vec<String> {
         self.log(process).lines().rev().take(5).map(str::to_owned).collect()
     }

@@ -1,21 +1,20 @@
-//! Bytes that nobody meant: inputs of a corpus, changed at random, given to a parser that must refuse or take them, and
-//! neither panic nor dawdle.
+//! A mutation fuzzer: feeds randomly mutated corpus inputs to a parser, which must neither panic nor stall.
 //!
-//! An input is named by its seed and number, so that it can be made again; a failure prints its bytes too, and belongs
-//! into the corpus then. Absent on purpose: guidance by coverage, which needs another compiler (decision 0016).
+//! An input is reproducible from its seed and number. A failure also prints its bytes, which should be added to the
+//! corpus. Deliberately absent: coverage guidance, which needs another compiler (decision 0016).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use crate::random::{Random, number, seed};
 
-/// How long each target runs if `FLUVIAL_FUZZ_SECONDS` does not say.
+/// Default run time per target; `FLUVIAL_FUZZ_SECONDS` overrides it.
 const BRIEFLY: Duration = Duration::from_secs(2);
 /// No parser may take longer for one input, on a busy machine and without optimisation.
 const SLOW: Duration = Duration::from_secs(5);
-/// The longest input: what grows beyond is cut.
+/// Inputs are truncated to this length.
 const LONGEST: usize = 64 * 1024;
-/// What parsers tend to stumble over.
+/// A dictionary of fragments that often break parsers.
 const PIECES: &[&[u8]] = &[
     b"",
     b"\0",
@@ -45,10 +44,10 @@ const PIECES: &[&[u8]] = &[
     b"'; --",
 ];
 
-/// Gives `parse` inputs made of `corpus` for as long as a run lasts.
+/// Fuzzes `parse` with mutations of `corpus` for the configured time.
 ///
 /// # Panics
-/// If `parse` does, or takes too long; with the input.
+/// If `parse` panics or is too slow. The message includes the input.
 pub fn run(target: &str, corpus: &[&[u8]], parse: impl Fn(&[u8])) {
     let seed = seed();
     let lasts = number("FLUVIAL_FUZZ_SECONDS").map_or(BRIEFLY, Duration::from_secs);
@@ -100,7 +99,7 @@ fn change(input: &mut Vec<u8>, other: &[u8], random: &mut Random) {
             input.splice(at..at, part);
         }
         5 => {
-            // The rest of another.
+            // Splice in another input's tail.
             let from = below(other.len() + 1);
             input.truncate(at);
             input.extend_from_slice(&other[from..]);
@@ -121,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_input_can_be_made_again_and_a_parser_that_breaks_is_found() {
+    fn inputs_are_reproducible_and_panics_are_detected() {
         let corpus: &[&[u8]] = &[b"abc", b"[1, 2]"];
         assert_eq!(input(corpus, 7, 100), input(corpus, 7, 100));
         assert_eq!(input(corpus, 7, 0), b"abc");

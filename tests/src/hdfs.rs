@@ -42,7 +42,7 @@ impl Hdfs {
 
 impl Drop for Hdfs {
     fn drop(&mut self) {
-        // Already ended is as good.
+        // Best effort: the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,5 +1,5 @@
-//! What the tests of hostile callers share: what a process has in memory and open, an honest caller beside the hostile ones,
-//! connections on which anything can be written, and frames of HTTP/2 made by hand (RFC 9113).
+//! Helpers for abusive-client tests: process memory and descriptor counts, a concurrent well-behaved client, raw
+//! connections, and hand-built HTTP/2 frames (RFC 9113).
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::connection::{Call, Connection, Protocol};
 
-/// Bytes of a process in memory.
+/// A process's RSS in bytes.
 #[must_use]
 pub fn resident(process: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("the process runs");
@@ -34,7 +34,7 @@ pub fn open_files(process: u32) -> usize {
     std::fs::read_dir(format!("/proc/{process}/fd")).expect("the process runs").count()
 }
 
-/// An address of this machine that is not the honest caller's: `number` counts from 0.
+/// A loopback source address distinct from the well-behaved client's. `number` starts at 0.
 #[must_use]
 pub fn source(number: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1 + number))
@@ -69,7 +69,7 @@ pub async fn tls_from(
     Ok(TlsConnector::from(Arc::new(tls)).connect(name, tcp).await?)
 }
 
-/// An honest caller: connects anew and reads an object, again and again.
+/// A well-behaved client that repeatedly connects and reads an object.
 pub struct Neighbour {
     stop: oneshot::Sender<()>,
     running: JoinHandle<Vec<Result<Duration>>>,
@@ -100,7 +100,7 @@ impl Neighbour {
     /// # Errors
     /// The first call that failed or took longer.
     pub async fn stop(self, limit: Duration) -> Result<(Duration, usize)> {
-        // It may have ended by itself, and then says why.
+        // If the task has already ended, joining it reports why.
         let _ = self.stop.send(());
         let calls = self.running.await?;
         let (count, mut slowest) = (calls.len(), Duration::ZERO);
@@ -118,13 +118,13 @@ async fn honest(address: &str, tls: &ClientConfig) -> Result<()> {
     connection.succeed(get("/api/v1/namespaces/default")).await.map(drop)
 }
 
-/// A call that reads.
+/// A GET request.
 #[must_use]
 pub fn get(path: &str) -> Call {
     Call { method: Method::GET, path: path.to_owned(), content_type: "application/json", body: Bytes::new() }
 }
 
-/// What an HTTP/2 client says first: preface and empty settings.
+/// The HTTP/2 client preface and an empty SETTINGS frame.
 pub const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Types of frames.

@@ -1,5 +1,5 @@
-//! An issuer of OpenID Connect tokens, by `openssl` alone: its keys, its certificate, its signatures and its server. Nothing
-//! of it is the product's own, nor a library of the product's.
+//! An OpenID Connect issuer built only on `openssl`: keys, certificate, signatures and server. It shares no code or
+//! libraries with the product.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ use crate::wait::wait_for;
 #[derive(Debug)]
 pub struct Issuer {
     folder: PathBuf,
-    /// Its name in tokens, and where it is asked.
+    /// The issuer URL, used in tokens and for discovery.
     pub url: String,
-    /// The certificate, in PEM, that its server's is signed by.
+    /// The server's CA certificate, in PEM.
     pub ca: String,
     server: Option<Process>,
     port: u16,

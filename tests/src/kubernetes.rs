@@ -1,11 +1,10 @@
-//! A real Kubernetes cluster for one test: etcd, the API server with TLS, RBAC and the Node authorizer, the scheduler and the
-//! controller manager, on a machine of their own in a [`Network`] of the test. It has no nodes at first: [`Cluster::node`]
-//! adds a real one, which runs pods, [`Cluster::fake_nodes`] any number that only say so.
+//! A real Kubernetes cluster for one test: etcd, the API server (TLS, RBAC, Node authorizer), the scheduler and the
+//! controller manager, on their own machine in a test [`Network`]. It starts without nodes: [`Cluster::node`] adds a
+//! real one that runs pods, and [`Cluster::fake_nodes`] adds simulated ones.
 //!
-//! Invariants: ready when `start` returns; nothing is shared with other clusters, of which a test may have three; all is gone
-//! when it is dropped. Used as the [`Api`] that it has: `cluster.kubectl(&["get", "nodes"])`. Services have addresses (by
-//! kube-proxy) and names (by CoreDNS), and the API server calls webhooks in pods. Absent on purpose: registries; pods run what
-//! [`Node::import`] brings.
+//! Invariants: ready when `start` returns; isolated from other clusters, of which a test may have three; removed on
+//! drop. It derefs to its [`Api`]: `cluster.kubectl(&["get", "nodes"])`. Services work (kube-proxy, CoreDNS), and the
+//! API server can call webhooks in pods. Deliberately absent: registries; load images with [`Node::import`].
 
 mod certificates;
 mod crowd;
@@ -38,36 +37,36 @@ use crate::federation::{Api, DEADLINE, Process, said};
 use crate::network::Network;
 use crate::wait::wait_for;
 
-/// The machine of the servers.
+/// The control plane's machine number.
 const SERVERS: usize = 1;
 const API_PORT: u16 = 6443;
 const SERVICES: &str = "10.0.0.0/24";
 /// The first address of [`SERVICES`] is the API server's.
 const API_SERVICE: &str = "10.0.0.1";
-/// Requests a second of the servers' own clients: the defaults are made for large clusters that live long.
+/// Client QPS limit for control plane components. The defaults suit large, long-lived clusters.
 const REQUESTS_PER_SECOND: u32 = 2000;
 /// Flags of an API server that takes few requests at a time, and refuses the others with 429.
 pub const SCARCE: [(&str, &str); 2] = [("max-requests-inflight", "8"), ("max-mutating-requests-inflight", "4")];
-/// Fake nodes say that they are alive every ten minutes. Those that are silent for this long are given up, and their pods never
-/// ready again.
+/// The node monitor grace period. Fake nodes send heartbeats only every ten minutes, and a timed-out node's pods never
+/// become ready again.
 const NODE_SILENCE: &str = "1h";
-/// Fake nodes, and pods on them, that are brought forward at a time.
+/// kwok's parallelism for fake nodes and their pods.
 const AT_A_TIME: u32 = 16;
-/// How much longer it may take for each fake node.
+/// Extra timeout per fake node.
 const FOR_A_NODE: Duration = Duration::from_millis(20);
 /// How much of a log is shown when something fails.
 const LINES_SHOWN: usize = 15;
 
-/// A cluster; gone when dropped. Nodes go first, or lose their cluster.
+/// A cluster, removed on drop. Drop its nodes first.
 pub struct Cluster {
     api: Api,
     authority: Authority,
     /// How many fake nodes there are.
     fake: usize,
     machine: Machine,
-    /// What runs on it.
+    /// The control plane processes.
     servers: Vec<Process>,
-    /// What the cluster's machines are on, to cut them off. The test has its address `.1`.
+    /// The cluster's network, for injecting partitions. The test's own address is `.1`.
     pub network: Network,
     folder: TempDir,
 }
@@ -87,7 +86,7 @@ fn last_lines(log: &Path) -> String {
     format!("--- {}\n{}", log.display(), shown.join("\n"))
 }
 
-/// The first three numbers of the addresses of the pods on a machine.
+/// The first three octets of a machine's pod subnet.
 fn pods_of(machine: usize) -> String {
     format!("172.20.{machine}")
 }
@@ -116,7 +115,7 @@ impl Cluster {
         cluster
     }
 
-    /// Certificates, keys and what the servers reach each other with.
+    /// Writes the control plane's certificates, keys and configuration.
     fn write_files(&self) {
         let write = |name: &str, text: String| {
             std::fs::write(self.folder.path().join(name), text).expect("a file can be written");
@@ -150,7 +149,7 @@ impl Cluster {
         write("audit.json", privileges::policy().to_string());
     }
 
-    /// A kubeconfig for a user of the cluster, who may do what roles say.
+    /// A kubeconfig for a user, subject to RBAC.
     fn credentials(&self, user: &str, group: &str) -> String {
         let server = format!("https://{}:{API_PORT}", self.network.address(SERVERS));
         self.authority.kubeconfig(&server, user, group).to_string()
@@ -168,10 +167,10 @@ impl Cluster {
         self.folder.path().join(format!("{program}.log"))
     }
 
-    /// Runs a program of the bed beside the servers.
+    /// Runs a test bed program on the control plane machine.
     fn run(&mut self, program: &str, arguments: &[&str]) {
         let mut command = self.machine.command(bed_bin(program));
-        // Some of them read settings of the user's, or leave files there.
+        // Some programs read or write files in the home directory.
         command.env("HOME", self.folder.path()).args(arguments);
         let process = Process::start(&mut command, &self.log_file(program));
         self.servers.push(process);
@@ -185,7 +184,7 @@ impl Cluster {
         });
     }
 
-    /// Kills the API server and starts it anew, with these flags beside its own. Returns when it answers.
+    /// Restarts the API server with extra flags, and waits until it is ready.
     #[track_caller]
     pub fn restart_api_server(&mut self, flags: &[(&str, &str)]) {
         wait_for(DEADLINE, "the API server to be gone", || {
@@ -224,9 +223,9 @@ impl Cluster {
             ("allow-privileged", "true"),
             ("audit-policy-file", &policy),
             ("audit-log-path", &audited),
-            // In one file, which is read as one.
+            // Avoid rotation: the audit log is read as a single file.
             ("audit-log-maxsize", "10000"),
-            // It calls webhooks at the addresses of their pods: no kube-proxy is beside it.
+            // Call webhooks at their pod IPs, since the control plane has no kube-proxy.
             ("enable-aggregator-routing", "true"),
         ];
         self.run_with("kube-apiserver", &[flags, more].concat());
@@ -255,7 +254,7 @@ impl Cluster {
         self.run(program, &flags.iter().map(String::as_str).collect::<Vec<_>>());
     }
 
-    /// Adds a real node, and returns when it takes pods. Those may have [`BUSYBOX`] and what [`Node::import`] brings.
+    /// Adds a real node and waits until it is ready. Pods can use [`BUSYBOX`] and images from [`Node::import`].
     #[track_caller]
     pub fn node(&mut self, name: &str) -> Node {
         let number = self.network.add();
@@ -264,7 +263,7 @@ impl Cluster {
             self.route(other, &format!("{pods}.0/24"), number);
             self.route(number, &format!("{}.0/24", pods_of(other)), other);
         }
-        // kube-proxy sends on what goes there, but the kernel wants to know a way first.
+        // kube-proxy redirects service traffic, but the kernel needs a route for it first.
         self.route(number, SERVICES, SERVERS);
         let user = format!("system:node:{name}");
         let Identity { certificate, key } = self.authority.issue(&user, "system:nodes", &[&address]);
@@ -290,15 +289,15 @@ impl Cluster {
         node
     }
 
-    /// Lets `machine` reach addresses by way of another one.
+    /// Adds a route on `machine` via another machine.
     #[track_caller]
     fn route(&self, machine: usize, addresses: &str, via: usize) {
         let mut command = self.network.command(machine, "ip");
         succeed(command.args(["route", "add", addresses, "via", &self.network.address(via)]));
     }
 
-    /// Adds nodes that run nothing but say that they do, in turn in each of `zones`. Pods that are to go there tolerate
-    /// everything, or the taint `kwok.x-k8s.io/node`.
+    /// Adds kwok nodes, round-robin across `zones`. Pods must tolerate the taint `kwok.x-k8s.io/node` to be scheduled
+    /// there.
     #[track_caller]
     pub fn fake_nodes(&mut self, count: usize, zones: &[&str]) {
         if self.fake == 0 {
@@ -332,7 +331,7 @@ impl Cluster {
         self.create(&list.to_string()).expect("nodes can be made");
         self.fake += count;
         wait_for(DEADLINE + FOR_A_NODE * count as u32, "the fake nodes to be ready", || {
-            // A line for each, which the API server writes: of ten thousand, all that they are is 30 MB.
+            // Use server-side table output: 10,000 full node objects take 30 MB.
             let found = self.kubectl(&["get", "nodes", "--selector=type=kwok", "--no-headers"])?;
             let ready = found.lines().filter(|line| line.split_whitespace().nth(1) == Some("Ready")).count();
             if ready == self.fake { Ok(()) } else { Err(format!("{ready} are\n{}", self.log("kwok"))) }
@@ -345,7 +344,7 @@ fn is_ready(node: &Value) -> bool {
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// Runs a program of the system, which must succeed, and returns what it says.
+/// Runs a system command that must succeed, and returns its stdout.
 #[track_caller]
 fn succeed(command: &mut Command) -> String {
     let output =

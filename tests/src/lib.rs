@@ -1,9 +1,8 @@
-//! What the tests of the whole system share: the programs of the test bed, real servers started for one test, and
-//! waiting for a condition. The tests themselves are in `tests/tests`, one module per subject.
+//! Shared helpers for system tests: test bed programs, real per-test servers, and polling. The tests are in
+//! `tests/tests`, one module per subject.
 //!
-//! Everything here fails by panicking, because its only callers are tests: a bed that cannot be had is a failed test,
-//! and the panic message is what its reader gets. Absent on purpose: doubles of servers. A test that needs S3 starts
-//! MinIO.
+//! Helpers fail by panicking, since only tests call them and a setup failure is a test failure. Deliberately absent:
+//! server mocks. A test that needs S3 starts MinIO.
 #![allow(clippy::panic, reason = "a helper of tests reports by panicking")]
 
 pub use fluvial_simulation::{history, random};

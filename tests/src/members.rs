@@ -1,11 +1,12 @@
-//! Members by the thousand in one process: the agent's connection, protocol and pauses, without its engine and its disk.
+//! Thousands of simulated members in one process, with the agent's connection, protocol and backoff but no engine or
+//! disk.
 //!
-//! A [`Member`] holds a session over TLS with the certificate of its cluster, says hello, beats, acknowledges assignments
-//! and reports on scans and caches as if it had done them; what it knows it forgets with the process. Its certificate is
-//! issued by the hub's own authority, read from the hub's folder on this machine: a join takes a token each, and hubs let
-//! one address join once a second, which is three hours for ten thousand. The Cluster object is made by a user, as it may be.
+//! A [`Member`] holds an mTLS session, sends heartbeats, acknowledges assignments, and fakes scan and cache reports;
+//! its state is in memory only. Its certificate is issued directly from the CA in the hub's data directory, because
+//! hubs allow one join per second per address, or three hours for 10,000 members. The Cluster object is created through
+//! the API.
 //!
-//! Absent on purpose: caches, mounts, a ledger. Whatever an agent does beside its session is no business of the hub's.
+//! Deliberately absent: caches, mounts and a ledger, none of which the hub sees.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -33,21 +34,21 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// As the agent has them: a hub that says nothing for so long is gone, and so long may it take to open a session.
+/// The idle and session-open timeouts, the same as the real agent's.
 const SILENCE: Duration = Duration::from_secs(15);
 const OPENING: Duration = Duration::from_secs(10);
-/// A session that lasted so long was a good one.
+/// A session that lasts this long resets the backoff.
 const GOOD_SESSION: Duration = Duration::from_secs(15);
-/// Messages on their way out.
+/// Outbound queue length.
 const OUTBOUND: usize = 64;
-/// Within this time a cache that was asked for is reported as filled: not by ten thousand at once.
+/// Reports are spread over this window, so that members do not all send at once.
 const FILLS_WITHIN: Duration = Duration::from_secs(5);
-/// A session of a member that flaps lasts up to this long.
+/// Maximum session length of a flapping member.
 const FLAPS_WITHIN: Duration = Duration::from_secs(20);
-/// A report that nobody stored is sent again.
+/// Timeout after which an unacknowledged report is resent.
 const REPORT_AGAIN: Duration = Duration::from_secs(30);
 
-/// Issues certificates as the hub of that folder would.
+/// Issues certificates with a hub's CA.
 #[derive(Debug)]
 pub struct Issuing {
     authority: Authority,
@@ -70,20 +71,20 @@ impl Issuing {
     }
 }
 
-/// What the members of one process have in common, and count together.
+/// State and counters shared by one process's members.
 #[derive(Debug)]
 pub struct Crowd {
-    /// Sessions that a hub has welcomed and that live.
+    /// Currently established sessions.
     connected: AtomicUsize,
-    /// Welcomes so far.
+    /// Total sessions established.
     welcomes: AtomicUsize,
     /// Reports that a hub has stored.
     stored: AtomicUsize,
-    /// What an assignment must contain to be the one that is waited for.
+    /// The substring that identifies the awaited assignment.
     marker: watch::Sender<String>,
-    /// When each member that does not flap acknowledged that one, in microseconds since the epoch.
+    /// When each non-flapping member acknowledged the awaited assignment, in Unix microseconds.
     seen: Mutex<Vec<u64>>,
-    /// Whether those that flap do so.
+    /// Whether flapping is enabled.
     flapping: AtomicBool,
 }
 
@@ -100,13 +101,13 @@ impl Default for Crowd {
     }
 }
 
-/// What a crowd has come to.
+/// A snapshot of the members' counters.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Count {
     pub connected: usize,
     pub welcomes: usize,
     pub stored: usize,
-    /// When each saw what is waited for, in microseconds since the epoch.
+    /// When each member acknowledged the awaited assignment, in Unix microseconds.
     pub seen: Vec<u64>,
 }
 
@@ -117,12 +118,12 @@ impl Crowd {
         self.marker.send_replace(marker.to_owned());
     }
 
-    /// Has the members that may flap do so, or not.
+    /// Enables or disables flapping.
     pub fn flap(&self, whether: bool) {
         self.flapping.store(whether, Ordering::Relaxed);
     }
 
-    /// How far they are.
+    /// Returns the current counters.
     pub fn count(&self) -> Count {
         let read = |counter: &AtomicUsize| counter.load(Ordering::Relaxed);
         Count {
@@ -150,7 +151,7 @@ pub struct Member {
     pub tls: Arc<ClientConfig>,
     /// HOST:PORT of every hub.
     pub hubs: Vec<String>,
-    /// It drops its connection and comes back, again and again, while the crowd flaps.
+    /// Whether this member repeatedly reconnects while flapping is enabled.
     pub flaps: bool,
     pub crowd: Arc<Crowd>,
 }
@@ -168,12 +169,12 @@ enum End {
     Flap,
 }
 
-/// What one member knows as long as its process lives.
+/// A member's in-memory state, kept across sessions.
 #[derive(Default)]
 struct Known {
     epoch: u64,
     cursor: u64,
-    /// Reports that are not stored, by assignment: generation, what, and when to say it.
+    /// Unacknowledged reports by assignment: generation, body and next send time.
     reports: HashMap<String, (u64, Vec<u8>, Instant)>,
 }
 
@@ -187,13 +188,13 @@ impl Drop for Present<'_> {
 }
 
 impl Member {
-    /// The member of a cluster, which does not flap.
+    /// Creates a non-flapping member for a cluster.
     pub fn of(cluster: &str, issuing: &Issuing, hubs: &[String], crowd: &Arc<Crowd>) -> Result<Self> {
         let tls = issuing.tls(cluster)?;
         Ok(Self { cluster: cluster.to_owned(), tls, hubs: hubs.to_vec(), flaps: false, crowd: crowd.clone() })
     }
 
-    /// Holds sessions for ever, with the pauses of the agent's uplink.
+    /// Reconnects forever, with the real uplink's backoff.
     pub async fn run(self) {
         let mut known = Known::default();
         let mut failures: u32 = 0;
@@ -226,7 +227,7 @@ impl Member {
         }
     }
 
-    /// Opens a session, as one that knows that much; nothing more is said or read by itself.
+    /// Opens a session at this position. The caller handles all further messages.
     pub async fn open(&self, address: &str, epoch: u64, cursor: u64) -> Result<Opened> {
         let channel = connect(address, self.tls.clone()).await?;
         let (out, queue) = mpsc::channel(OUTBOUND);
@@ -258,7 +259,7 @@ impl Member {
         out: mpsc::Sender<v1::AgentMessage>,
         known: &mut Known,
     ) -> Result<End> {
-        // Agents connect at any time, so their beats are spread.
+        // Randomize the heartbeat phase, as real agents connect at different times.
         let first = Instant::now() + HEARTBEAT.mul_f64(rand::random());
         let mut beat = tokio::time::interval_at(first, HEARTBEAT);
         let mut beats = 0;
@@ -371,7 +372,7 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
     text.windows(part.len()).any(|window| window == part)
 }
 
-/// What an agent would say once it has done the work.
+/// The report that an agent would send after completing the work.
 fn done(work: &Work) -> Option<Report> {
     let totals = Totals { files: 1000, directories: 10, bytes: 1 << 30 };
     match work {
@@ -400,7 +401,7 @@ pub fn name(number: usize) -> String {
     format!("m-{number:05}")
 }
 
-/// So many members, from that number on, every tenth of which may flap.
+/// Creates the members in this range. Every tenth one can flap.
 pub fn members(
     issuing: &Issuing,
     hubs: &[String],

@@ -31,12 +31,12 @@ const GET_LIMIT_BYTES: u64 = 1 << 30;
 const LOG_FILE: &str = "minio.log";
 const DATA_FOLDER: &str = "data";
 
-/// Where MinIO tells of changes.
+/// The target of MinIO's event notifications.
 pub struct Webhook {
     pub url: String,
     /// Sent as a bearer token.
     pub token: String,
-    /// The certificates that it trusts for it, in PEM.
+    /// The CA certificates for the webhook, in PEM.
     pub ca_file: PathBuf,
 }
 
@@ -63,19 +63,19 @@ impl Minio {
         Self::start_with(None)
     }
 
-    /// The same, at this address of the machine: others reach it there.
+    /// Like `start`, listening on `host`.
     #[track_caller]
     pub fn start_at(host: &str) -> Self {
         Self::start_as(host, None, || Command::new(bed_bin("minio")))
     }
 
-    /// The same, on a machine of a network.
+    /// Like `start`, on a machine of a test network.
     #[track_caller]
     pub fn start_on(network: &Network, machine: usize) -> Self {
         Self::start_as(&network.address(machine), None, || network.command(machine, bed_bin("minio")))
     }
 
-    /// The same, with an address that it calls for buckets that are to [`Minio::notify`].
+    /// Like `start`, with a webhook for buckets configured by [`Minio::notify`].
     #[track_caller]
     pub fn start_with(webhook: Option<&Webhook>) -> Self {
         Self::start_as("127.0.0.1", webhook, || Command::new(bed_bin("minio")))
@@ -93,12 +93,12 @@ impl Minio {
         unreachable!("the last attempt returns or panics")
     }
 
-    /// Stops the server in its tracks: connections stay, answers do not come.
+    /// Suspends the server with SIGSTOP. Connections stay open but get no responses.
     pub fn hang(&self) {
         self.signal("-STOP");
     }
 
-    /// Lets it go on.
+    /// Resumes the server.
     pub fn go_on(&self) {
         self.signal("-CONT");
     }
@@ -151,7 +151,7 @@ impl Minio {
         body.unwrap_or_else(|e| panic!("reading `{bucket}/{key}` failed: {e}"))
     }
 
-    /// An example of `deploy/examples` with this server and its keys in the places that are left for the user's own.
+    /// Replaces the placeholders in a `deploy/examples` file with this server's address and keys.
     #[must_use]
     pub fn fill_in(&self, example: &str) -> String {
         example
@@ -188,7 +188,7 @@ impl Minio {
         response.body_mut().read_to_string().unwrap_or_else(|e| panic!("listing failed: {e}"))
     }
 
-    /// Has every change in a bucket told to the webhook.
+    /// Sends a bucket's change events to the webhook.
     #[track_caller]
     pub fn notify(&self, bucket: &str) {
         let url = format!("{}/{bucket}", self.endpoint).parse().expect("an address and a name make a URL");
@@ -219,7 +219,7 @@ impl Minio {
             .arg("--certs-dir")
             .arg(&certs)
             .arg(dir.path().join(DATA_FOLDER))
-            // Its own settings and nobody else's: MinIO reads MINIO_* and the home folder.
+            // Isolate MinIO, which reads `MINIO_*` variables and the home directory.
             .env_clear()
             .env("HOME", dir.path())
             .env("MINIO_ROOT_USER", &access_key)
@@ -242,10 +242,10 @@ impl Minio {
         Self { endpoint: format!("http://{host}:{port}"), access_key, secret_key, child, dir, agent }
     }
 
-    /// Waits for the answer to a signed request: that a bucket which nobody made does not exist. MinIO's own
-    /// `/minio/health/ready` says yes while the S3 API still answers 503, because users are loaded later.
+    /// Waits until a signed request for a nonexistent bucket returns 404. `/minio/health/ready` succeeds too early: the
+    /// S3 API returns 503 until users are loaded.
     ///
-    /// `Err` when the process has ended instead.
+    /// Returns `Err` if the process exits.
     #[track_caller]
     fn wait_until_ready(&mut self) -> Result<(), ExitStatus> {
         wait_for(READY_DEADLINE, "MinIO to answer S3 requests", || {
@@ -276,7 +276,7 @@ impl Minio {
 
 impl Drop for Minio {
     fn drop(&mut self) {
-        // Already gone is as good: there is nothing to report while a test ends.
+        // Best effort: the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

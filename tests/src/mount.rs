@@ -10,7 +10,7 @@ use crate::federation::Api;
 use crate::minio::Minio;
 use crate::steps::{file_uri, s3_options};
 
-/// A mount of one test; taken away at the end, however that comes.
+/// A test's mount, unmounted on drop.
 #[derive(Debug)]
 pub struct Mounted {
     pub directory: PathBuf,
@@ -23,7 +23,7 @@ impl Mounted {
         Self::with(api, dataset, directory, &[])
     }
 
-    /// Mounts a dataset where `arguments` of `fluvial mount` say.
+    /// Mounts a dataset with extra `fluvial mount` arguments.
     #[track_caller]
     pub fn with(api: &Api, dataset: &str, directory: PathBuf, arguments: &[&str]) -> Self {
         let text = directory.to_str().expect("a UTF-8 path");
@@ -31,7 +31,7 @@ impl Mounted {
         Self { directory }
     }
 
-    /// Mounts a dataset by one member.
+    /// Mounts a dataset on a specific member.
     #[track_caller]
     pub fn by(api: &Api, dataset: &str, member: &str, directory: PathBuf) -> Self {
         let text = directory.to_str().expect("a UTF-8 path");
@@ -39,7 +39,7 @@ impl Mounted {
         Self { directory }
     }
 
-    /// Takes it away in order.
+    /// Unmounts gracefully.
     #[track_caller]
     pub fn end(self, api: &Api) {
         api.fluvial(&["unmount", self.directory.to_str().expect("a UTF-8 path")]).expect("it is unmounted");
@@ -55,7 +55,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Left over only when the test has failed. By force: readers who wait for an answer would keep the test from ending.
+        // Only needed after a test failure. Force the unmount, or blocked readers would hang the test.
         if self.is_there() {
             let _ = Command::new("umount").args(["-f", "-l"]).arg(&self.directory).status();
         }
@@ -82,8 +82,8 @@ pub fn kill(pid: u32) {
     signal(pid, Signal::SIGKILL);
 }
 
-/// Sends a signal, if the process is still there. No program is started for it: a child that begins closes what this
-/// process has open, and that is a `close` to a file system.
+/// Signals a process if it exists. Avoids spawning `kill`: the child would close inherited descriptors, which the file
+/// system sees as a `close`.
 pub fn signal(pid: u32, signal: Signal) {
     let pid = i32::try_from(pid).expect("a process number");
     let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal);

@@ -1,8 +1,7 @@
-//! A network of one test: a namespace for each machine on a bridge, on which single directions can be cut and slowed.
+//! A per-test network: one namespace per machine on a bridge, where each direction can be blocked or throttled.
 //!
-//! The test itself is on the bridge too, with the address `.1`, and reaches every machine whatever is cut between them. A
-//! network is told from those of other tests by the number of its process, which may have three at once. Needs root, `ip`,
-//! `nft` and `tc`.
+//! The test has address `.1` on the bridge and reaches every machine regardless of partitions. Network ids derive from
+//! the pid, with up to three per process. Requires root, `ip`, `nft` and `tc`.
 
 use std::ffi::OsStr;
 use std::process::Command;
@@ -10,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::federation::said;
 
-/// Networks that processes are told apart by.
+/// The modulus that maps pids to network ids.
 const PROCESSES: u32 = 64 * 256;
 /// Networks that this process has made.
 static MADE: AtomicU32 = AtomicU32::new(0);
@@ -18,7 +17,7 @@ static MADE: AtomicU32 = AtomicU32::new(0);
 /// The network; gone when dropped, with every connection on it.
 #[derive(Debug)]
 pub struct Network {
-    /// Tells it from others.
+    /// The network's unique id.
     id: u32,
     machines: usize,
 }
@@ -44,12 +43,12 @@ fn ip(line: &str) {
 }
 
 impl Network {
-    /// Makes one of so many machines, counted from 1.
+    /// Creates a network with machines numbered from 1.
     #[track_caller]
     pub fn new(machines: usize) -> Self {
         let nth = MADE.fetch_add(1, Ordering::Relaxed) % 3;
         let mut network = Self { id: std::process::id() % PROCESSES + nth * PROCESSES, machines };
-        // What a test that was killed left behind, if its process had this number.
+        // Remove leftovers from a killed test with the same id.
         network.remove();
         network.machines = 0;
         let bridge = network.bridge();
@@ -109,21 +108,21 @@ impl Network {
             .unwrap_or_else(|error| panic!("{program} failed: {error}"))
     }
 
-    /// A command that runs `program` on a machine. Not by `ip netns exec`, which gives it a view of its own of what is
-    /// mounted: a disk that is unmounted here would stay in use there.
+    /// A command that runs `program` on a machine. Avoids `ip netns exec`, whose separate mount namespace would keep
+    /// unmounted disks in use.
     pub fn command(&self, machine: usize, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/{}", self.space(machine))).arg(program);
         command
     }
 
-    /// From now on `machine` hears nothing of `from`; the other way is open.
+    /// Drops packets from `from` to `machine`. The reverse direction stays open.
     #[track_caller]
     pub fn deafen(&self, machine: usize, from: usize) {
         self.inside(machine, "nft", &[&format!("add element inet faults deaf {{ {} }}", self.address(from))]);
     }
 
-    /// `machine` and the other machines hear nothing of each other.
+    /// Partitions `machine` from all other machines.
     #[track_caller]
     pub fn isolate(&self, machine: usize) {
         for other in (1..=self.machines).filter(|other| *other != machine) {
@@ -132,7 +131,7 @@ impl Network {
         }
     }
 
-    /// Of what the machines send each other, so many packets of a hundred are lost. What the test itself sends is not.
+    /// Drops `percent` of the packets between machines, but none from the test.
     #[track_caller]
     pub fn lose(&self, percent: u32) {
         for machine in 1..=self.machines {
@@ -144,7 +143,7 @@ impl Network {
         }
     }
 
-    /// What `machine` sends goes out at so many kbit/s.
+    /// Limits the egress of `machine` to `kbit` kbit/s.
     #[track_caller]
     pub fn slow(&self, machine: usize, kbit: u32) {
         let rate = format!("{kbit}kbit");
@@ -160,7 +159,7 @@ impl Network {
         (1..=self.machines).map(|machine| number_after(&listed(machine), "packets ")).sum()
     }
 
-    /// Packets of `machine` that waited since [`Network::slow`].
+    /// Packets from `machine` that were throttled since [`Network::slow`].
     #[track_caller]
     pub fn overlimits(&self, machine: usize) -> u64 {
         number_after(&self.asked(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "overlimits ")
@@ -172,12 +171,12 @@ impl Network {
         number_after(&self.asked(machine, "tc", &["-s", "qdisc", "show", "dev", "eth0"]), "Sent ")
     }
 
-    /// All is as it was at first.
+    /// Removes all injected faults.
     #[track_caller]
     pub fn heal(&self) {
         for machine in 1..=self.machines {
             self.inside(machine, "nft", &["flush set inet faults deaf; flush chain inet faults lossy"]);
-            // There may be none to take away.
+            // There may be no qdisc to delete.
             let _ = self.command(machine, "tc").args(["qdisc", "del", "dev", "eth0", "root"]).output();
         }
     }

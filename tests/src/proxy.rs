@@ -1,8 +1,8 @@
-//! A proxy in front of a store that does to its answers what networks and overloaded servers do.
+//! A fault-injecting proxy in front of an object store.
 //!
-//! One request a connection: the head is read, the request goes to the server unchanged, the answer comes back as
-//! the fault of the moment has it. Only reads of objects are touched, every [`Plan::every`]th of them; how many were is
-//! counted, so that a test can prove that its fault took effect.
+//! Each connection carries one request, which is forwarded unchanged; the current fault alters the response. Only
+//! object reads are affected, one in [`Plan::every`]. Hits are counted, so that a test can prove that its fault took
+//! effect.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -10,21 +10,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// A head that is longer is none.
+/// Maximum size of an HTTP header block.
 const MOST_HEAD: usize = 64 << 10;
-/// A store or client that is silent for longer is gone.
+/// Read timeout for the store and the client.
 const SILENCE: Duration = Duration::from_secs(60);
 /// The pause between the pieces of a slow answer.
 const SLOW_PAUSE: Duration = Duration::from_millis(20);
 
-/// What is done to a read.
+/// A fault injected into a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Answered with this status, and nothing else.
+    /// Responds with this status and an empty body.
     Status(u16),
     /// Cut off in the middle of the body.
     Truncate,
-    /// One byte of the body is another one.
+    /// Corrupts one byte of the body.
     WrongByte,
     /// Some 64 KiB every 20 ms.
     Slow,
@@ -32,7 +32,7 @@ pub enum Fault {
     Drop,
 }
 
-/// The fault, and which reads meet it.
+/// A fault and how often to inject it.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub fault: Fault,
@@ -43,7 +43,7 @@ pub struct Plan {
 struct Shared {
     plan: Mutex<Option<Plan>>,
     reads: AtomicU64,
-    /// Reads of objects, whether they meet a fault or not.
+    /// Total object reads, faulted or not.
     requests: AtomicU64,
     hits: AtomicU64,
     bytes: AtomicU64,
@@ -80,35 +80,35 @@ impl Proxy {
                     return;
                 }
                 let shared = given.clone();
-                // A connection that breaks is what this is for.
+                // Broken connections are expected here.
                 std::thread::spawn(move || pass(&shared, client, server).ok());
             }
         });
         Self { endpoint: format!("http://{address}"), address, shared }
     }
 
-    /// Begins a fault; none ends it. The count begins anew.
+    /// Sets or clears the fault, and resets the hit count.
     pub fn set(&self, plan: Option<Plan>) {
         *self.shared.plan.lock().unwrap_or_else(PoisonError::into_inner) = plan;
         self.shared.hits.store(0, Ordering::Relaxed);
     }
 
-    /// How many reads of objects came to it so far.
+    /// The number of object reads so far.
     pub fn requests(&self) -> u64 {
         self.shared.requests.load(Ordering::Relaxed)
     }
 
-    /// Bytes of objects that were given out, from now on or since this was asked last.
+    /// Returns and resets the count of object bytes served.
     pub fn take_bytes(&self) -> u64 {
         self.shared.bytes.swap(0, Ordering::Relaxed)
     }
 
-    /// Bytes of objects that were given out since then.
+    /// Object bytes served since the last reset.
     pub fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
     }
 
-    /// How many reads have met the fault.
+    /// The number of faulted reads.
     pub fn hits(&self) -> u64 {
         self.shared.hits.load(Ordering::Relaxed)
     }
@@ -117,12 +117,12 @@ impl Proxy {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-        // So that it looks.
+        // Wake the accept loop, so that it sees the stop flag.
         let _ = TcpStream::connect(self.address);
     }
 }
 
-/// Everything up to the empty line, and what came after it.
+/// Reads an HTTP header block, and returns it with any bytes read past it.
 fn head(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Vec<u8>)> {
     let mut bytes = Vec::new();
     let mut buffer = [0; 4096];
@@ -139,7 +139,7 @@ fn head(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Vec<u8>)> {
     }
 }
 
-/// The same head, but the connection ends after one answer.
+/// Appends `Connection: close` to a header block.
 fn once(head: &[u8]) -> Vec<u8> {
     let end = head.len() - 2;
     [&head[..end], b"Connection: close\r\n\r\n"].concat()
@@ -173,7 +173,7 @@ fn pass(shared: &Shared, mut client: TcpStream, server: SocketAddr) -> io::Resul
     upstream.set_read_timeout(Some(SILENCE))?;
     upstream.write_all(&once(&request))?;
     upstream.write_all(&rest)?;
-    // What the client still sends; ends with the client.
+    // Forward the rest of the request until the client closes.
     let (mut from, mut to) = (client.try_clone()?, upstream.try_clone()?);
     std::thread::spawn(move || io::copy(&mut from, &mut to));
     let (answer, first) = head(&mut upstream)?;

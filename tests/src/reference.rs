@@ -1,12 +1,11 @@
-//! A file system as simple as can be, in memory: what a mount is compared with.
+//! A minimal in-memory file system, the reference model for mount tests.
 //!
-//! Paths are names below one directory; files are `a`, `b` and `c`, links `l` and `m`, so that no path leads through a link.
-//! What programs see of an operation, its error included, is what POSIX and Linux's own checks give; what a home cannot
-//! do ([`Limits`]) is in the model too.
+//! Files are named `a`, `b` and `c`, and symlinks `l` and `m`, so no path traverses a symlink. Results and errors
+//! follow POSIX and Linux. Backend restrictions ([`Limits`]) are modelled too.
 
 use std::collections::BTreeMap;
 
-/// Programs that keep a file open.
+/// The number of open-file slots.
 pub const SLOTS: usize = 3;
 
 const ENOENT: i32 = 2;
@@ -21,12 +20,12 @@ const EBADF: i32 = 9;
 /// A path: names, none of them empty.
 pub type Path = Vec<String>;
 
-/// What a program does.
+/// A file system operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
     /// Makes a file, which must not be there, and closes it.
     Create(Path),
-    /// Opens a file, writes so many bytes of this value there, and closes it.
+    /// Opens a file, writes a run of one byte value (offset, length, value), and closes it.
     Write(Path, u64, usize, u8),
     /// Appends.
     Append(Path, usize, u8),
@@ -40,7 +39,7 @@ pub enum Op {
     MakeDirectory(Path),
     RemoveDirectory(Path),
     Rename(Path, Path),
-    /// A link to a name beside it.
+    /// Creates a symlink to a sibling name.
     Link(Path),
     /// Opens a file and keeps it open, in place of what the slot had open.
     Open(usize, Path),
@@ -53,17 +52,17 @@ pub enum Op {
     Close(usize),
 }
 
-/// What an operation gives: bytes that were read, or nothing; or the number of the error.
+/// An operation's result: the bytes read, if any, or an errno.
 pub type Outcome = Result<Vec<u8>, i32>;
 
-/// What a home cannot do.
+/// A backend's restrictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Directories that hold something are renamed.
+    /// Whether non-empty directories can be renamed.
     pub directories_move: bool,
 }
 
-/// What a path is, as a listing shows it.
+/// An entry's observable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shown {
     File { contents: Vec<u8>, mode: u32 },
@@ -197,7 +196,7 @@ impl Reference {
         Ok(Vec::new())
     }
 
-    /// Whether the directory of a path is one.
+    /// Checks that all ancestors of a path are directories.
     fn parent(&self, path: &[String]) -> Result<(), i32> {
         for length in 1..path.len() {
             match self.entries.get(&path[..length]) {
@@ -256,7 +255,7 @@ impl Reference {
         if directory(source) && to.len() > from.len() && to.starts_with(from) {
             return Err(EINVAL);
         }
-        // The other way round, what is in the way is an ancestor, which is not empty.
+        // Renaming onto an ancestor fails, since it cannot be empty.
         if from.len() > to.len() && from.starts_with(to) {
             return Err(ENOTEMPTY);
         }

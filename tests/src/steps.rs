@@ -8,12 +8,12 @@ use crate::federation::{Api, DEADLINE};
 use crate::minio::Minio;
 use crate::wait::wait_for;
 
-/// The arguments with which the command line reaches a server's buckets.
+/// The CLI arguments for accessing a server's buckets.
 pub fn s3_options(minio: &Minio) -> Vec<String> {
     s3_options_at(minio, &minio.endpoint)
 }
 
-/// The same, at another endpoint than the server's own.
+/// Like `s3_options`, with a different endpoint.
 pub fn s3_options_at(minio: &Minio, endpoint: &str) -> Vec<String> {
     let option = |flag: &str, key: &str, value: &str| [flag.to_owned(), format!("{key}={value}")];
     [
@@ -25,16 +25,16 @@ pub fn s3_options_at(minio: &Minio, endpoint: &str) -> Vec<String> {
     .concat()
 }
 
-/// `file://` and a folder.
+/// A directory's `file://` URI.
 pub fn file_uri(folder: &Path) -> String {
     format!("file://{}", folder.to_str().expect("a UTF-8 path"))
 }
 
 impl Api {
-    /// Runs `fluvial` with arguments of two kinds.
+    /// Runs `fluvial` with `arguments` followed by `more`.
     ///
     /// # Errors
-    /// With its standard error.
+    /// The command's stderr.
     pub fn fluvial_with(&self, arguments: &[&str], more: &[String]) -> Result<String, String> {
         let more: Vec<&str> = more.iter().map(String::as_str).collect();
         self.fluvial(&[arguments, &more].concat())
@@ -55,7 +55,7 @@ impl Api {
         self.s3_storage_at(name, cluster, place, minio, &minio.endpoint);
     }
 
-    /// The same, reached at another endpoint than the server's own.
+    /// Like `s3_dataset`, with a different endpoint.
     #[track_caller]
     pub fn s3_storage_at(&self, name: &str, cluster: &str, place: &str, minio: &Minio, endpoint: &str) {
         let uri = format!("s3://{place}");
@@ -77,7 +77,7 @@ impl Api {
         self.s3_dataset_at(name, place, minio, &minio.endpoint)
     }
 
-    /// The same, reached at another endpoint than the server's own.
+    /// Like `s3_dataset`, with a different endpoint.
     #[track_caller]
     pub fn s3_dataset_at(&self, name: &str, place: &str, minio: &Minio, endpoint: &str) -> Value {
         let mount = format!("s3://{place}");
@@ -95,9 +95,9 @@ impl Api {
         self.fluvial(&["migrate", dataset, "--to", storage, "--name", operation]).expect("a migration is made");
     }
 
-    /// Waits until a migration has copied some bytes and not all, and returns the agent that copies.
+    /// Waits until a migration is partway through copying, and returns its executor.
     ///
-    /// A migration that ends before is a test that does not test: it panics.
+    /// Panics if the migration ends first, since the test would prove nothing.
     #[track_caller]
     pub fn in_mid_copy(&self, operation: &str) -> String {
         wait_for(DEADLINE, "some bytes to be copied", || {

@@ -1,6 +1,6 @@
-//! Trees of files to move, made from a seed, and whether two of them are the same.
+//! Generates seeded file trees and compares them.
 //!
-//! Comparison is by another tool (`diff -r`), so that no code of ours vouches for itself.
+//! Comparison uses `diff -r`, so that it is independent of the code under test.
 
 use std::path::Path;
 use std::process::Command;

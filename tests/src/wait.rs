@@ -7,11 +7,11 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-/// How long to rest between two looks: short beside any wait worth having, long enough to leave the cores alone.
+/// Minimum poll interval: short relative to any wait, but long enough to spare the CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A look that starts a program costs as much as what is waited for: after it the rest is longer, up to so many times the look, …
+/// Probes that spawn a program are expensive, so sleep up to this multiple of the probe's duration.
 const TIMES_A_LOOK: u32 = 4;
-/// … and up to this.
+/// Maximum poll interval.
 const LONGEST_REST: Duration = Duration::from_millis(500);
 
 /// Asks `probe` until it answers `Ok`, and returns that answer.
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_comes_true_ends_the_wait_with_its_value() {
+    fn wait_returns_the_value_once_the_condition_holds() {
         let mut looks = 0;
         let value = wait_for(Duration::from_secs(10), "the third look", || {
             looks += 1;
@@ -83,13 +83,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_that_runs_out_names_what_and_the_last_state() {
+    fn timeout_reports_the_condition_and_last_state() {
         let message = panic_message(|| wait_for(Duration::ZERO, "three voters", || Err::<(), _>("two voters")));
         assert_eq!(message, r#"waited 0ns for three voters; last state: "two voters""#);
     }
 
     #[test]
-    fn an_asynchronous_probe_that_hangs_is_cut_off_with_the_last_state() {
+    fn hanging_async_probe_times_out_with_last_state() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let message = panic_message(|| {
             runtime.block_on(async {

@@ -1,15 +1,15 @@
-//! The house rules that no compiler holds: which crate may depend on which (docs/architecture.md, "Arrows"), what the
-//! pure core may not use, and what a source file looks like.
+//! Project rules that the compiler does not enforce: allowed crate dependencies (docs/architecture.md), crates banned
+//! from the pure core, and source file conventions.
 //!
-//! Each failure names the place and why the rule is there. The rules are data at the top of this file; the checks are
-//! functions over plain values, so that one of the tests can show that they do catch a wrong arrow.
+//! Each failure names the location and the rule's reason. The rules are data at the top of this file and the checks are
+//! pure functions, so a test can show that they catch a forbidden dependency.
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 use fluvial_tests::bed::repo_root;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Which crates of ours one crate may use, and why no others. Tests are free: only normal and build dependencies count.
+/// The workspace crates that a crate may depend on, and why. Dev-dependencies are exempt.
 struct Arrows {
     from: &'static str,
     to: &'static [&'static str],
@@ -135,7 +135,7 @@ const MOST_LINES: usize = 700;
 
 // --- the checks ---------------------------------------------------------------------------------------------------
 
-/// Every arrow of `drawn` (from, to) between crates of ours that [`ARROWS`] does not allow, as sentences.
+/// A message for each dependency (from, to) in `drawn` that [`ARROWS`] does not allow.
 fn forbidden<'a>(drawn: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<String> {
     drawn
         .into_iter()
@@ -166,7 +166,7 @@ fn untidy(name: &str, text: &str) -> Vec<String> {
     faults
 }
 
-// --- what there is ------------------------------------------------------------------------------------------------
+// --- workspace inspection ---
 
 fn workspace() -> Metadata {
     MetadataCommand::new()
@@ -205,7 +205,7 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 // --- the rules ----------------------------------------------------------------------------------------------------
 
 #[test]
-fn crates_depend_on_each_other_only_along_the_arrows() {
+fn crates_have_only_allowed_dependencies() {
     let workspace = workspace();
     let members: BTreeSet<&str> = workspace.packages.iter().map(|package| package.name.as_str()).collect();
     let drawn = workspace.packages.iter().flat_map(|package| {
@@ -220,7 +220,7 @@ fn crates_depend_on_each_other_only_along_the_arrows() {
 }
 
 #[test]
-fn a_wrong_arrow_is_named_with_its_reason() {
+fn forbidden_dependency_is_reported_with_its_reason() {
     let drawn =
         [("fluvial-raft", "fluvial-model"), ("fluvial-member-agent", "fluvial-raft"), ("fluvial-new", "fluvial")];
     assert_eq!(
@@ -246,9 +246,9 @@ fn the_model_stays_pure() {
 }
 
 #[test]
-fn nothing_that_is_shipped_has_the_seams_of_the_simulation() {
+fn release_builds_exclude_simulation_hooks() {
     let workspace = workspace();
-    // They and the known bugs come with debug assertions, which profiles that inherit `release` do not have by themselves.
+    // The hooks and known bugs need debug assertions, which profiles inheriting `release` lack by default.
     for file in ["seams/src/lib.rs", "raft/src/lib.rs"] {
         let text = std::fs::read_to_string(repo_root().join(file)).unwrap();
         let (before, _) = text.split_once("mod simulation;").unwrap();

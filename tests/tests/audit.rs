@@ -1,4 +1,4 @@
-//! The audit trail through the binary: every hub has the same, and whoever changes it on disk is found.
+//! The audit log, end to end: identical on every hub, and tampering on disk is detected.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use fluvial_tests::wait::wait_for;
 use rusqlite::Connection;
 use serde_json::Value;
 
-/// The catalog's file of a hub that does not run.
+/// The catalog file of a stopped hub.
 fn catalog(federation: &Federation, hub: usize) -> PathBuf {
     let mut found = Vec::new();
     let mut folders = vec![federation.hub_dir(hub)];
@@ -26,8 +26,8 @@ fn catalog(federation: &Federation, hub: usize) -> PathBuf {
     found.remove(0)
 }
 
-/// Changes the trail of the one hub while it is down, and its catalog's seal with it: without one, or with a wrong one, the
-/// hub would make its catalog again from what it logged.
+/// Stops the hub and edits its audit log. `reseal` also updates the clean-shutdown checksum, without which the hub
+/// rebuilds its catalog from the Raft log.
 fn forge(federation: &mut Federation, sql: &str, reseal: bool) {
     assert!(federation.stop_hub(1).success());
     let path = catalog(federation, 1);
@@ -44,7 +44,7 @@ fn forge(federation: &mut Federation, sql: &str, reseal: bool) {
 }
 
 #[test]
-fn what_happened_is_listed_and_a_forger_is_found() {
+fn audit_log_lists_changes_and_detects_tampering() {
     let mut federation = Federation::start(1, &[]);
     let api = federation.api.clone();
     for name in ["one", "two", "three"] {
@@ -66,7 +66,7 @@ fn what_happened_is_listed_and_a_forger_is_found() {
     assert!(api.fluvial(&["audit", "verify"]).unwrap().contains("are whole"));
     assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are whole"));
 
-    // One after the other, each on top of the last: what comes first in the trail is what is named.
+    // The edits accumulate; verification reports the earliest in the log.
     let last: u64 = head.split(':').next().unwrap().parse().unwrap();
     forge(&mut federation, "DELETE FROM fv_row_audit WHERE sequence = 2", false);
     assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are whole"), "it is made again");
@@ -86,7 +86,7 @@ fn what_happened_is_listed_and_a_forger_is_found() {
 }
 
 #[test]
-fn every_hub_has_the_same_trail_whoever_was_called_and_whoever_led() {
+fn audit_log_is_identical_on_all_hubs_across_leader_changes() {
     let mut federation = Federation::start(3, &["a"]);
     let names: Vec<String> = (0..12).map(|number| format!("ns-{number}")).collect();
     for (number, name) in names.iter().enumerate() {
@@ -115,7 +115,7 @@ fn every_hub_has_the_same_trail_whoever_was_called_and_whoever_led() {
             if said.contains(hash) { Ok(()) } else { Err(said) }
         });
     }
-    // The joins are in it, with what they were for.
+    // Joins are logged with the identities they created.
     let rows = federation.api.query("SELECT message FROM audit WHERE verb = 'consume' ORDER BY sequence").unwrap();
     let joined: Vec<&str> = rows.as_array().unwrap().iter().map(|row| row["message"].as_str().unwrap()).collect();
     assert_eq!(joined, ["hub/2", "hub/3", "cluster/a"]);

@@ -1,6 +1,5 @@
-//! Backups and restores as users make them: repositories on a path and on S3, read and written by Debian's restic too, in
-//! federations that know the dataset and in one that does not, with agents killed in the middle. What arrives is compared
-//! by `diff`.
+//! End-to-end backups and restores: path and S3 repositories, interoperability with Debian's restic, restores into a
+//! federation that does not know the dataset, and agents killed midway. Results are compared with `diff`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,13 +40,13 @@ fn restic(repository: &Path, arguments: &[&str]) -> Result<String, String> {
     said(command.output().expect("restic: run tests/bed/install"))
 }
 
-/// The folder that a `file://` home is.
+/// The directory of a `file://` home.
 fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is no folder")).into()
 }
 
 #[test]
-fn a_backup_on_s3_comes_back_in_another_cluster_and_in_a_federation_that_never_saw_the_dataset() {
+fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     let minio = Minio::start();
     minio.create_bucket("backups");
     let up = Up::start(1, &["onprem", "cloud"]);
@@ -56,7 +55,7 @@ fn a_backup_on_s3_comes_back_in_another_cluster_and_in_a_federation_that_never_s
     tree::make(&source, 21, 300, 60_000);
     fs::write(source.join("quote'\"and\nnewline"), "odd").unwrap();
     fs::create_dir(source.join("hollow")).unwrap();
-    // It says whose disk the source lies on.
+    // This Storage tells the hub which cluster has the source.
     api.path_storage("source", "onprem", &source);
     api.path_dataset("tree", &source);
     api.kubectl(&["label", "dataset", "tree", "team=vision"]).unwrap();
@@ -128,7 +127,7 @@ fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories
 }
 
 #[test]
-fn retention_check_and_what_is_wrong_are_told() {
+fn retention_check_and_repository_errors_are_reported() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
     let (source, repository) = (up.folder().join("source"), up.folder().join("repository"));
@@ -184,7 +183,7 @@ fn in_the_middle(api: &Api, kind: &str, name: &str) {
 }
 
 #[test]
-fn agents_are_killed_in_mid_backup_and_in_mid_restore_and_both_go_on() {
+fn backup_and_restore_resume_after_the_agent_is_killed() {
     let mut federation = Federation::start(1, &["onprem"]);
     let api = federation.api.clone();
     let (source, repository) = (federation.folder().join("source"), federation.folder().join("repository"));
@@ -220,7 +219,7 @@ fn agents_are_killed_in_mid_backup_and_in_mid_restore_and_both_go_on() {
 }
 
 #[test]
-fn a_dataset_goes_back_to_a_version_of_before_while_it_is_read() {
+fn dataset_is_rolled_back_while_mounted() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
     let (source, repository) = (up.folder().join("source"), up.folder().join("repository"));

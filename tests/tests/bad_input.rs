@@ -1,5 +1,4 @@
-//! What must be refused, through the real binary and a stock `kubectl`: each refusal names what is wrong, and nothing has
-//! changed afterwards.
+//! Invalid input through the real binary and a stock `kubectl`: each error names the problem, and no state changes.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
@@ -48,13 +47,13 @@ fn bad_objects_are_refused_with_the_field_that_is_wrong() {
     for (what, body, field) in cases {
         let file = up.folder().join("object.json");
         fs::write(&file, body).unwrap();
-        // The hub's own word is wanted, not that of a client which knows the schema.
+        // Skip client-side validation to get the hub's own error.
         let validate = if what == "unknown field" { "--validate=strict" } else { "--validate=false" };
         let refused = api.kubectl(&["create", validate, "-f", file.to_str().unwrap()]);
         let said = refused.expect_err(what);
         assert!(said.contains(field), "{what}: {said}");
     }
-    // Too deep and too large for kubectl too: as they are.
+    // Too deep or too large for kubectl to parse, so sent raw.
     let depth = format!("{}1{}", "{\"deeper\":".repeat(5000), "}".repeat(5000));
     let size = dataset(&named("d"), &json!({ "mounts": [], "owner": { "x": "y".repeat(4 << 20) } }));
     for (what, body) in [("deeply nested", depth), ("oversized", size)] {
@@ -65,16 +64,16 @@ fn bad_objects_are_refused_with_the_field_that_is_wrong() {
         assert!(!said.contains("panick") && !said.contains("EOF"), "{what}: {said}");
     }
     assert_eq!(state(api), before);
-    // A scheme that nobody here reads is taken, as Fluid takes it, and the status says that it cannot be read.
+    // As in Fluid, an unsupported scheme is accepted and reported in the status.
     let odd = api.fluvial(&["dataset", "create", "odd", "--mount", "gopher://x/y", "--wait", "--timeout", "60s"]);
     assert!(odd.as_ref().is_err_and(|said| said.contains("gopher")), "{odd:?}");
-    // The hub is well.
+    // The hub still works.
     fs::create_dir_all(up.folder().join("good")).unwrap();
     api.path_dataset("good", &up.folder().join("good"));
 }
 
 #[test]
-fn names_that_a_dataset_cannot_hold_and_links_out_of_the_mount_are_refused() {
+fn invalid_file_names_and_escaping_symlinks_are_rejected() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let (latin, links) = (up.folder().join("latin"), up.folder().join("links"));
@@ -102,7 +101,7 @@ fn names_that_a_dataset_cannot_hold_and_links_out_of_the_mount_are_refused() {
 }
 
 #[test]
-fn a_token_is_good_once_for_its_cluster_and_its_time() {
+fn join_token_is_single_use_cluster_bound_and_expires() {
     let federation = Federation::start(1, &["a"]);
     let join = |name: &str, token: &str| {
         let folder = federation.folder().join(name);
@@ -142,7 +141,7 @@ fn a_token_is_good_once_for_its_cluster_and_its_time() {
 }
 
 #[test]
-fn a_second_agent_with_the_same_identity_is_refused_and_the_first_goes_on() {
+fn duplicate_agent_is_rejected_and_the_first_keeps_working() {
     let mut federation = Federation::start(1, &["a"]);
     let twin = federation.member_dir("twin");
     let copied = Command::new("cp").arg("-a").arg(federation.member_dir("a")).arg(&twin).status().unwrap();
@@ -161,7 +160,7 @@ fn a_second_agent_with_the_same_identity_is_refused_and_the_first_goes_on() {
 }
 
 #[test]
-fn a_storage_that_cannot_take_it_fails_the_migration_with_the_reason() {
+fn unwritable_storage_fails_the_migration_with_the_reason() {
     let minio = Minio::start();
     minio.create_bucket("bucket");
     let up = Up::start(1, &["onprem", "cloud"]);
@@ -192,7 +191,7 @@ fn a_storage_that_cannot_take_it_fails_the_migration_with_the_reason() {
         let begun = api.fluvial(&["migrate", "tree", "--to", storage, "--name", &name]);
         let said = match begun {
             Err(said) => said,
-            // It may wait for room or for better credentials, but says so; then it is cancelled.
+            // The migration may wait for space or valid credentials, but must say so. It is then cancelled.
             Ok(_) => {
                 let found = api.wait_until("datamigrate", &name, "/status/message", |message| {
                     words.iter().any(|word| message.as_str().is_some_and(|message| message.contains(word)))
@@ -216,7 +215,7 @@ fn a_storage_that_cannot_take_it_fails_the_migration_with_the_reason() {
 }
 
 #[test]
-fn statements_that_write_never_end_or_eat_memory_are_refused_and_the_hub_does_not_notice() {
+fn writing_endless_or_oversized_queries_are_rejected_without_harm() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     api.apply(&dataset(

@@ -1,5 +1,5 @@
-//! SIGKILL in mid-copy: of the agent that copies, of the leading hub, of everything. The copy goes on by itself, and what
-//! arrives is compared by `diff`. Who has been removed is not let in again.
+//! SIGKILL during a copy: of the copying agent, the leader, or everything. The copy must resume by itself, and the
+//! result is compared with `diff`. Removed clusters stay locked out.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ fn prepare(api: &Api, folder: &Path, minio: &Minio) -> PathBuf {
     let source = folder.join("source");
     tree::make(&source, 17, 1500, 20_000);
     fs::write(source.join("large.bin"), tree::bytes(5, 40 << 20)).unwrap();
-    // It says whose disk the source lies on.
+    // This Storage tells the hub which cluster has the source.
     api.path_storage("source", "onprem", &source);
     api.path_storage("disk", "onprem", &folder.join("disk"));
     api.s3_storage("s3", "cloud", "bucket/homes", minio);
@@ -24,7 +24,7 @@ fn prepare(api: &Api, folder: &Path, minio: &Minio) -> PathBuf {
     source
 }
 
-/// Brings what lies in the bucket back to a folder, and compares.
+/// Migrates the dataset from the bucket back to disk and compares it with the source.
 fn compare(api: &Api, source: &Path) {
     api.begin_migration("check", "tree", "disk");
     api.complete("check");
@@ -33,7 +33,7 @@ fn compare(api: &Api, source: &Path) {
 }
 
 #[test]
-fn the_agents_are_killed_on_the_way_there_and_on_the_way_back() {
+fn migrations_in_both_directions_survive_agent_kills() {
     let minio = Minio::start();
     let mut federation = Federation::start(1, &["onprem", "cloud"]);
     let api = federation.api.clone();
@@ -77,7 +77,7 @@ fn the_leading_hub_of_three_is_killed_and_nothing_is_lost() {
         if found == "Complete" { Ok(()) } else { Err(found) }
     });
     federation.run_hub(leader);
-    // The one that was away knows as much as the others.
+    // The restarted hub catches up.
     wait_for(DEADLINE, "the killed hub to catch up", || {
         let found = federation.on(leader, &["get", "datamigrate", "there", "-o", "jsonpath={.status.phase}"])?;
         if found == "Complete" { Ok(()) } else { Err(found) }
@@ -86,7 +86,7 @@ fn the_leading_hub_of_three_is_killed_and_nothing_is_lost() {
 }
 
 #[test]
-fn all_of_it_is_killed_in_mid_copy_and_goes_on() {
+fn migration_resumes_after_everything_is_killed() {
     let minio = Minio::start();
     let mut up = Up::start(3, &["onprem", "cloud"]);
     let api = up.api.clone();
@@ -130,7 +130,7 @@ fn either_side_is_restarted_in_any_order_and_work_is_done_once() {
     api.s3_storage("s3", "a", "bucket", &minio);
     api.path_dataset("tree", &source);
 
-    // The agent is away when the work is made, and the hub when the agent comes back.
+    // The agent is down when the work is created, and the hub is down when the agent returns.
     federation.kill_member("a");
     api.begin_migration("out", "tree", "s3");
     federation.kill_hub(1);
@@ -154,7 +154,7 @@ fn either_side_is_restarted_in_any_order_and_work_is_done_once() {
 }
 
 #[test]
-fn certificates_are_renewed_at_half_life_and_what_goes_on_does_not_notice() {
+fn certificates_renew_at_half_life_without_disruption() {
     let mut federation = Federation::start_with(1, &["a"], &["--certificate-lifetime", "16s"]);
     let api = federation.api.clone();
     let source = federation.folder().join("source");
@@ -164,7 +164,7 @@ fn certificates_are_renewed_at_half_life_and_what_goes_on_does_not_notice() {
     };
     let mut last = now(&federation);
     let began = Instant::now();
-    // Two renewals of both take longer than one life.
+    // Two rounds of renewal outlast the original certificates.
     for round in 0..2 {
         let [hub, agent] = wait_for(DEADLINE, "new certificates", || {
             let found = now(&federation);
@@ -176,14 +176,14 @@ fn certificates_are_renewed_at_half_life_and_what_goes_on_does_not_notice() {
         assert_eq!(api.get("cluster", "a").unwrap()["status"]["state"], "Ready");
     }
     assert!(began.elapsed() > Duration::from_secs(8), "a certificate is not renewed long before half its life");
-    // What was renewed is what it starts with again.
+    // A restart uses the renewed certificate.
     federation.kill_member("a");
     federation.run_member("a");
     assert_eq!(api.path_dataset("made-after-a-start", &source)["status"]["files"], 20);
 }
 
 #[test]
-fn a_removed_cluster_is_not_let_in_again() {
+fn removed_cluster_cannot_reconnect() {
     let mut federation = Federation::start(1, &["a", "b"]);
     let api = federation.api.clone();
 
@@ -198,7 +198,7 @@ fn a_removed_cluster_is_not_let_in_again() {
     });
     assert_eq!(api.get("cluster", "a"), None, "it does not come back by itself");
     assert_eq!(api.get("cluster", "b").unwrap()["status"]["state"], "Ready");
-    // With a new token it may.
+    // It can rejoin with a new token.
     let token = federation.token(&["--cluster", "a"]);
     federation.kill_member("a");
     fs::remove_dir_all(federation.member_dir("a")).unwrap();

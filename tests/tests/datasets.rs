@@ -1,5 +1,5 @@
-//! Datasets and their caches, through the command line and `kubectl`: what lies in a folder or a bucket is listed, read,
-//! compared, placed and taken away again.
+//! Datasets and caches through the CLI and `kubectl`: scanning, reading, diffing, placing and removing directory and
+//! bucket sources.
 
 use std::fs;
 use std::process::Command;
@@ -40,7 +40,7 @@ fn a_folder_is_listed_read_and_compared() {
 }
 
 #[test]
-fn a_version_survives_the_hub_that_its_agent_gave_it_to() {
+fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
     let federation = Federation::start(3, &["a"]);
     let folder = federation.folder().join("folder");
     tree::make(&folder, 7, 120, 5000);
@@ -55,7 +55,7 @@ fn a_version_survives_the_hub_that_its_agent_gave_it_to() {
         if found[0] > 0 && found.windows(2).all(|pair| pair[0] == pair[1]) { Ok(found[0]) } else { Err(found) }
     });
     eprintln!("{all} blocks on each hub");
-    // Whichever it was: only one is left of those that could have been asked.
+    // Whichever hub received the push, only one copy remains.
     for hub in [1, 2] {
         fs::remove_dir_all(federation.hub_dir(hub).join("blocks")).unwrap();
     }
@@ -64,7 +64,7 @@ fn a_version_survives_the_hub_that_its_agent_gave_it_to() {
     fs::write(&kubeconfig, text.replace(&federation.urls[0], &federation.urls[2])).unwrap();
     let listed = Api { kubeconfig }.fluvial(&["dataset", "ls", "d"]).unwrap();
     assert!(listed.contains("known.txt"), "{listed}");
-    // The next version shares blocks with the lost one: the agent asks what is there instead of remembering.
+    // The next version shares the lost blocks, so the agent must ask which exist rather than rely on earlier pushes.
     fs::write(folder.join("known.txt"), "something else\n").unwrap();
     federation.api.fluvial(&["dataset", "rescan", "d"]).unwrap();
     wait_for(DEADLINE, "the next version on every hub", || {
@@ -215,7 +215,7 @@ fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
 }
 
 #[test]
-fn sources_that_change_are_listed_again_on_request_and_in_time() {
+fn changed_sources_are_rescanned_on_request_and_periodically() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");

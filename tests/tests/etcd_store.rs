@@ -1,5 +1,4 @@
-//! Hubs over an etcd with three members, TLS and client certificates: they do what hubs do, while members of etcd and
-//! the hub that leads are killed under them.
+//! Hubs backed by a three-member etcd with mutual TLS keep working while etcd members and the leading hub are killed.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +10,7 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
 
-/// How hubs are told of this etcd.
+/// The hub flags for this etcd.
 fn arguments(etcd: &Etcd) -> Vec<String> {
     let file = |name: &str| etcd.file(name).display().to_string();
     let mut all: Vec<String> = ["--store", "etcd", "--etcd-endpoints"].map(str::to_owned).into();
@@ -22,7 +21,7 @@ fn arguments(etcd: &Etcd) -> Vec<String> {
     all
 }
 
-/// The administrator at one hub alone.
+/// An admin client pinned to one hub.
 fn at(federation: &Federation, hub: usize) -> Api {
     let text = std::fs::read_to_string(&federation.api.kubeconfig).unwrap();
     let kubeconfig = federation.folder().join(format!("kubeconfig-{hub}"));
@@ -30,7 +29,7 @@ fn at(federation: &Federation, hub: usize) -> Api {
     Api { kubeconfig }
 }
 
-/// A folder that becomes a dataset, which the planner has scanned by the member; its files and bytes are the folder's.
+/// Creates a dataset from a new directory and checks its scan result.
 fn scanned(api: &Api, name: &str, folder: &Path) {
     let place = folder.join(name);
     tree::make(&place, 7, 20, 2000);
@@ -39,7 +38,7 @@ fn scanned(api: &Api, name: &str, folder: &Path) {
 }
 
 #[test]
-fn hubs_over_etcd_plan_on_when_a_hub_and_members_of_etcd_are_killed() {
+fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     let mut etcd = Etcd::start(3, true);
     etcd.wait();
     let made_with = arguments(&etcd);
@@ -58,7 +57,7 @@ fn hubs_over_etcd_plan_on_when_a_hub_and_members_of_etcd_are_killed() {
     assert!(etcd.ctl(&["get", "--prefix", "--keys-only", "/fluvial/"]).unwrap().contains("/fluvial/data/registry"));
     assert!(!federation.hub_dir(1).join("store").exists(), "a hub over etcd keeps no log");
 
-    // A member of etcd at a time goes and comes back.
+    // Kill and restart the etcd members one at a time.
     for member in 0..3 {
         etcd.kill(member);
         scanned(&one, &format!("without-{member}"), &folder);
@@ -66,7 +65,7 @@ fn hubs_over_etcd_plan_on_when_a_hub_and_members_of_etcd_are_killed() {
         etcd.wait();
     }
 
-    // The hub that leads goes.
+    // Kill the leading hub.
     let leader = federation.leader();
     let other = 3 - leader;
     let survivor = at(&federation, other);
@@ -78,7 +77,7 @@ fn hubs_over_etcd_plan_on_when_a_hub_and_members_of_etcd_are_killed() {
         if members.matches("voter").count() == 1 { Ok(()) } else { Err(members) }
     });
 
-    // It comes back and knows what it missed.
+    // It restarts and catches up.
     federation.run_hub(leader);
     let back = at(&federation, leader);
     wait_for(DEADLINE, "the hub is back", || {
@@ -98,7 +97,7 @@ fn hubs_over_etcd_plan_on_when_a_hub_and_members_of_etcd_are_killed() {
     wait_for(DEADLINE, "the hubs answer again", || survivor.kubectl(&["get", "namespace", "default"]).map(|_| ()));
     scanned(&survivor, "last", &folder);
 
-    // Every hub has the same audit trail, also the one that was away, and one that reads everything anew.
+    // All hubs have the same audit log, including the restarted one and one that resyncs from scratch.
     let trail = |api: &Api| api.query("select sequence, hash from audit order by sequence").unwrap();
     wait_for(DEADLINE, "the same trail", || {
         let (ours, theirs) = (trail(&survivor), trail(&back));
@@ -113,13 +112,13 @@ fn hubs_over_etcd_plan_on_when_a_hub_and_members_of_etcd_are_killed() {
         if ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });
 
-    // A hub leaves for good.
+    // Remove a hub permanently.
     survivor.fluvial(&["hub", "remove", &format!("hub-{leader}")]).unwrap();
     assert_eq!(survivor.fluvial(&["hub", "members"]).unwrap().matches("voter").count(), 1);
 }
 
 #[test]
-fn a_hub_says_what_is_wrong_with_its_etcd() {
+fn hub_reports_etcd_misconfiguration() {
     let etcd = Etcd::start(1, false);
     etcd.wait();
     let folder = tempfile::tempdir().unwrap();
@@ -135,7 +134,7 @@ fn a_hub_says_what_is_wrong_with_its_etcd() {
     let wrong = make("wrong", "127.0.0.1:2379");
     let error = fluvial(&["hub", "run", "--data-dir", &wrong]).unwrap_err();
     assert!(error.contains("must be http://HOST:PORT or https://HOST:PORT"), "{error}");
-    // Another fleet's place.
+    // The key prefix belongs to another fleet.
     etcd.ctl(&["put", "/fluvial/meta/fleet", "theirs"]).unwrap();
     let taken = make("taken", endpoint);
     let error = fluvial(&["hub", "run", "--data-dir", &taken]).unwrap_err();

@@ -1,5 +1,5 @@
-//! What many members need of the hubs, tried with a few: a place that fails over and does not come back at once, and members
-//! that do not read what they are sent.
+//! Large-fleet behaviour, tested with a few members: placement failover without immediate failback, and members that do
+//! not read their stream.
 
 mod copies;
 mod metrics;
@@ -16,7 +16,7 @@ use fluvial_tests::members::{Crowd, Issuing, Member, Opened};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-/// Changes that a member does not read, and how long each is in its assignment: 2.4 MB, many times what may be under way.
+/// Number and size of the unread assignment changes: 2.4 MB, many times what can be in flight.
 const CHANGES: usize = 40;
 const CHANGE_BYTES: usize = 60_000;
 
@@ -30,7 +30,7 @@ fn state_since(api: &Api, cluster: &str) -> Value {
 }
 
 #[test]
-fn a_place_goes_to_another_cluster_for_good_and_nothing_is_taken_from_the_one_that_is_silent() {
+fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
     let mut federation = Federation::start(3, &["a", "b"]);
     let source = federation.folder().join("source");
     fs::create_dir_all(&source).unwrap();
@@ -56,7 +56,7 @@ fn a_place_goes_to_another_cluster_for_good_and_nothing_is_taken_from_the_one_th
     cached("set.b");
     assert!(api.get("cachelocation", "set.a").is_some(), "the silent cluster may still have it");
 
-    // Another leader has not heard of `b`, if that is connected to a third hub, and does not suspect it for that.
+    // A new leader may not have seen `b` yet if it is connected to a third hub, and must not mark it Suspect for that.
     let leader = federation.leader();
     federation.kill_hub(leader);
     let witness = leader % 3 + 1;
@@ -69,7 +69,7 @@ fn a_place_goes_to_another_cluster_for_good_and_nothing_is_taken_from_the_one_th
 
     federation.run_member("a");
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
-    // The one that came back gives up what another one has; `b`, which never went, keeps it.
+    // The returning cluster drops its cache, and `b` keeps the placement.
     chosen(json!(["b"]));
     wait_for(DEADLINE, "the cache of `a` to go", || match api.get("cachelocation", "set.a") {
         None => Ok(()),
@@ -79,13 +79,13 @@ fn a_place_goes_to_another_cluster_for_good_and_nothing_is_taken_from_the_one_th
     assert_eq!(state_since(&api, "b"), since, "`b` was never suspected");
 }
 
-/// Paths that are long enough, and begin with a name to be found by.
+/// Long filler paths with a searchable prefix.
 fn paths(name: &str) -> Value {
     let filling = (0..CHANGE_BYTES / 200).map(|n| format!("{name}/{n:0190}"));
     filling.collect::<Vec<_>>().into()
 }
 
-/// Says that it lives, for ever.
+/// Sends heartbeats forever.
 async fn beat(out: tokio::sync::mpsc::Sender<v1::AgentMessage>) {
     let mut every = tokio::time::interval(Duration::from_secs(1));
     for sequence in 1.. {
@@ -97,7 +97,7 @@ async fn beat(out: tokio::sync::mpsc::Sender<v1::AgentMessage>) {
     }
 }
 
-/// Reads until an assignment names `last`, and then until the hub says that this was all. The number of assignments.
+/// Reads until an assignment contains `last` and `Synced` follows. Returns the number of assignments.
 async fn read_until(opened: &mut Opened, last: &str) -> usize {
     let (mut assignments, mut found) = (0, false);
     let reading = async {
@@ -123,13 +123,13 @@ fn resident_kib(process: u32) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_does_not_read_costs_little_and_gets_the_last_word() {
+async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
     let federation = tokio::task::spawn_blocking(|| Federation::start(1, &["steady"])).await.unwrap();
     let source = federation.folder().join("source");
     fs::create_dir_all(&source).unwrap();
     fs::write(source.join("file"), "content").unwrap();
     let api = federation.api.clone();
-    // Listed by the one member that works.
+    // Scanned by the only real member.
     tokio::task::block_in_place(|| api.path_dataset("set", &source));
     let hubs = vec![federation.urls[0].trim_start_matches("https://").to_owned()];
     let issuing = Issuing::of_hub(&federation.hub_dir(1)).unwrap();
@@ -157,7 +157,7 @@ async fn a_member_that_does_not_read_costs_little_and_gets_the_last_word() {
         let patch = json!({ "spec": { "paths": paths(&name) } }).to_string();
         tokio::task::block_in_place(|| api.kubectl(&["patch", "placement", "here", "--type", "merge", "-p", &patch]))
             .unwrap();
-        // Whoever reads has each of them, whatever another one does.
+        // The reading member gets every change despite the stalled one.
         assert!(read_until(&mut brisk, &name).await > 0);
     }
     let grown = resident_kib(federation.hub_process(1)).saturating_sub(before);
@@ -167,7 +167,7 @@ async fn a_member_that_does_not_read_costs_little_and_gets_the_last_word() {
     let read = read_until(&mut slow, &last).await;
     assert!(read < CHANGES, "{read} assignments: what was overtaken is not sent");
 
-    // It has acknowledged nothing. Whoever comes back knowing what it knew then hears it again.
+    // Nothing was acknowledged, so reconnecting with the old cursor delivers it again.
     let (epoch, cursor) = (slow.welcome.epoch, 1);
     drop(slow);
     let mut again = slow_member.open(&hubs[0], epoch, cursor).await.unwrap();

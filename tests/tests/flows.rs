@@ -32,7 +32,7 @@ fn load(name: &str, after: &str) -> Value {
 }
 
 #[test]
-fn a_chain_goes_there_and_back_warms_the_cache_and_is_backed_up_in_that_order() {
+fn chain_of_migrations_load_and_backup_runs_in_order() {
     let minio = Minio::start();
     minio.create_bucket("homes");
     let up = Up::start(1, &["onprem", "cloud"]);
@@ -51,7 +51,7 @@ fn a_chain_goes_there_and_back_warms_the_cache_and_is_backed_up_in_that_order() 
     api.fluvial(&vault).unwrap();
 
     let mut there = migration("there", "", "s3");
-    // Nobody may miss its end, however soon it goes.
+    // Dependents must see its completion even with a zero TTL.
     there["spec"]["ttlSecondsAfterFinished"] = json!(0);
     let backup = operation("DataBackup", "safe", "DataLoad/warm", json!({ "dataset": "tree", "repository": "vault" }));
     let (back, aside) =
@@ -79,7 +79,7 @@ fn a_chain_goes_there_and_back_warms_the_cache_and_is_backed_up_in_that_order() 
 }
 
 #[test]
-fn what_runs_after_something_that_does_not_end_well_says_so_and_does_nothing() {
+fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
     let source = up.folder().join("source");
@@ -112,11 +112,11 @@ fn what_runs_after_something_that_does_not_end_well_says_so_and_does_nothing() {
     assert!(refused.contains("runAfter") && refused.contains("another operation than this one"), "{refused}");
 }
 
-/// What `deploy/examples` says of a flow.
+/// The example flow from `deploy/examples`.
 const TRAINING: &str = include_str!("../../deploy/examples/training.yaml");
 
 #[test]
-fn the_example_brings_texts_together_trains_on_them_and_keeps_what_came_of_it() {
+fn training_example_flow_runs_end_to_end() {
     let minio = Minio::start();
     minio.create_bucket("corpus");
     minio.create_bucket("lab");
@@ -155,7 +155,7 @@ fn the_example_brings_texts_together_trains_on_them_and_keeps_what_came_of_it() 
 }
 
 #[test]
-fn a_flow_goes_on_where_it_failed_whoever_leads() {
+fn flow_resumes_at_the_failed_step_across_leader_changes() {
     let mut federation = Federation::start(3, &["m"]);
     let source = federation.folder().join("source");
     std::fs::create_dir(&source).unwrap();
@@ -182,7 +182,7 @@ fn a_flow_goes_on_where_it_failed_whoever_leads() {
     std::fs::write(&file, flow.to_string()).unwrap();
     let run = ["flow", "run", "--file", file.to_str().unwrap(), "--name", "words", "--parameter", "word=hello"];
     federation.api.fluvial(&run).unwrap();
-    // Whoever leads while a step runs is gone when it ends.
+    // Kill the leader while a step is running.
     let leader = federation.leader();
     federation.api.wait_until("dataflow", "words", "/status/steps/1/phase", |phase| phase == "Running");
     federation.kill_hub(leader);
@@ -213,7 +213,7 @@ fn a_flow_goes_on_where_it_failed_whoever_leads() {
 }
 
 #[test]
-fn an_operation_rests_and_goes_on_where_it_was_and_clusters_that_come_and_go_are_events() {
+fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     let minio = Minio::start();
     minio.create_bucket("homes");
     let mut federation = Federation::start(1, &["a", "b"]);
@@ -232,7 +232,7 @@ fn an_operation_rests_and_goes_on_where_it_was_and_clusters_that_come_and_go_are
         federation.api.wait_until("dataload", name, "/status/message", |said| said == "waits for its event");
     }
 
-    // The store does not answer: the copy cannot be over before it is paused.
+    // Hang the object store so that the copy cannot finish before it is paused.
     minio.hang();
     federation.api.fluvial(&["migrate", "tree", "--to", "s3", "--name", "rests"]).unwrap();
     federation.api.wait_until("datamigrate", "rests", "/status/phase", |phase| phase == "Executing");
@@ -267,7 +267,7 @@ fn an_operation_rests_and_goes_on_where_it_was_and_clusters_that_come_and_go_are
 }
 
 #[test]
-fn migrations_wait_for_a_place_on_a_link_and_rest_outside_of_its_hours() {
+fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {
     let minio = Minio::start();
     minio.create_bucket("homes");
     let up = Up::start(1, &["a", "b"]);
@@ -283,7 +283,7 @@ fn migrations_wait_for_a_place_on_a_link_and_rest_outside_of_its_hours() {
     link(json!([]));
     let storage = ["storage", "create", "origin", "--cluster=a", "--uri"];
     api.fluvial(&[&storage[..], &[&file_uri(&source)]].concat()).unwrap();
-    // The store does not answer: the first one is not over before the others wait.
+    // Hang the object store so that the first cannot finish before the others queue.
     minio.hang();
     for (name, priority, phase) in [("first", "0", "Executing"), ("second", "0", "Pending"), ("third", "5", "Pending")]
     {

@@ -1,5 +1,5 @@
-//! Every parser of bytes from outside, with inputs that nobody meant: briefly here, and as long as is wanted by
-//! `just fuzz TARGET SECONDS`. What is taken must also survive being used.
+//! Fuzzes every parser of external input: briefly here, or for longer with `just fuzz TARGET SECONDS`. Accepted values
+//! are also exercised.
 
 use std::str::from_utf8;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use fluvial_tests::fuzz::run;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-/// Parsers of text are given what is text.
+/// Adapts a text parser by skipping invalid UTF-8.
 fn text(parse: impl Fn(&str)) -> impl Fn(&[u8]) {
     move |bytes| {
         if let Ok(text) = from_utf8(bytes) {
@@ -52,7 +52,7 @@ fn join_tokens() {
         &[token.as_bytes(), b"fluvial.t00.x.y"],
         text(|text| {
             if let Ok(token) = text.parse::<JoinToken>() {
-                // Whoever copies it may copy the end of its line, too.
+                // A pasted token may include a trailing newline.
                 assert_eq!(secrecy::ExposeSecret::expose_secret(&token.text()), text.trim());
             }
         }),
@@ -208,7 +208,7 @@ fn continue_tokens() {
         "continue_tokens",
         &[token.as_bytes(), b"AAAA"],
         text(|text| {
-            // Only the very token is taken.
+            // Only the exact token is accepted.
             assert!(Continuation::open(text, &vault, "/registry/").is_err() || text == token);
             assert!(Continuation::open(text, &vault, "/other/").is_err());
         }),
@@ -318,7 +318,7 @@ fn statements() {
         corpus,
         text(|sql| {
             if let Ok(answer) = runtime.block_on(engine.query(sql, Format::Json, &Sight::All)) {
-                // Whatever is asked: what is behind the tables stays there, unless the question itself says the word.
+                // No query may reveal the contents of internal tables.
                 let answer = String::from_utf8_lossy(&answer.bytes).into_owned();
                 assert!(!answer.contains("hidden"), "{sql}: {answer}");
             }

@@ -1,5 +1,5 @@
-//! Callers that mean harm, against a real hub: each is refused in words or cut off, the hub's memory stays bounded, and an
-//! honest caller who connects anew all the while hears no more than a little later.
+//! Hostile clients against a real hub: each gets an error or is disconnected, the hub's memory stays bounded, and a
+//! legitimate client that keeps reconnecting is only slightly delayed.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -18,17 +18,16 @@ use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-/// Longer than an honest caller ever waits while others are hostile. A second is the aim on a machine of its own; tests
-/// share two cores with each other.
+/// Maximum latency of the legitimate client. The goal is one second on a dedicated machine, but tests share two cores.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// How much memory the hub may take for all that is done to it here.
+/// Maximum memory growth of the hub.
 const GROWTH: u64 = 64 << 20;
-/// What is no answer within this time is none.
+/// Timeout for any response.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Where objects are made.
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
 
-/// A hub, and what it had before anything was done to it.
+/// A hub and its baseline resource usage.
 struct Target {
     federation: Federation,
     address: String,
@@ -42,7 +41,7 @@ impl Target {
         let federation = Federation::start(1, &[]);
         let address = federation.urls[0].trim_start_matches("https://").to_owned();
         let tls = kubeconfig_tls(&federation.api.kubeconfig).unwrap();
-        // What the first calls make it keep is no growth.
+        // Warm up, so that first-use allocations do not count as growth.
         for _ in 0..20 {
             Connection::open(&address, &tls, Protocol::Http2).await.unwrap().succeed(get("/readyz")).await.unwrap();
         }
@@ -55,14 +54,14 @@ impl Target {
         Neighbour::start(&self.address, &self.federation.api.kubeconfig)
     }
 
-    /// That memory did not grow beyond bounds, sockets are closed, and the honest caller was served.
+    /// Asserts that memory stayed bounded, sockets were closed, and the legitimate client was served.
     async fn survives(&self, what: &str, neighbour: Neighbour) {
         let process = self.federation.hub_process(1);
         let grown = resident(process).saturating_sub(self.before);
         let (slowest, calls) = neighbour.stop(PATIENCE).await.unwrap_or_else(|error| panic!("{what}: {error:#}"));
         eprintln!("{what}: {} MB more, {calls} honest calls, the slowest {slowest:?}", grown >> 20);
         assert!(grown <= GROWTH, "{what}: the hub took {grown} bytes");
-        // Its own files for queries and snapshots come and go.
+        // Allow for the hub's transient query and snapshot files.
         wait_for(Duration::from_secs(30), what, || {
             let open = open_files(process);
             if open <= self.files + 32 { Ok(()) } else { Err(open) }
@@ -90,7 +89,7 @@ fn post(path: &str, content_type: &'static str, body: impl Into<Bytes>) -> Call 
     Call { method: Method::POST, path: path.to_owned(), content_type, body: body.into() }
 }
 
-/// The first thing that TLS says, for a hub that shall wait for the rest.
+/// A TLS ClientHello, for starting a handshake that never completes.
 fn client_hello(tls: &ClientConfig) -> Vec<u8> {
     let name = "127.0.0.1".try_into().unwrap();
     let mut connection = rustls::ClientConnection::new(std::sync::Arc::new(tls.clone()), name).unwrap();
@@ -100,14 +99,14 @@ fn client_hello(tls: &ClientConfig) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sockets_that_say_nothing_little_or_garbage_hold_nobody_up() {
+async fn idle_slow_or_garbage_connections_do_not_block_others() {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
     let target = Target::new().await;
     let neighbour = target.neighbour();
     let hello = client_hello(&target.tls);
-    // 20 addresses with 250 sockets each, again and again: some say nothing, some a byte a second, some begin a handshake
-    // and do not end it.
+    // 20 addresses keep 250 sockets each open: some idle, some sending a byte a second, some with an unfinished
+    // handshake.
     let attackers: Vec<_> = (0..20_u8)
         .map(|number| {
             let (address, hello) = (target.address.clone(), hello.clone());
@@ -117,7 +116,7 @@ async fn sockets_that_say_nothing_little_or_garbage_hold_nobody_up() {
                 let mut opened = 0;
                 while Instant::now() < ends {
                     sockets.retain_mut(|(socket, _): &mut (tokio::net::TcpStream, usize)| {
-                        // What the hub closed says so.
+                        // A read of 0 bytes means that the hub closed the socket.
                         !matches!(socket.try_read(&mut [0; 4096]), Ok(0))
                     });
                     while sockets.len() < 250 {
@@ -138,7 +137,7 @@ async fn sockets_that_say_nothing_little_or_garbage_hold_nobody_up() {
                     }
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
-                // What is still open stays so until the hub has had enough of it.
+                // Leave the remaining sockets open until the hub times them out.
                 let reaped = timeout(Duration::from_secs(30), async {
                     while !sockets.is_empty() {
                         sockets.retain_mut(|(socket, _)| {
@@ -172,8 +171,8 @@ async fn sockets_that_say_nothing_little_or_garbage_hold_nobody_up() {
     target.survives("garbage instead of TLS", neighbour).await;
 }
 
-/// Writes what `next` makes until the hub ends the connection or there is no more; how many bytes it took, and what it
-/// said.
+/// Writes the output of `next` until it ends or the hub disconnects. Returns the bytes sent, the response, and whether
+/// the hub disconnected.
 async fn pour(
     target: &Target,
     tls: &ClientConfig,
@@ -186,7 +185,7 @@ async fn pour(
     let reading = tokio::spawn(async move {
         let (mut said, mut buffer) = (Vec::new(), [0; 4096]);
         while let Ok(count @ 1..) = reader.read(&mut buffer).await {
-            // What is said at the end is of interest; a flood is answered by one.
+            // Keep only the tail, since the response may be as large as the flood.
             said.extend_from_slice(&buffer[..count]);
             let keep = said.len().saturating_sub(65_536);
             said.drain(..keep);
@@ -205,7 +204,7 @@ async fn pour(
     (sent, said, cut)
 }
 
-/// A request that is given up at once.
+/// A request that is reset immediately.
 fn given_up(stream: u32) -> Vec<u8> {
     let open = frame(kind::HEADERS, flag::END_STREAM | flag::END_HEADERS, stream, &get_version());
     [open, frame(kind::RESET, 0, stream, &8_u32.to_be_bytes())].concat()
@@ -217,16 +216,16 @@ async fn floods_of_frames_are_cut_off() {
     let anonymous = without_certificate(&target);
     for (who, tls) in [("an anonymous caller", &anonymous), ("a user", &target.tls)] {
         let neighbour = target.neighbour();
-        // Headers without end: 16 KiB are read of them.
+        // Endless headers: the hub reads only 16 KiB.
         let begun = frame(kind::HEADERS, flag::END_STREAM, 1, &get_version());
         let more = frame(kind::CONTINUATION, 0, 1, &padding(16_000));
         let (sent, _, cut) = pour(&target, tls, 1, &begun, |sent| (sent < 64 << 20).then(|| more.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of headers were taken");
-        // Small ones, many of them, none with content.
+        // Many empty frames.
         let empty = frame(kind::CONTINUATION, 0, 1, &[]).repeat(1000);
         let (sent, _, cut) = pour(&target, tls, 2, &begun, |sent| (sent < 64 << 20).then(|| empty.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of empty frames were taken");
-        // Requests that are given up at once (CVE-2023-44487).
+        // Rapid reset (CVE-2023-44487).
         let mut streams = (0..40_000_u32).map(|number| 1 + 2 * number);
         let resets = |_| {
             let some: Vec<u8> = streams.by_ref().take(20).flat_map(given_up).collect();
@@ -234,7 +233,7 @@ async fn floods_of_frames_are_cut_off() {
         };
         let (sent, _, cut) = pour(&target, tls, 3, &[], resets).await;
         eprintln!("{who}: {sent} bytes of resets, cut off: {cut}");
-        // What asks for answers, from somebody who reads them: as many as it likes, at its own cost.
+        // Frames that need a reply are unlimited as long as the client reads the replies.
         for flood in [frame(kind::PING, 0, 0, &[7; 8]), frame(kind::SETTINGS, 0, 0, &[])] {
             let many = flood.repeat(1000);
             pour(&target, tls, 4, &[], |sent| (sent < 4 << 20).then(|| many.clone())).await;
@@ -244,14 +243,14 @@ async fn floods_of_frames_are_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pings_of_a_caller_that_reads_nothing_cost_nothing() {
+async fn ping_flood_without_reading_hits_backpressure() {
     let target = Target::new().await;
     let neighbour = target.neighbour();
     let mut stream = tls_from(source(1), &target.address, &target.tls, Protocol::Http2).await.unwrap();
     stream.write_all(HELLO).await.unwrap();
     let many = frame(kind::PING, 0, 0, &[7; 8]).repeat(1000);
     let mut sent = 0;
-    // The hub stops reading when it cannot write: then the caller waits for itself.
+    // The hub stops reading when it cannot write, so the client blocks only itself.
     while sent < 64 << 20
         && let Ok(Ok(())) = timeout(Duration::from_secs(2), stream.write_all(&many)).await
     {
@@ -271,7 +270,7 @@ async fn http1(target: &Target, tls: &ClientConfig, request: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_large_too_deep_or_too_slow_is_told_so() {
+async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     let target = Target::new().await;
     let neighbour = target.neighbour();
     let tls = &target.tls;
@@ -284,7 +283,7 @@ async fn what_is_too_large_too_deep_or_too_slow_is_told_so() {
     assert!(many.contains(" 431 "), "{many}");
     let mut slow = tls_from(source(2), &target.address, tls, Protocol::Http1).await.unwrap();
     let slow_head = tokio::spawn(async move {
-        // A byte a second, until somebody has had enough.
+        // One byte a second, until the connection ends.
         let began = Instant::now();
         for byte in b"GET /version HTTP/1.1\r\nx: ".iter().chain(std::iter::repeat(&b'a')) {
             let over = slow.write_all(&[*byte]).await.is_err();
@@ -297,7 +296,7 @@ async fn what_is_too_large_too_deep_or_too_slow_is_told_so() {
         unreachable!("the loop has no end")
     });
 
-    // Bodies: each refusal says what it is about.
+    // Bodies: each error names its cause.
     let mut connection = Connection::open(&target.address, tls, Protocol::Http2).await.unwrap();
     let aliases =
         (1..30).map(|n| format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(","))).collect::<String>();
@@ -325,7 +324,7 @@ async fn what_is_too_large_too_deep_or_too_slow_is_told_so() {
         assert!(said.contains("\"kind\":\"Status\""), "{what}: {said}");
     }
 
-    // gRPC that is none.
+    // Malformed gRPC.
     for body in [&b"\0\xff\xff\xff\xff"[..], b"garbage", b"\x01\0\0\0\x01x"] {
         let call = post("/fluvial.v1.JoinService/Join", "application/grpc", Bytes::copy_from_slice(body));
         let reply = connection.call(call).await.unwrap();
@@ -346,7 +345,7 @@ async fn what_is_too_large_too_deep_or_too_slow_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_bodies_wait_for_their_turn() {
+async fn large_bodies_queue_for_a_permit() {
     let target = Target::new().await;
     let neighbour = target.neighbour();
     // 32 bodies of 600 KB that become ten megabytes each when they are parsed.
@@ -356,7 +355,7 @@ async fn large_bodies_wait_for_their_turn() {
             let (address, tls, body) = (target.address.clone(), target.tls.clone(), body.clone());
             tokio::spawn(async move {
                 let mut connection = Connection::open(&address, &tls, Protocol::Http2).await.unwrap();
-                // Whoever waits too long is told to come again.
+                // Requests that queue too long are told to retry.
                 connection.call(post(DATASETS, "application/json", body)).await.map(|reply| reply.status.as_u16())
             })
         })
@@ -379,7 +378,7 @@ async fn large_bodies_wait_for_their_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_has_so_many_watches_and_questions_and_no_more() {
+async fn concurrent_watches_and_queries_are_limited() {
     let target = Target::new().await;
     let neighbour = target.neighbour();
     let watch = || get(&format!("{DATASETS}?watch=true&timeoutSeconds=600"));
@@ -400,7 +399,7 @@ async fn a_user_has_so_many_watches_and_questions_and_no_more() {
     assert!(open.len() >= 500 && refused >= 500, "{} watches, {refused} refused", open.len());
     target.federation.api.kubectl(&["create", "namespace", "busy"]).unwrap();
     drop((open, connections));
-    // What is given up is free again.
+    // Closing watches frees their slots.
     let mut connection = Connection::open(&target.address, &target.tls, Protocol::Http2).await.unwrap();
     let ends = Instant::now() + LIMIT;
     while connection.begin(watch()).await.unwrap().status().as_u16() != 200 {
@@ -408,7 +407,7 @@ async fn a_user_has_so_many_watches_and_questions_and_no_more() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
-    // Questions that would run for days.
+    // Queries that would run for days.
     let series = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n";
     let question = serde_json::json!({ "sql": series }).to_string();
     let askers: Vec<_> = (0..24)

@@ -11,12 +11,12 @@ use fluvial_tests::wait::wait_for;
 
 const HOUR: i64 = 3600;
 
-/// By how many seconds the clock is wrong by which the hub judges, as a new object's time says.
+/// The hub's clock offset in seconds, measured from a new object's creation time.
 #[track_caller]
 fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
     wait_for(DEADLINE, "a namespace to be made", || {
         match federation.on(hub, &["create", "namespace", name]) {
-            // By an attempt of which no answer came.
+            // Created by an earlier attempt whose reply was lost.
             Err(said) if said.contains("already exists") => Ok(said),
             answer => answer,
         }
@@ -52,7 +52,7 @@ fn clocks_that_jump_an_hour_lose_nothing_and_make_nobody_unreachable() {
             hubs.iter().for_each(|hub| clocks[hub - 1].shift(seconds));
             let (since, mut unreachable) = (Instant::now(), Vec::new());
             more(federation, clients, "writes after the jump");
-            // A silence of ten seconds would be suspect: the hour that has passed at once must not count.
+            // Ten seconds of silence make a cluster Suspect; the clock jump must not count as silence.
             while since.elapsed() < Duration::from_secs(4) {
                 unreachable.push(state(federation));
             }
@@ -65,7 +65,8 @@ fn clocks_that_jump_an_hour_lose_nothing_and_make_nobody_unreachable() {
                 assert!(refused.contains("expired"), "a token of ten minutes is an hour old: {refused}");
             }
         }
-        // Back before the certificates were made: such a hub believes nobody, and the others go on without it.
+        // With its clock before the certificates' validity, the hub rejects all peers, and the others continue without
+        // it.
         let behind = federation.leader();
         clocks[behind - 1].shift(-HOUR);
         more(federation, clients, "writes beside the hub that is behind");

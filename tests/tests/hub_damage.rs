@@ -1,4 +1,4 @@
-//! Hubs whose data was damaged while they were away: refused, with what is to be done, and replaced.
+//! Hubs whose data was corrupted while they were down refuse to start, explain the remedy, and can be replaced.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,13 +9,13 @@ use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::random::{Random, seed};
 use fluvial_tests::wait::wait_for;
 
-/// What every record of a register has in it.
+/// A substring of every register record.
 const NEEDLE: &[u8] = b"register-";
 
 /// One way to damage a replica, which lies in `store`.
 type Damage = (&'static str, fn(&Path));
 
-/// Each of these must be noticed: none of them hits what nobody needs.
+/// Each of these corrupts needed data and must be detected.
 const DAMAGE: [Damage; 7] = [
     ("a bit of every record is flipped", |store| {
         for file in ["log.db", "log.db-wal"] {
@@ -50,7 +50,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }
 
-/// Starts a hub that must refuse to run, and say what is to be done.
+/// Starts a hub and asserts that it exits with recovery instructions.
 #[track_caller]
 fn is_refused(federation: &mut Federation, hub: usize, how: &str) {
     let before = federation.log(&format!("hub-{hub}")).len();
@@ -83,7 +83,7 @@ fn a_damaged_hub_is_refused_and_replaced_by_a_new_one() {
         let new = federation.add_hub();
         federation.until_voters(1, 3);
         follows(federation, new);
-        // Its own data, as good as before, is of no use any more: nobody knows it.
+        // Restoring its intact data does not help: the hub is no longer a member.
         copy(&saved, &store);
         federation.run_hub(hub);
         let ids = (federation.hub_id(hub), federation.hub_id(new));
@@ -108,7 +108,7 @@ fn a_majority_that_is_damaged_stops_the_federation_and_serves_nothing() {
             is_refused(federation, hub, DAMAGE[0].0);
         }
         wait_for(DEADLINE, "the last hub to answer nothing", || if answers(federation, 1) { Err(()) } else { Ok(()) });
-        // Clients ask all the time.
+        // Clients keep sending requests throughout.
         let (since, before) = (Instant::now(), clients.acknowledged());
         while since.elapsed() < Duration::from_secs(3) {
             assert!(!answers(federation, 1), "one of three cannot know whether it is still so");

@@ -1,4 +1,4 @@
-//! Hubs whose disks are full, hang, or fail: judged like those of `hub_faults`, by what clients saw.
+//! Hubs whose disks fill up, hang or fail. As in `hub_faults`, the clients' history is checked.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use fluvial_tests::faults::{another_leads, answers, follows, more, next_write, o
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
 
-/// How long a leader whose disk hangs may lead on.
+/// How long a leader with a hung disk may remain the leader.
 const HUNG_LEADER: Duration = Duration::from_secs(10);
 
-/// Waits until a hub says that it is not ready, in these words, and that its process goes on.
+/// Waits until a hub reports not ready with `words`, asserting that its process stays alive.
 #[track_caller]
 fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> String {
     let said = wait_for(DEADLINE, "the hub to say why it is not ready", || {
@@ -26,7 +26,7 @@ fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> Stri
     said
 }
 
-/// Fills a hub's disk, by another file or by what it writes itself, and makes room again.
+/// Fills a hub's disk, with another file or the hub's own writes, then frees the space.
 fn fill(federation: &mut Federation, clients: &Clients, hub: usize, by_itself: bool) {
     if by_itself {
         federation.disks[hub - 1].leave(4);
@@ -40,7 +40,7 @@ fn fill(federation: &mut Federation, clients: &Clients, hub: usize, by_itself: b
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_makes_way_and_comes_back_when_there_is_room() {
+fn leader_with_full_disk_steps_down_and_recovers() {
     let mut federation = Federation::start_on_disks(3);
     under(&mut federation, None, |federation, clients| {
         let leader = federation.leader();
@@ -57,19 +57,19 @@ fn a_leader_whose_disk_is_full_makes_way_and_comes_back_when_there_is_room() {
 }
 
 #[test]
-fn a_follower_whose_disk_is_full_takes_nothing_and_catches_up_when_there_is_room() {
+fn follower_with_full_disk_stops_and_later_catches_up() {
     let mut federation = Federation::start_on_disks(3);
     under(&mut federation, None, |federation, clients| {
         let follower = other_than(federation.leader());
         fill(federation, clients, follower, false);
-        // What it writes itself fills the rest; at any moment of any write.
+        // The hub's own writes fill the disk, so it can fail at any point in a write.
         fill(federation, clients, follower, true);
         "a follower said that its disk has no room, twice".into()
     });
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_makes_way_and_comes_back_when_it_answers() {
+fn leader_with_hung_disk_steps_down_and_recovers() {
     let mut federation = Federation::start_on_disks(3);
     under(&mut federation, None, |federation, clients| {
         let leader = federation.leader();
@@ -91,7 +91,7 @@ fn a_leader_whose_disk_hangs_makes_way_and_comes_back_when_it_answers() {
 }
 
 #[test]
-fn a_follower_whose_disk_hangs_holds_up_nobody() {
+fn follower_with_hung_disk_does_not_block_writes() {
     let mut federation = Federation::start_on_disks(3);
     under(&mut federation, None, |federation, clients| {
         let follower = other_than(federation.leader());
@@ -107,10 +107,10 @@ fn a_follower_whose_disk_hangs_holds_up_nobody() {
 }
 
 #[test]
-fn a_slow_disk_of_one_hub_holds_up_nobody_for_long() {
+fn one_slow_disk_does_not_stall_writes() {
     let mut federation = Federation::start_on_disks(3);
     under(&mut federation, None, |federation, clients| {
-        // The leader's, too: what it cannot sync in time the two others can.
+        // The leader's disk too: the two followers form a quorum without it.
         let mut slow = Vec::new();
         for hub in [other_than(federation.leader()), federation.leader()] {
             let (since, before) = (Instant::now(), clients.acknowledged());
@@ -129,7 +129,7 @@ fn a_slow_disk_of_one_hub_holds_up_nobody_for_long() {
 }
 
 #[test]
-fn a_hub_whose_disk_fails_ends_and_acknowledges_nothing() {
+fn hub_with_failed_disk_exits_without_acknowledging() {
     let mut federation = Federation::start_on_disks(3);
     under(&mut federation, None, |federation, clients| {
         let mut ended = Vec::new();

@@ -1,7 +1,11 @@
-//! Hubs under faults: killed, stopped, cut off from each other, without power. Clients write, swap and read a few
-//! registers all the time, through every hub; what they saw is judged by `fluvial_tests::history`: nothing acknowledged is
-//! lost, no read is stale, no watcher misses a change. Each test proves that its fault took effect. Hubs are on machines of
-//! their own: who calls a dead port of loopback again and again is answered by himself one day, and keeps it from its owner.
+//! Hubs under faults: kills, pauses, partitions and power loss.
+//!
+//! Clients continuously write, compare-and-swap and read a few registers through every hub. `fluvial_tests::history`
+//! checks for lost acknowledged writes, stale reads and missed watch events. Each test also proves that its fault took
+//! effect.
+//!
+//! Hubs get separate network addresses: a client retrying a closed loopback port eventually connects to itself, which
+//! blocks the port for the hub.
 
 use std::time::{Duration, Instant};
 
@@ -41,7 +45,7 @@ fn all_hubs_killed_at_once_lose_nothing() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_acknowledges_nothing_and_reads_nothing() {
+fn partitioned_leader_serves_neither_writes_nor_reads() {
     let mut federation = Federation::start_apart(3);
     under(&mut federation, None, |federation, clients| {
         let old = federation.leader();
@@ -57,10 +61,10 @@ fn a_leader_that_is_cut_off_acknowledges_nothing_and_reads_nothing() {
 }
 
 #[test]
-fn a_direction_that_is_cut_loses_nothing() {
+fn asymmetric_partition_loses_nothing() {
     let mut federation = Federation::start_apart(3);
     under(&mut federation, None, |federation, clients| {
-        // What the leader says arrives nowhere; it hears the others.
+        // The leader can receive but not send.
         let old = federation.leader();
         let network = federation.network.as_ref().unwrap();
         (1..=3).filter(|hub| *hub != old).for_each(|hub| network.deafen(hub, old));
@@ -69,7 +73,7 @@ fn a_direction_that_is_cut_loses_nothing() {
         federation.network.as_ref().unwrap().heal();
         follows(federation, old);
 
-        // It hears nobody; the others hear it.
+        // The leader can send but not receive.
         let old = federation.leader();
         let network = federation.network.as_ref().unwrap();
         (1..=3).filter(|hub| *hub != old).for_each(|hub| network.deafen(old, hub));
@@ -113,7 +117,7 @@ fn a_network_that_flaps_and_loses_packets_loses_nothing() {
 }
 
 #[test]
-fn a_leader_that_sleeps_wakes_up_as_a_follower_that_knows_nothing_old() {
+fn paused_leader_resumes_as_follower_without_stale_reads() {
     let mut federation = Federation::start_apart(3);
     under(&mut federation, None, |federation, clients| {
         for _ in 0..2 {
@@ -121,7 +125,7 @@ fn a_leader_that_sleeps_wakes_up_as_a_follower_that_knows_nothing_old() {
             federation.signal_hub(old, "-STOP");
             another_leads(federation, other_than(old), old);
             more(federation, clients, "writes while it sleeps");
-            // What it was asked meanwhile it answers now: none of it may be old.
+            // It now answers the requests queued during the pause; no answer may be stale.
             federation.signal_hub(old, "-CONT");
             follows(federation, old);
         }
@@ -130,7 +134,7 @@ fn a_leader_that_sleeps_wakes_up_as_a_follower_that_knows_nothing_old() {
 }
 
 #[test]
-fn a_follower_on_a_slow_line_holds_up_nobody() {
+fn follower_on_a_slow_link_does_not_block_writes() {
     let mut federation = Federation::start_apart(3);
     under(&mut federation, None, |federation, clients| {
         let leader = federation.leader();

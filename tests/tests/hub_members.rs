@@ -1,4 +1,4 @@
-//! Snapshots that are sent and members that change while clients write.
+//! Snapshot transfers and membership changes under write load.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,10 +10,10 @@ use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
 
-/// How long a change of members may stay half done after the leader that began it is gone.
+/// How long a membership change may stay incomplete after its leader is gone.
 const SETTLED: Duration = Duration::from_secs(30);
 
-/// The files of a hub's store whose names begin so.
+/// The files in a hub's store whose names start with `prefix`.
 fn files(federation: &Federation, hub: usize, prefix: &str) -> Vec<PathBuf> {
     let listed = std::fs::read_dir(federation.hub_dir(hub).join("store")).into_iter().flatten().flatten();
     listed.map(|file| file.path()).filter(|path| name(path).starts_with(prefix)).collect()
@@ -29,7 +29,8 @@ fn snapshot(federation: &Federation, hub: usize) -> u64 {
     files(federation, hub, "snapshot-").iter().filter_map(of).max().unwrap_or(0)
 }
 
-/// Waits until a part of a snapshot has come to a hub. Its name goes with the last part: what is seen is not all.
+/// Waits until a hub has received part of a snapshot. The incoming file disappears on completion, so seeing it means
+/// that the transfer is incomplete.
 #[track_caller]
 fn receives(federation: &Federation, hub: usize) -> u64 {
     wait_for(DEADLINE, "a part of a snapshot to come", || {
@@ -39,7 +40,7 @@ fn receives(federation: &Federation, hub: usize) -> u64 {
 }
 
 #[test]
-fn a_hub_that_was_away_gets_a_snapshot_while_clients_write_and_ends_are_killed() {
+fn snapshot_transfer_survives_kills_of_either_end_under_load() {
     let arguments = ["--snapshot-after", "200", "--keep-log", "50"];
     let mut federation = Federation::start_apart_with(3, 3, &arguments);
     under(&mut federation, None, |federation, clients| {
@@ -47,8 +48,8 @@ fn a_hub_that_was_away_gets_a_snapshot_while_clients_write_and_ends_are_killed()
         let away = other_than(leader);
         federation.kill_hub(away);
         let other = 6 - leader - away;
-        // A snapshot made since is at least as new as its log. When one that is this much newer is there, what it misses was
-        // cut: 50 entries are kept, and 256 at a time are cut.
+        // Any later snapshot is at least as new as the dead hub's log. Once one is this much newer, the entries that
+        // hub lacks are purged: 50 are kept, and they are purged 256 at a time.
         let since = snapshot(federation, leader).max(snapshot(federation, other));
         let made = |federation: &Federation, least: u64, clients: &Clients| {
             while snapshot(federation, leader).min(snapshot(federation, other)) < least {
@@ -58,7 +59,7 @@ fn a_hub_that_was_away_gets_a_snapshot_while_clients_write_and_ends_are_killed()
         };
         let sent = made(federation, since + 1, clients) + 310;
         made(federation, sent, clients);
-        // Meanwhile it may make one of its own log, which is older.
+        // Meanwhile the hub may snapshot its own, older log.
         let has_none = |federation: &Federation| {
             let has = snapshot(federation, away);
             assert!(
@@ -66,7 +67,7 @@ fn a_hub_that_was_away_gets_a_snapshot_while_clients_write_and_ends_are_killed()
                 "a part of a snapshot is none, but there is one of {has} entries, where {sent} were sent"
             );
         };
-        // So much history takes seconds.
+        // At this rate, the transfer takes seconds.
         let network = federation.network.as_ref().unwrap();
         [leader, other].into_iter().for_each(|hub| network.slow(hub, 2048));
         federation.run_hub(away);
@@ -95,14 +96,14 @@ fn a_hub_that_was_away_gets_a_snapshot_while_clients_write_and_ends_are_killed()
     });
 }
 
-/// Whether a change of who votes is half done, as a hub says.
+/// Whether `witness` reports a change of voters in progress.
 fn changing(federation: &Federation, witness: usize) -> Result<bool, String> {
     let hubs = federation.on(witness, &["--request-timeout=2s", "get", "--raw", "/apis/fluvial.io/v1alpha1/hubs"])?;
     let hubs: Value = serde_json::from_str(&hubs).map_err(|error| error.to_string())?;
     hubs["changing"].as_bool().ok_or_else(|| hubs.to_string())
 }
 
-/// Makes hub 1 or 2 no leader, by stopping leaders for a moment.
+/// Moves leadership away from hubs 1 and 2 by briefly pausing them.
 #[track_caller]
 fn a_later_one_leads(federation: &Federation) -> usize {
     wait_for(DEADLINE, "hub 3 or a later one to lead", || {
@@ -118,14 +119,14 @@ fn a_later_one_leads(federation: &Federation) -> usize {
 }
 
 #[test]
-fn members_change_under_load_whoever_is_killed_between_the_steps() {
+fn membership_changes_survive_kills_under_load() {
     let seed = seed();
     println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests change");
     let mut random = Random::new(seed);
     let kills = number("FLUVIAL_KILLS").unwrap_or(2);
     let mut federation = Federation::start_apart_with(3, usize::try_from(5 + kills).unwrap(), &[]);
     under_at(&mut federation, &[1, 2], Some(seed), |federation, clients| {
-        // One joins, learns and votes.
+        // A hub joins as a learner and becomes a voter.
         let fourth = federation.add_hub();
         federation.until_voters(1, 4);
         more(federation, clients, "writes with four");

@@ -1,4 +1,4 @@
-//! All hubs lost, and one made anew from a snapshot: what agents, users and lost hubs see of it.
+//! Restoring from a snapshot after all hubs are lost, as seen by agents, users and the old hubs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -110,7 +110,7 @@ fn cache_ready(api: &Api, dataset: &str) {
     });
 }
 
-/// Waits until a hub that recovers has welcomed the member so many times.
+/// Waits until the member has connected to a recovering hub `times` times.
 fn welcomed(federation: &Federation, member: &str, times: usize) {
     wait_for(DEADLINE, "the agent to be back, keeping what it holds", || {
         let log = federation.log(&format!("member-{member}"));
@@ -120,7 +120,7 @@ fn welcomed(federation: &Federation, member: &str, times: usize) {
 }
 
 #[test]
-fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one() {
+fn agents_keep_their_data_across_a_hub_restore() {
     let minio = Minio::start();
     minio.create_bucket("data");
     for number in 0..20 {
@@ -150,7 +150,7 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
     assert_eq!((&inspected["trustDomain"], &inspected["epoch"]), (&"fluvial.local".into(), &1.into()));
     assert_eq!(inspected["missingBlocks"], 0, "{inspected}");
 
-    // What the snapshot does not know: another version of one dataset, another dataset with a mount, a change.
+    // Changes after the snapshot: a new version of one dataset, a new dataset with a mount, and an object write.
     minio.put_object("data", "set/new", &tree::bytes(77, 50_000));
     let old_root = api.get("dataset", "cached").unwrap()["status"]["root"].clone();
     api.fluvial(&["dataset", "rescan", "cached"]).unwrap();
@@ -165,7 +165,7 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
     let last = revision(&api.get("link", "after").unwrap());
     let held = cached(&federation, "a");
     assert!(held.len() >= 21, "{held:?}");
-    // A watch that was open when the hub went.
+    // A watch that is open when the hub is lost.
     let mut watch = Command::new(bed_bin("kubectl"))
         .arg("--kubeconfig")
         .arg(&api.kubeconfig)
@@ -193,7 +193,7 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
     reader.reads_on();
     lost_reader.reads_on();
     assert!(restored.get("dataset", "later").is_none(), "the snapshot did not know it");
-    // Sources are listed again, with the keys that the snapshot has, and the version of today is found and not fetched anew.
+    // Sources are rescanned with the snapshot's credentials. The current version is found without being fetched again.
     restored.wait_until("dataset", "cached", "/status/root", |root| *root == new_root);
     cache_ready(&restored, "cached");
     let still = cached(&federation, "a");
@@ -201,7 +201,7 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
         assert_eq!(still.get(path), Some(inode), "{} was fetched anew or is gone", path.display());
     }
 
-    // Revisions are above all that were ever given out; who knew old ones lists anew.
+    // Revisions exceed all earlier ones, so clients with old ones must relist.
     let listed = raw(&restored, LINKS);
     assert!(revision(&listed) > last);
     let names: Vec<_> = listed["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();
@@ -212,10 +212,10 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
     assert!(expired.contains("410") || expired.contains("too old") || expired.contains("Expired"), "{expired}");
     let _ = watch.kill();
     let _ = watch.wait();
-    // The kubeconfig of before is as good as the new one.
+    // The old kubeconfig still works.
     assert!(api.get("link", "before").is_some());
 
-    // The lost hub is started by mistake, where agents look for hubs: they turn away, and it says so.
+    // The old hub is accidentally started at the agents' hub address. They do not use it, and it logs why.
     federation.kill_hub(1);
     let restored_dir = federation.folder().join("restored");
     fs::rename(&hub, &restored_dir).unwrap();
@@ -235,7 +235,7 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
     wait_for(DEADLINE, "the restored hub answers", || restored.kubectl(&["get", "namespace", "default"]));
     welcomed(&federation, "a", 2);
 
-    // Caught up: what the hub does not know goes, and nothing else.
+    // Ending the grace period removes exactly what the hub does not know.
     lost_reader.reads_on();
     lost_reader.end();
     let said = restored.fluvial(&["hub", "snapshot", "settle"]).unwrap();
@@ -247,7 +247,7 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
     let of_the_set = held.keys().filter(|path| still.contains_key(*path)).count();
     assert!(of_the_set >= 21, "{of_the_set} of {} are left", held.len());
 
-    // A dead hub's place is taken by others as always.
+    // New hubs join as usual.
     federation.make_hub(2);
     wait_for(DEADLINE, "two voters", || {
         let hubs = raw(&restored, HUBS).to_string();
@@ -260,7 +260,7 @@ fn agents_keep_everything_when_all_hubs_are_lost_and_go_on_with_a_restored_one()
 }
 
 #[test]
-fn a_file_that_is_not_whole_or_not_ours_makes_no_hub_and_says_why() {
+fn restore_rejects_incomplete_or_foreign_files_with_a_reason() {
     let federation = Federation::start(1, &[]);
     let (api, folder) = (&federation.api, federation.folder());
     let password = password(&federation);
@@ -270,7 +270,7 @@ fn a_file_that_is_not_whole_or_not_ours_makes_no_hub_and_says_why() {
     };
     save(&snapshot, &password).unwrap();
     let whole = fs::read(&snapshot).unwrap();
-    // A newer one takes the place of an older one; a failed one does not.
+    // A successful save overwrites the file; a failed one does not.
     save(&snapshot, &password).unwrap();
     assert_ne!(fs::read(&snapshot).unwrap(), whole);
     let refused = save(&snapshot, "env:FLUVIAL_NO_SUCH_VARIABLE").unwrap_err();

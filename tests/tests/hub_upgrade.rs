@@ -1,4 +1,4 @@
-//! Hubs that are ended in order, one after the other, as an upgrade does it, while clients write, read and watch.
+//! Graceful rolling restarts of hubs, as in an upgrade, while clients write, read and watch.
 
 use fluvial_tests::clients::Clients;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
@@ -6,7 +6,7 @@ use fluvial_tests::wait::wait_for;
 
 const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
 
-/// Waits until so many more writes were acknowledged.
+/// Waits for `more` further acknowledged writes.
 #[track_caller]
 fn go_on(clients: &Clients, more: u64) {
     let aim = clients.acknowledged() + more;
@@ -17,11 +17,11 @@ fn go_on(clients: &Clients, more: u64) {
 }
 
 #[test]
-fn hubs_that_are_restarted_one_after_the_other_under_load_lose_nothing() {
+fn rolling_restart_under_load_loses_nothing() {
     let mut federation = Federation::start(3, &[]);
     let clients = Clients::start(&federation, &federation.running(), 6, 4);
     go_on(&clients, 50);
-    // The leader each time, and then whoever is left: every hub once, and at least one that leads.
+    // Restart each hub once, preferring the current leader, so that at least one leader is restarted.
     let mut waiting = vec![1, 2, 3];
     while !waiting.is_empty() {
         let leader = federation.leader();
@@ -57,9 +57,9 @@ fn a_leader_that_is_removed_hands_over_first_and_no_write_fails() {
         federation.on(others[number % 2], &["create", "-f", file.to_str().unwrap()]).unwrap();
     };
     created(0, &federation);
-    // Says that it is out when it is; meanwhile others write.
+    // The command returns once the hub is removed; writes continue meanwhile.
     let id = format!("hub-{leader}");
-    // By way of a hub that stays: the one that leaves does not see it through.
+    // Go through a remaining hub: the leaving one never sees the removal complete.
     let kubeconfig = federation.folder().join("others.kubeconfig");
     let text = std::fs::read_to_string(&federation.api.kubeconfig).unwrap();
     std::fs::write(&kubeconfig, text.replace(&federation.urls[0], &federation.urls[others[0] - 1])).unwrap();

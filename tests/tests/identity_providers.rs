@@ -1,4 +1,4 @@
-//! Users whom somebody else knows: OpenID Connect tokens in kubeconfigs, with keys that change and a provider that goes away.
+//! OpenID Connect tokens in kubeconfigs, including key rotation and provider outages.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ fn bearer(up: &Up, token: &str) -> Api {
 }
 
 #[test]
-fn a_token_of_an_identity_provider_opens_what_its_users_roles_say() {
+fn oidc_token_grants_its_users_roles() {
     let up = Up::start(1, &["a"]);
     let mut issuer = Issuer::start(&up.folder().join("issuer"));
     let claims = |changes: Value| {
@@ -45,7 +45,7 @@ fn a_token_of_an_identity_provider_opens_what_its_users_roles_say() {
     let said = me(&issuer.token("one", &whole)).unwrap();
     assert!(said.contains("corp:ann") && said.contains("corp:vision"), "{said}");
 
-    // Rights are roles, for the group that the provider says.
+    // Permissions come from roles bound to the provider's group claim.
     let ann = || bearer(&up, &issuer.token("one", &whole));
     assert!(ann().kubectl(&["get", "datasets"]).unwrap_err().contains("corp:ann"));
     up.api
@@ -53,7 +53,7 @@ fn a_token_of_an_identity_provider_opens_what_its_users_roles_say() {
         .unwrap();
     wait_for(DEADLINE, "the role to be in force", || ann().kubectl(&["get", "datasets"]));
 
-    // What is not for us, over, or changed.
+    // Tokens for another audience, expired or tampered with.
     for (changes, what) in [
         (json!({ "aud": "elsewhere" }), "another audience"),
         (json!({ "exp": unix_now() - 60 }), "over"),
@@ -71,7 +71,7 @@ fn a_token_of_an_identity_provider_opens_what_its_users_roles_say() {
     let unsigned = "eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0";
     assert!(me(&format!("{unsigned}.{body}.")).is_err(), "no signature");
 
-    // A new key counts once it is published; who is known stays known while the provider is away.
+    // A new key is accepted once published; cached keys work during a provider outage.
     issuer.make_key("two");
     assert!(me(&issuer.token("two", &whole)).is_err(), "not published");
     issuer.publish(&["one", "two"]);
@@ -80,7 +80,7 @@ fn a_token_of_an_identity_provider_opens_what_its_users_roles_say() {
     me(&issuer.token("two", &whole)).unwrap();
     issuer.open();
 
-    // Without the provider, nothing.
+    // Deleting the provider invalidates its tokens.
     up.api.kubectl(&["delete", "identityproviders", "corp"]).unwrap();
     wait_for(DEADLINE, "the token to be worthless", || match me(&token) {
         Err(_) => Ok(()),

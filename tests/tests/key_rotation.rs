@@ -1,4 +1,4 @@
-//! The keys that all hubs share are replaced while hubs, agents and users go on.
+//! Online rotation of the keys shared by all hubs.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
 
-/// Who calls each hub again and again, by new connections, and must always be answered.
+/// Clients that keep calling each hub on new connections and must never fail.
 struct Callers {
     stop: Arc<AtomicBool>,
     answered: Arc<AtomicU64>,
@@ -56,7 +56,7 @@ impl Callers {
     }
 }
 
-/// What a certificate says of who issued it.
+/// A certificate's issuer.
 fn issuer(file: &Path) -> String {
     let openssl = Command::new("openssl").args(["x509", "-noout", "-issuer", "-in"]).arg(file).output().unwrap();
     String::from_utf8(openssl.stdout).unwrap()
@@ -85,11 +85,11 @@ fn kept(federation: &Federation, hub: usize) -> usize {
 }
 
 #[test]
-fn an_authority_is_replaced_under_load_and_no_call_is_dropped() {
+fn ca_rotation_under_load_drops_no_requests() {
     let mut federation = Federation::start_with(3, &["alpha", "gamma"], &["--certificate-lifetime", "60s"]);
     let early = federation.token(&["--cluster", "beta"]);
     let before = keys(&federation.api).unwrap()["authority"]["inUse"].as_str().unwrap().to_owned();
-    // One agent and one hub are away when it begins.
+    // One agent and one hub are down when the rotation starts.
     federation.kill_member("gamma");
     federation.kill_hub(3);
     let waits = federation.api.fluvial(&["hub", "rotate", "authority", "--timeout", "3s"]).unwrap_err();
@@ -108,7 +108,7 @@ fn an_authority_is_replaced_under_load_and_no_call_is_dropped() {
     assert_ne!(next, before);
     issued_by(&federation, &[1, 2, 3], &["alpha"], &next);
     more(&federation, &clients, "writes with the next authority in use");
-    // Those that know the former authority alone: an agent that was away, and one that joins by an earlier token.
+    // Clients that know only the old CA: an agent that was down, and one joining with an earlier token.
     federation.run_member("gamma");
     federation.join_member("beta", &early).unwrap();
     federation.run_member("beta");
@@ -168,7 +168,7 @@ fn an_authority_is_replaced_under_load_and_no_call_is_dropped() {
 }
 
 #[test]
-fn a_rotation_of_the_authority_is_undone_before_and_after_it_is_used() {
+fn ca_rotation_can_be_undone_before_and_after_activation() {
     let mut federation = Federation::start(2, &["alpha"]);
     let before = keys(&federation.api).unwrap()["authority"]["inUse"].clone();
     federation.api.fluvial(&["hub", "rotate", "authority"]).unwrap();
@@ -178,14 +178,14 @@ fn a_rotation_of_the_authority_is_undone_before_and_after_it_is_used() {
     federation.api.fluvial(&["hub", "rotate", "authority", "--undo"]).unwrap();
     assert_eq!(keys(&federation.api).unwrap()["authority"]["inUse"], before);
     issued_by(&federation, &[1, 2], &["alpha"], before.as_str().unwrap());
-    // The administrator's certificate is of the one that stays.
+    // The administrator's certificate is from the CA that stays.
     federation.api.fluvial(&["hub", "rotate", "authority", "--finish", "--now"]).unwrap();
     let state = keys(&federation.api).unwrap();
     assert_eq!((&state["authority"]["phase"], &state["authority"]["inUse"]), (&"Steady".into(), &before));
     federation.api.wait_until("cluster", "alpha", "/status/state", |state| state == "Ready");
     federation.kill_hub(2);
     let waits = federation.api.fluvial(&["hub", "rotate", "authority", "--timeout", "2s"]);
-    // Without a majority nothing is begun; with one hub of two there is none.
+    // A rotation cannot start without a quorum, which one hub of two lacks.
     assert!(waits.is_err());
     federation.run_hub(2);
     federation.until_voters(1, 2);
@@ -199,7 +199,7 @@ fn a_rotation_of_the_authority_is_undone_before_and_after_it_is_used() {
 }
 
 #[test]
-fn the_key_of_secrets_is_replaced_while_secrets_are_written_and_the_former_opens_nothing_any_more() {
+fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
     const SECRETS: usize = 300;
     let mut federation = Federation::start(3, &[]);
     let of = |number: usize, value: &str| {
@@ -212,7 +212,7 @@ fn the_key_of_secrets_is_replaced_while_secrets_are_written_and_the_former_opens
     let data_key =
         |federation: &Federation, hub| std::fs::read_to_string(federation.hub_dir(hub).join("data.key")).unwrap();
     let former = data_key(&federation, 1);
-    // Some change while all are sealed anew.
+    // Update some Secrets while all are being re-encrypted.
     let (api, changed) = (federation.api.clone(), (0..SECRETS).step_by(10));
     let changes: String = changed.clone().map(|number| of(number, "second")).collect();
     let writer = std::thread::spawn(move || api.apply(&changes).map(|_| ()));
@@ -227,7 +227,7 @@ fn the_key_of_secrets_is_replaced_while_secrets_are_written_and_the_former_opens
         assert_ne!(data_key(&federation, hub), former);
         assert_eq!(data_key(&federation, hub), data_key(&federation, 1));
     }
-    // Also from the disk alone, and by a hub that joins later.
+    // They remain readable after a full restart, and on a hub that joins later.
     for hub in 1..=3 {
         federation.kill_hub(hub);
     }

@@ -1,4 +1,4 @@
-//! A stock `kubectl` with the kubeconfig that Fluvial wrote: the verbs that its users have in their fingers.
+//! Everyday commands of a stock `kubectl`, with the kubeconfig that Fluvial wrote.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -25,7 +25,7 @@ fn every_verb_does_what_its_users_expect() {
     let uri = format!("file://{}", source.display());
     let kubectl = |arguments: &[&str]| api.kubectl(arguments).unwrap_or_else(|e| panic!("{arguments:?}: {e}"));
 
-    // apply, and apply again; dry run on the server; what differs.
+    // apply, repeated apply, server-side dry run, diff.
     let both = dataset("one", &uri) + &dataset("two", &uri);
     assert!(api.apply(&both).unwrap().contains("dataset.data.fluid.io/two created"));
     assert!(api.apply(&both).unwrap().contains("dataset.data.fluid.io/two unchanged"));
@@ -84,11 +84,11 @@ fn every_verb_does_what_its_users_expect() {
     assert_eq!(one["metadata"]["annotations"]["note"], "edited");
     assert_eq!(one["metadata"]["labels"], serde_json::json!({ "team": "vision" }));
 
-    // describe tells the story.
+    // describe shows conditions and labels.
     let story = kubectl(&["describe", "dataset", "one"]);
     assert!(story.contains("Scanned") && story.contains("team=vision"), "{story}");
 
-    // watch: a change is told while it lasts; delete, by name and by label.
+    // watch streams changes; delete by name and by label.
     let mut watch = Command::new(bed_bin("kubectl"))
         .arg("--kubeconfig")
         .arg(&api.kubeconfig)

@@ -1,4 +1,4 @@
-//! The Kubernetes clusters that other tests lean on: real pods on real nodes, many on fake ones, and nothing left behind.
+//! The Kubernetes test clusters: real pods on real nodes, many pods on fake nodes, and complete cleanup.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +10,7 @@ use fluvial_tests::kubernetes::{BUSYBOX, Cluster, Image, Node};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-/// Until a thousand pods are ready: half a minute on two cores, if nobody else wants them.
+/// Timeout for a thousand ready pods, which take half a minute on two idle cores.
 const MANY_DEADLINE: Duration = Duration::from_secs(180);
 
 fn pod(name: &str, container: &Value, volumes: &Value) -> String {
@@ -20,7 +20,7 @@ fn pod(name: &str, container: &Value, volumes: &Value) -> String {
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec }).to_string()
 }
 
-/// Waits until a pod is in `phase`; what its node says is in the panic.
+/// Waits until a pod is in `phase`. Panics with the node's logs on timeout.
 #[track_caller]
 fn wait_for_phase(cluster: &Cluster, node: &Node, name: &str, phase: &str) {
     wait_for(DEADLINE, &format!("pod {name} to be {phase}"), || {
@@ -29,7 +29,7 @@ fn wait_for_phase(cluster: &Cluster, node: &Node, name: &str, phase: &str) {
     });
 }
 
-/// What a namespace is called by the kernel, such as `net:[4026532177]`, as seen by `command`.
+/// The kernel's id of a namespace, such as `net:[4026532177]`, as seen by `command`.
 fn namespace(mut command: Command, kind: &str) -> String {
     said(command.arg(format!("/proc/self/ns/{kind}")).output().unwrap()).unwrap().trim().to_owned()
 }
@@ -51,11 +51,11 @@ fn traces(places: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn a_pod_runs_on_a_real_node_and_nothing_of_it_is_left() {
+fn pod_runs_on_a_real_node_and_is_cleaned_up() {
     let mut cluster = Cluster::start();
     let node = cluster.node("one");
 
-    // Its log, a program run in it, and the API server at the name that pods know.
+    // Logs, exec, and the API server's in-cluster DNS name.
     let command = json!(["sh", "-c", "echo from the pod; sleep 1000000"]);
     cluster.create(&pod("real", &json!({ "image": BUSYBOX, "command": command }), &json!([]))).unwrap();
     wait_for_phase(&cluster, &node, "real", "Running");
@@ -64,12 +64,12 @@ fn a_pod_runs_on_a_real_node_and_nothing_of_it_is_left() {
     let connect = "nc -w 5 kubernetes.default.svc $KUBERNETES_SERVICE_PORT </dev/null";
     cluster.kubectl(&["exec", "real", "--", "sh", "-c", connect]).unwrap();
 
-    // A program of this machine becomes an image.
+    // Build an image from a host binary.
     node.import("uname", &Image::of(Path::new("/bin/uname")));
     let container = json!({ "image": "docker.io/local/uname:1", "args": ["--nodename"] });
     cluster.create(&pod("own", &container, &json!([]))).unwrap();
 
-    // What a privileged pod mounts in the kubelet's folder is there for the node, and for the test.
+    // A privileged pod's mount under the kubelet directory propagates to the node and the test.
     let folder = "/var/lib/kubelet/plugins/test";
     let container = json!({
         "image": BUSYBOX, "securityContext": { "privileged": true },

@@ -1,4 +1,4 @@
-//! The Helm chart: Helm finds nothing wrong with it, and makes the same of it as `fluvial member manifest`.
+//! The Helm chart passes `helm lint` and renders the same objects as `fluvial member manifest`.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -23,7 +23,7 @@ fn objects(yaml: &str) -> BTreeMap<String, Value> {
 }
 
 #[test]
-fn helm_makes_the_same_of_the_chart_as_the_program() {
+fn helm_template_matches_member_manifest() {
     let chart = deployed("chart");
     let values =
         ["hub=https://hub.example:7461", "token=a-token", "folder=/mnt/fluvial", "tier=SSD=/mnt/fluvial/cache"];

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 const TRAINING: &str = include_str!("../../deploy/examples/training.yaml");
 
 #[test]
-fn the_example_trains_in_pods_of_a_cluster_and_what_they_write_goes_back() {
+fn training_example_runs_in_pods_and_writes_back_its_output() {
     let mut bed = Installation::prepare();
     bed.node.import("python", &Image::python());
     bed.federation.add_member("onprem");
@@ -20,7 +20,7 @@ fn the_example_trains_in_pods_of_a_cluster_and_what_they_write_goes_back() {
     store.create_bucket("lab");
     store.put_object("corpus", "books/one", b"the cat sat on the mat and the cat slept");
     store.put_object("corpus", "letters/two", b"on the mat the cat dreamed");
-    // HDFS answers on the loopback of this machine alone.
+    // HDFS listens only on the host's loopback, out of the pods' reach.
     let letters = "      options: { user_name: hdfs }\n";
     let books = TRAINING.split_once("      path: /books\n").and_then(|(_, rest)| rest.split_once("    - mountPoint"));
     let (keys, _) = books.expect("the books have keys");

@@ -1,4 +1,4 @@
-//! A Kubernetes cluster that is made a member by one command, and is as it was before when it has left.
+//! A Kubernetes cluster joins with one command, and leaving restores its previous state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,10 +15,10 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// For pods to start, and to end.
+/// Timeout for pods to start or stop.
 const LONG: Duration = Duration::from_secs(90);
 const NAMESPACE: &str = "--namespace=fluvial-system";
-/// What comes and goes by itself.
+/// Resources that change on their own.
 const TRANSIENT: [&str; 4] = ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "componentstatuses"];
 
 /// What others see of each object of a cluster: labels, annotations, owners, and, of nodes, which drivers they have.
@@ -36,21 +36,21 @@ fn objects(cluster: &Cluster) -> BTreeMap<String, Value> {
     listed["items"].as_array().unwrap().iter().map(seen).collect()
 }
 
-/// What the agent may do, and does not ask for in this test.
+/// The agent's permissions that this test does not exercise.
 const UNUSED: [&str; 27] = [
-    // Where Fluid runs.
+    // Used only alongside Fluid.
     "create dataloads.data.fluid.io",
-    // Needed to patch what is not there yet.
+    // Needed for a server-side apply that creates the object.
     "create dataprocesses.data.fluid.io",
     "create datasets.data.fluid.io",
     "create deployments.apps",
     "create jobs.batch",
     "create persistentvolumeclaims",
     "create persistentvolumes",
-    // Loads are the same to it.
+    // Same code path as DataLoads.
     "delete databackups.data.fluid.io",
     "delete datamigrates.data.fluid.io",
-    // The test has one runtime; the others are told the same.
+    // The test uses one runtime kind; the others get their status the same way.
     "patch cacheruntimes.data.fluid.io",
     "patch cacheruntimes.data.fluid.io/status",
     "patch databackups.data.fluid.io",
@@ -105,7 +105,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         bed.cluster.kubectl(&["get", "pods", NAMESPACE, "--output=jsonpath={.items[*].spec.priorityClassName}"]);
     assert_eq!(classes.unwrap(), "system-node-critical system-node-critical");
 
-    // Its secret stays in the cluster, and the node has it from there.
+    // The dataset's Secret stays in the cluster, where the node gets it.
     let mut store = Minio::start_at(&bed.cluster.network.address(0));
     store.create_bucket("data");
     let content = tree::bytes(1, 32 << 20);
@@ -125,7 +125,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.apply(&dataset("set", &store)).unwrap();
     reads_by_itself(&bed, &expected);
 
-    // So has a folder of the machine, which the node lists.
+    // A host directory, scanned by its node.
     let folder = "/var/lib/fluvial/local/own";
     fs::create_dir_all(bed.node.path(folder)).unwrap();
     fs::write(bed.node.path(folder).join("file"), "of this machine").unwrap();
@@ -136,7 +136,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     });
     bed.cluster.reader("own", "own", "file");
     bed.until_read_again("own", &format!("{}  /data/file", hex::encode(Sha256::digest("of this machine"))));
-    // And the agent, which is on none, copies it through one.
+    // The agent has no host access, so it copies through a node.
     store.create_bucket("homes");
     api.fluvial_with(&["storage", "create", "away", "--cluster", "k", "--uri", "s3://homes/k"], &s3_options(&store))
         .unwrap();
@@ -152,7 +152,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         bed.cluster.kubectl(&["exec", "reader", "--", "sha256sum", "/data/later"])
     });
 
-    // The hub has it loaded, by the cluster's nodes, and it goes when its time is over.
+    // The hub runs the load on the cluster's nodes, and it is deleted after its TTL.
     let load = json!({
         "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataLoad", "metadata": { "name": "load" },
         "spec": { "dataset": { "name": "set", "namespace": "default" }, "ttlSecondsAfterFinished": 5 },
@@ -163,7 +163,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         other => Err(format!("{other:?}\n{}", bed.logs())),
     });
 
-    // As an upgrade does it.
+    // Rolling restart, as in an upgrade.
     for what in ["daemonset/fluvial-node", "deployment/fluvial-member"] {
         bed.cluster.kubectl(&["rollout", "restart", what, NAMESPACE]).unwrap();
         bed.cluster.kubectl(&["rollout", "status", what, NAMESPACE, "--timeout=60s"]).unwrap();
@@ -175,7 +175,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         None => Ok(()),
         Some(there) => Err(format!("{there}\n{}", bed.logs())),
     });
-    // One of the hub comes and goes.
+    // A dataset placed by the hub is created and removed.
     api.apply(&dataset("brought", &store)).unwrap();
     api.fluvial(&["placement", "create", "near", "--dataset", "brought", "--cluster", "k"]).unwrap();
     bed.cluster.wait_until("dataset", "brought", "/status/phase", |phase| phase == "Bound");
@@ -202,7 +202,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         None => Ok(()),
         Some(there) => Err(format!("{there}\n{}", bed.logs())),
     });
-    // What users made is theirs, as they made it.
+    // User-created objects are left as their users wrote them.
     let left = bed.cluster.get("dataset", "set").unwrap();
     assert!(left["status"].is_null() && left["metadata"]["labels"].is_null(), "{left}");
     bed.cluster.kubectl(&["delete", "dataset,alluxioruntime", "set", "claimed"]).unwrap();
@@ -226,7 +226,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     assert_eq!(unused, UNUSED, "all that it asked for: {:#?}", asked.allowed);
 }
 
-/// A pod may have a container of ours instead of the machine's agent, and ends when its own have.
+/// A pod can use a sidecar instead of the node agent, and completes when its own containers do.
 fn reads_by_itself(bed: &Installation, expected: &str) {
     let served_by =
         |pod: &Value| pod["metadata"]["annotations"]["fluvial.io/served-by"].as_str().unwrap_or("nobody").to_owned();
@@ -244,7 +244,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     assert_eq!(served_by(&done), "a container of its own: its label asks for that");
     bed.cluster.kubectl(&["delete", "pod", "alone"]).unwrap();
 
-    // Where that container is killed, the others read on when they are started again.
+    // If the sidecar is killed, the other containers can read again after restarting.
     pod["metadata"]["name"] = "killed".into();
     pod["spec"]["restartPolicy"] = "OnFailure".into();
     let container = &mut pod["spec"]["containers"][0];
@@ -265,7 +265,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     let killed = bed.node.command("pkill").args(["-KILL", "-f", "node sidecar --claim set"]).status().unwrap();
     assert!(killed.success());
     reads(1);
-    // Nothing of it keeps the machine from clearing up.
+    // No leftovers block the pod's teardown.
     bed.cluster.kubectl(&["delete", "pod", "killed", "--timeout=60s"]).unwrap();
 
     let machine = json!({
@@ -290,7 +290,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     bed.cluster.kubectl(&["delete", "node", "virtual"]).unwrap();
 }
 
-/// Processes are Jobs of the cluster, whether its users make them or the hub's.
+/// DataProcesses run as Jobs, whether created in the cluster or on the hub.
 fn runs_processes(bed: &Installation, expected: &str) {
     let api = &bed.federation.api;
     let process = ["process", "brought", "--cluster", "k", "--image", BUSYBOX, "--wait", "--timeout", "90s", "--name"];
@@ -310,7 +310,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     gone("sums");
     gone("fails");
 
-    // Pods cannot rest: they end, and others begin.
+    // Pods cannot be paused: they are terminated, and new ones start on resume.
     let forever = ["--image", BUSYBOX, "--", "sh", "-c", "trap exit TERM; while sleep 0.2; do :; done"];
     api.fluvial(&[&["process", "brought", "--cluster", "k", "--name", "rests"], &forever[..]].concat()).unwrap();
     let run = |count: usize| {
@@ -338,7 +338,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
             "spec": { "dataset": { "name": "set", "namespace": "default", "mountPath": "/data" }, "processor": { "script": script } },
         })
     };
-    // What its user may not do the agent does not do for him.
+    // A user cannot gain privileges through the agent.
     let mut prying = script.clone();
     prying["volumes"] = json!([{ "name": "machine", "hostPath": { "path": "/" } }]);
     bed.cluster.create(&own(&prying).to_string()).unwrap();
@@ -353,7 +353,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     assert_eq!(bed.cluster.kubectl(&["logs", "job/own-processor-job"]).unwrap().trim(), expected);
 }
 
-/// A dataset may be what a claim of its namespace has, which a pod without privileges gives the machines to read.
+/// A dataset can use a PVC in its namespace, which an unprivileged pod exports to the nodes.
 fn reads_a_claim(bed: &Installation) {
     let folder = "/srv/disk";
     fs::create_dir_all(bed.node.path(folder).join("models")).unwrap();
@@ -380,7 +380,7 @@ fn reads_a_claim(bed: &Installation) {
     bed.until_read_again("claimed", &format!("{}  /data/file", hex::encode(Sha256::digest("of a disk"))));
     bed.cluster.kubectl(&["delete", "pod", "claimed"]).unwrap();
 
-    // Nothing else may be run in the agent's name.
+    // The agent's service account cannot run anything else.
     let agent = "--as=system:serviceaccount:fluvial-system:fluvial-member";
     let other = bed.cluster.kubectl(&["create", "deployment", "other", "--image=other", agent]).unwrap_err();
     assert!(other.contains("the agent may have its own image run"), "{other}");
@@ -397,7 +397,7 @@ fn reads_a_claim(bed: &Installation) {
     assert!(other.contains("only volumes of the driver"), "{other}");
 }
 
-/// All that the pods of the installation may do.
+/// All permissions of the installation's pods.
 fn privileges(cluster: &Cluster) -> BTreeSet<String> {
     let roles = ["clusterrole", "role"].map(|kind| {
         let role = cluster.kubectl(&["get", kind, "fluvial-member", NAMESPACE, "--output=json"]).unwrap();
@@ -415,7 +415,7 @@ fn mounting(name: &str, point: &str) -> String {
         .join("\n---\n")
 }
 
-/// As Fluid's users write it, with a Secret of the cluster.
+/// A Fluid-style Dataset that uses a cluster Secret.
 fn dataset(name: &str, store: &Minio) -> String {
     let key = |name: &str| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": "store", "key": name } } });
     let dataset = json!({

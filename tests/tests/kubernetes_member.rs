@@ -1,4 +1,4 @@
-//! A Kubernetes cluster as a member: the hub knows its Datasets, it knows the hub's, and its pods read them.
+//! A Kubernetes member cluster: Datasets sync with the hub in both directions, and pods read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -42,7 +42,7 @@ fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Valu
 }
 
 #[test]
-fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
+fn pods_keep_reading_when_serving_processes_are_killed() {
     let mut member = Member::start();
     let (folder, expected) = source(member.federation.folder().join("source"));
     member.cluster.apply(&fluids("set", &folder)).unwrap();
@@ -67,7 +67,7 @@ fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
         said(member.node.command("kill").arg("-KILL").args(member.mounts().0).output().unwrap()).unwrap();
         member.until_read_again("first", &expected);
     }
-    // Files are opened by the agent: who reads on waits for the next one.
+    // The agent opens files, so readers wait until it restarts.
     member.agent.take().unwrap().kill();
     member.run_agent();
     member.until_read_again("second", &expected);
@@ -85,7 +85,7 @@ fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
     member.cluster.kubectl(&["annotate", "dataset", "set", "fluvial.io/rescan-requested=1"]).unwrap();
     wait_for(DEADLINE, "the new file", || member.cluster.kubectl(&["exec", "first", "--", "cat", "/data/new"]));
 
-    // Another namespace has it under another name, if it may.
+    // Another namespace can reference the dataset once it is shared.
     let view = |of: &str| {
         format!(
             "{{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {{name: view, namespace: team}}, spec: {{mounts: [{{mountPoint: 'dataset://default/{of}'}}]}}}}"
@@ -115,7 +115,7 @@ fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
     };
     shows("default/set#team/view");
     member.cluster.wait_until("dataset", "set", "/status/datasetRef", |by| *by == json!(["team/view"]));
-    // What it shows can be changed: nothing is left of what was shared for the one before.
+    // A reference can be retargeted, leaving nothing of its previous source.
     member.cluster.apply(&fluids("other", &folder)).unwrap();
     member.cluster.kubectl(&["annotate", "dataset", "other", "fluvial.io/shared-with=team"]).unwrap();
     member.cluster.apply(&view("other")).unwrap();
@@ -144,12 +144,12 @@ fn pods_read_a_dataset_of_their_cluster_whatever_dies_below() {
 }
 
 #[test]
-fn what_the_hub_places_in_a_cluster_is_there_for_its_pods() {
+fn dataset_placed_by_the_hub_is_readable_by_pods() {
     let member = Member::start();
     let api = &member.federation.api;
     let (folder, expected) = source(member.federation.folder().join("source"));
     api.path_dataset("models", Path::new(&folder));
-    // A Dataset of the cluster of that name stays what it is.
+    // An existing cluster Dataset of the same name is left unchanged.
     let own = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: taken}, spec: {mounts: [{mountPoint: 'https://example.invalid/'}]}}";
     member.cluster.apply(own).unwrap();
     api.wait_until("dataset", "taken", "/metadata/labels", |labels| labels["fluvial.io/cluster"] == "k");
@@ -193,7 +193,7 @@ fn datasets_are_served_again_after_the_api_server_was_killed() {
 }
 
 #[test]
-fn where_fluid_runs_its_datasets_are_known_and_it_does_the_loads() {
+fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     let cluster = Cluster::start();
     cluster.define_kinds();
     let (folder, _) = source(cluster.kubeconfig.with_file_name("source"));
@@ -217,7 +217,7 @@ fn where_fluid_runs_its_datasets_are_known_and_it_does_the_loads() {
         rows if rows == json!([{ "engine": "alluxio", "cached_bytes": 48 << 20 }]) => Ok(()),
         rows => Err(format!("{rows}\n{}", federation.log("member-k"))),
     });
-    // What Fluid's controllers do is done by hand.
+    // The test plays the part of Fluid's controllers.
     for (name, phase) in [("good", "Complete"), ("bad", "Failed")] {
         federation.api.fluvial(&["load", "set", "--name", name, "--path", "large"]).unwrap();
         let mut asked = Value::Null;
@@ -250,7 +250,7 @@ fn where_fluid_runs_its_datasets_are_known_and_it_does_the_loads() {
 }
 
 #[test]
-fn the_hub_does_what_a_cluster_wants_migrated_and_backed_up() {
+fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let cluster = Cluster::start();
     cluster.define_kinds();
     let federation = cluster.looked_after("k", &[]);
@@ -274,7 +274,7 @@ fn the_hub_does_what_a_cluster_wants_migrated_and_backed_up() {
     let homes = federation.api.query("select storage, bytes, state from homes").unwrap();
     assert_eq!(homes, json!([{ "storage": "away", "bytes": 64 << 20, "state": "Ready" }]));
 
-    // To a place that the hub does not know, with keys that the cluster keeps.
+    // To an external location, with credentials kept in the cluster.
     let minio = Minio::start();
     minio.create_bucket("theirs");
     let keys = json!({ "access_key_id": minio.access_key, "secret_access_key": minio.secret_key });
@@ -291,7 +291,7 @@ fn the_hub_does_what_a_cluster_wants_migrated_and_backed_up() {
     assert!(minio.keys("theirs").contains(&"set/large".to_owned()), "{:?}", minio.keys("theirs"));
     assert_eq!(federation.api.query("select storage from homes").unwrap(), json!([{ "storage": "away" }]));
 
-    // What cannot be done says what can, and nothing is written over.
+    // Impossible requests fail with a hint, and nothing is overwritten.
     cluster.apply(&migrate("again", outside("s3://theirs/set"))).unwrap();
     let why = ended("datamigrate", "again", "Failed");
     assert!(why.contains("s3://theirs/set"), "{why}");
@@ -413,7 +413,7 @@ fn new_pods_run_where_their_data_is() {
     let mut cluster = Cluster::start();
     cluster.fake_nodes(12, &["a", "b", "c"]);
     cluster.define_kinds();
-    // The agent says that it is on this node, and is called like it.
+    // The agent is named after this node and reports that it runs there.
     let node = "fake-3";
     let federation = cluster.looked_after(node, &[&format!("--webhook={}:0", cluster.network.address(0))]);
     let (folder, _) = source(federation.folder().join("source"));
@@ -430,7 +430,7 @@ fn new_pods_run_where_their_data_is() {
     assert!(off.len() > 6, "{off:?}");
     assert_eq!(land("preferred", &json!({})), all_there, "{}", federation.log("member-fake-3"));
 
-    // In the format of Fluid, and in force without a restart: what counts is the zone.
+    // A Fluid-format profile applies without a restart; this one requires the zone.
     let profile =
         "pluginConfig:\n- name: NodeAffinityWithCache\n  args: |\n    required: [topology.kubernetes.io/zone]\n";
     cluster.kubectl(&["create", "namespace", "fluid-system"]).unwrap();
@@ -445,7 +445,7 @@ fn new_pods_run_where_their_data_is() {
 }
 
 #[test]
-fn as_many_nodes_keep_a_dataset_as_its_runtime_has_replicas() {
+fn runtime_replicas_set_the_number_of_caching_nodes() {
     let cluster = Cluster::start();
     cluster.define_kinds();
     let mut federation = cluster.looked_after("k", &["--listen=127.0.0.1:0"]);
@@ -484,7 +484,7 @@ fn as_many_nodes_keep_a_dataset_as_its_runtime_has_replicas() {
     scale(1);
     keep(1);
 
-    // Only where the dataset may be, however many are wanted.
+    // Only eligible nodes cache it, whatever the replica count.
     let nodes = api.get("cluster", "k").unwrap()["status"]["nodes"].clone();
     let nodes: Vec<&str> = nodes.as_array().unwrap().iter().map(|node| node["node"].as_str().unwrap()).collect();
     assert_eq!(nodes.len(), 3, "{nodes:?}");

@@ -1,4 +1,4 @@
-//! Links: what they carry is divided among the migrations that run over them, and what they cost is in the plan.
+//! Links: migrations share their bandwidth, and plans include their cost.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -75,7 +75,8 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     let mut together = false;
     wait_for(DEADLINE, "both migrations", || {
         let [(one, one_ended), (two, two_ended)] = copied(api);
-        // A file ahead each, what was saved, and what one takes of the whole cap until it hears of the other.
+        // Slack: one file ahead each, saved-up burst, and the full cap used until the second migration is accounted
+        // for.
         let most = cap * u64::try_from(began.elapsed().as_millis()).unwrap() / 1000 + 6 * MIB;
         assert!(one + two <= most, "{one} and {two} bytes are more than {most}");
         together |= [one, two].iter().all(|bytes| (1..FILES * MIB).contains(bytes));
@@ -84,7 +85,7 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     let least = 2.0 * 3.0 * 0.9;
     assert!(began.elapsed().as_secs_f64() >= least, "{:?} for six seconds' worth of bytes", began.elapsed());
     assert!(together, "both ran at the same time");
-    // Where a job should run now: each has its own, and neither has to fetch it over the link.
+    // Scheduling now finds a local copy in each cluster, with no transfer over the link.
     let suited = api.fluvial(&["schedule", "explain", "one", "-o", "json"]).unwrap();
     let suited: Value = serde_json::from_str(&suited).unwrap();
     for (cluster, source) in [("cloud", "its own home in s3"), ("onprem", "its own mounts")] {
@@ -94,7 +95,7 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
 }
 
 #[test]
-fn a_link_that_is_widened_speeds_up_what_runs_over_it() {
+fn raising_link_bandwidth_speeds_up_running_migrations() {
     let minio = Minio::start();
     let up = Up::start(1, &["onprem", "cloud"]);
     let api = &up.api;
@@ -120,7 +121,7 @@ fn a_link_that_is_widened_speeds_up_what_runs_over_it() {
 }
 
 #[test]
-fn bad_links_are_refused_by_the_field() {
+fn invalid_links_are_rejected_naming_the_field() {
     let up = Up::start(1, &["a"]);
     for (spec, named) in [
         (json!({ "to": "b" }), "spec.from"),

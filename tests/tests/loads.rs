@@ -1,4 +1,4 @@
-//! Loads on request, from outside: what `fluvial load` brings, what it leaves alone, and what a kill costs.
+//! `fluvial load`, end to end: what it fetches and skips, and how it resumes after a kill.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Bytes of files that are in memory, as util-linux counts them.
+/// Bytes of these files in the page cache, according to `fincore`.
 fn in_memory(files: &[PathBuf]) -> u64 {
     let output = Command::new("fincore").args(["--bytes", "--noheadings", "--output", "RES"]).args(files).output();
     let output = output.expect("fincore is there");
@@ -29,7 +29,7 @@ fn in_memory(files: &[PathBuf]) -> u64 {
     String::from_utf8_lossy(&output.stdout).split_whitespace().map(|number| number.parse::<u64>().unwrap()).sum()
 }
 
-/// Has the kernel forget the contents of files.
+/// Evicts files from the page cache.
 fn forget(files: &[PathBuf]) {
     for file in files {
         let forgotten = Command::new("dd")
@@ -41,7 +41,7 @@ fn forget(files: &[PathBuf]) {
 }
 
 #[test]
-fn a_load_brings_what_it_names_into_the_cache_and_into_memory() {
+fn load_fetches_selected_paths_into_cache_and_page_cache() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");
@@ -72,8 +72,8 @@ fn a_load_brings_what_it_names_into_the_cache_and_into_memory() {
     });
     assert_eq!(rows[0], expected);
 
-    // Into memory: what the kernel has forgotten is there again. It may take pages back whenever it needs them, so on a machine
-    // that other tests fill, a load that brought everything may have to be repeated to be seen.
+    // A page cache load restores evicted pages. The kernel may reclaim them at any time, so on a busy machine the load
+    // may need repeating before the result is observed.
     let cache: Vec<PathBuf> =
         files_below(up.folder()).into_iter().filter(|file| file.to_str().unwrap().contains("/objects/")).collect();
     assert_eq!(cache.len(), 2);
@@ -100,7 +100,7 @@ fn a_load_brings_what_it_names_into_the_cache_and_into_memory() {
 }
 
 #[test]
-fn a_dataload_of_fluid_is_taken_as_it_is_and_what_it_does_not_know_is_refused() {
+fn fluid_dataload_is_accepted_and_unknown_fields_are_rejected() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");
@@ -132,12 +132,12 @@ fn a_dataload_of_fluid_is_taken_as_it_is_and_what_it_does_not_know_is_refused() 
     assert_eq!(done["status"]["conditions"][0]["type"], "Complete", "{done}");
 }
 
-/// The bytes of parts that the index of a member's cache knows on the disk; of a copy, for the agent lets nobody else in.
+/// Bytes of partial downloads recorded in a member's cache index. Reads a copy, because the agent locks the database.
 fn noted(federation: &Federation, member: &str) -> u64 {
     let count = "import sqlite3, sys; print(sum(bin(b).count('1') for row in sqlite3.connect(sys.argv[1]).execute(\
                  'SELECT parts FROM unfinished') for b in row[0]) << 20)";
     let (directory, copy) = (federation.member_dir(member), tempfile::tempdir().unwrap());
-    // In this order: what goes from the log into the file meanwhile is in both.
+    // Copy the WAL first, so that pages checkpointed in between are in both files.
     for file in ["cache.db-wal", "cache.db"] {
         let _ = fs::copy(directory.join(file), copy.path().join(file));
     }
@@ -146,7 +146,7 @@ fn noted(federation: &Federation, member: &str) -> u64 {
 }
 
 #[test]
-fn a_killed_agent_goes_on_where_it_was_in_files_that_were_not_complete() {
+fn killed_agent_resumes_partial_downloads() {
     let minio = Minio::start();
     minio.create_bucket("data");
     let contents = tree::bytes(71, 96 << 20);
@@ -162,7 +162,7 @@ fn a_killed_agent_goes_on_where_it_was_in_files_that_were_not_complete() {
         if bytes >= 24 << 20 { Ok(bytes) } else { Err(bytes) }
     });
     federation.kill_member("m");
-    // Nothing comes from the source until it is seen what is there.
+    // Block the source until the cached bytes have been checked.
     proxy.set(Some(Plan { fault: Fault::Status(503), every: 1 }));
     federation.run_member("m");
     federation.api.wait_until("cachelocation", "set.m", "/status/cachedBytes", |bytes| bytes.as_u64() >= Some(before));
@@ -183,7 +183,7 @@ fn a_killed_agent_goes_on_where_it_was_in_files_that_were_not_complete() {
 }
 
 #[test]
-fn a_cancelled_load_ends_at_once_and_keeps_what_it_has_brought() {
+fn cancelled_load_stops_immediately_and_keeps_fetched_data() {
     let minio = Minio::start();
     minio.create_bucket("data");
     minio.put_object("data", "a", &tree::bytes(1, 1 << 20));

@@ -1,5 +1,5 @@
-//! The tests of the whole, a module for each subject. They are one program because each more is linked for ten seconds, with all of
-//! Fluvial in it.
+//! End-to-end tests, one module per subject. They share one binary because each additional one would take ten seconds
+//! to link.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod architecture;

@@ -1,4 +1,4 @@
-//! The main job in one command, and `fluvial up` as the README promises it.
+//! `fluvial demo`, and `fluvial up` as the README describes it.
 
 use std::fs;
 use std::process::Command;
@@ -8,11 +8,11 @@ use fluvial_tests::federation::Up;
 use fluvial_tests::tree;
 
 #[test]
-fn the_demo_does_the_main_job_on_any_folder_and_leaves_nothing() {
+fn demo_runs_on_any_folder_and_cleans_up() {
     let folder = tempfile::tempdir().unwrap();
     let source = folder.path().join("source");
     tree::make(&source, 31, 60, 20_000);
-    // Longer than a file's name may be, as paths of real folders are; and more than one part of an upload.
+    // A path longer than the file name limit, as in real trees, and a file large enough for a multipart upload.
     let deep = source.join("a-folder-with-a-long-name-as-packages-have-them/".repeat(6));
     fs::create_dir_all(&deep).unwrap();
     fs::write(deep.join("at the end.bin"), tree::bytes(1, 20 << 20)).unwrap();
@@ -31,7 +31,7 @@ fn the_demo_does_the_main_job_on_any_folder_and_leaves_nothing() {
 }
 
 #[test]
-fn a_demo_of_a_folder_that_is_not_there_says_so() {
+fn demo_reports_a_missing_source_folder() {
     let output = Command::new(fluvial_bin()).args(["demo", "--source", "/no/such/folder"]).output().unwrap();
 
     assert_eq!(output.status.code(), Some(1));

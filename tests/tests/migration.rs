@@ -11,7 +11,7 @@ use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
 use fluvial_tests::tree;
 use serde_json::json;
 
-/// The folder that a `file://` home is.
+/// The directory of a `file://` home.
 fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is no folder")).into()
 }
@@ -32,7 +32,7 @@ fn a_tree_goes_from_a_path_to_s3_to_s3_and_back_to_a_path() {
 
     for storage in ["first", "second", "disk"] {
         api.fluvial(&["migrate", "tree", "--to", storage, "--mode", "move", "--wait", "--timeout", "60s"]).unwrap();
-        // The new home counts at once, the old one goes when what is in it is gone.
+        // The new home is active immediately; the old one is removed once its data is deleted.
         api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
         api.home("tree", storage);
     }
@@ -45,7 +45,7 @@ fn a_tree_goes_from_a_path_to_s3_to_s3_and_back_to_a_path() {
 }
 
 #[test]
-fn a_plan_alone_shows_route_and_bytes_and_copies_nothing() {
+fn dry_run_shows_route_and_bytes_without_copying() {
     let minio = Minio::start();
     minio.create_bucket("bucket");
     let up = Up::start(1, &["onprem", "cloud"]);
@@ -92,7 +92,7 @@ fn a_cancelled_migration_leaves_nothing_and_another_one_can_follow() {
 }
 
 #[test]
-fn of_two_migrations_of_one_dataset_at_once_the_second_is_refused() {
+fn second_concurrent_migration_of_a_dataset_is_rejected() {
     let minio = Minio::start();
     ["bucket-one", "bucket-two"].iter().for_each(|bucket| minio.create_bucket(bucket));
     let up = Up::start(1, &["onprem", "cloud"]);
@@ -140,7 +140,7 @@ fn a_source_that_changes_in_mid_copy_is_noticed() {
 }
 
 #[test]
-fn a_home_goes_to_another_bucket_of_its_store_without_its_bytes_passing() {
+fn migration_within_one_store_uses_server_side_copy() {
     let minio = Minio::start();
     ["one", "two"].map(|bucket| format!("bucket-{bucket}")).iter().for_each(|bucket| minio.create_bucket(bucket));
     let up = Up::start(1, &["onprem"]);
@@ -149,7 +149,7 @@ fn a_home_goes_to_another_bucket_of_its_store_without_its_bytes_passing() {
     tree::make(&source, 31, 60, 20_000);
     fs::write(source.join("large.bin"), tree::bytes(8, 20 << 20)).unwrap();
     api.s3_storage("one", "onprem", "bucket-one", &minio);
-    // The same keys in the same Secret: as the hub sees it, too.
+    // Use the same Secret, so that the hub sees the credentials as identical.
     let mut storage = api.get("storage", "one").unwrap();
     storage["metadata"] = serde_json::json!({ "name": "two" });
     storage["spec"]["uri"] = "s3://bucket-two".into();
@@ -169,7 +169,7 @@ fn a_home_goes_to_another_bucket_of_its_store_without_its_bytes_passing() {
 }
 
 #[test]
-fn what_is_at_a_location_is_brought_into_a_dataset_and_over_nothing() {
+fn import_from_an_external_location_never_overwrites() {
     let minio = Minio::start();
     let up = Up::start(1, &["m"]);
     let api = &up.api;
@@ -208,7 +208,7 @@ fn what_is_at_a_location_is_brought_into_a_dataset_and_over_nothing() {
 }
 
 #[test]
-fn a_tree_goes_to_azure_and_back_and_a_wrong_key_is_told_and_not_shown() {
+fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
     let azurite = Azurite::start();
     let up = Up::start(1, &["onprem", "cloud"]);
     let api = &up.api;
@@ -237,7 +237,7 @@ fn a_tree_goes_to_azure_and_back_and_a_wrong_key_is_told_and_not_shown() {
 
     for storage in ["azure", "disk"] {
         api.fluvial(&["migrate", "tree", "--to", storage, "--mode", "move", "--wait", "--timeout", "120s"]).unwrap();
-        // The new home counts at once, the old one goes when what is in it is gone.
+        // The new home is active immediately; the old one is removed once its data is deleted.
         api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
         let home = api.home("tree", storage);
         let inside = azurite.names();

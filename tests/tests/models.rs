@@ -29,7 +29,7 @@ fn reader(how: &str, mounted: &Path, originals: &Path) -> Child {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
-/// Waits for a reader, who must have seen every tensor as it is.
+/// Waits for a reader and asserts that it read every tensor correctly.
 #[track_caller]
 fn saw_all(how: &str, reader: Child) {
     let output = reader.wait_with_output().unwrap();
@@ -42,7 +42,7 @@ fn saw_all(how: &str, reader: Child) {
 }
 
 #[test]
-fn tensors_are_right_mapped_and_loaded_while_the_files_come_and_after() {
+fn tensors_are_correct_during_and_after_cache_fill() {
     let minio = Minio::start();
     minio.create_bucket("models");
     let up = Up::start(1, &["a"]);
@@ -64,7 +64,7 @@ fn tensors_are_right_mapped_and_loaded_while_the_files_come_and_after() {
     api.s3_dataset_at("set", "models", &minio, &proxy.endpoint);
     let mount = Mounted::new(api, "set", up.folder().join("mount"));
 
-    // Opened, and not read: all of it is fetched.
+    // Opening a model file prefetches all of it.
     let (name, size) = &sizes[0];
     let before = proxy.bytes();
     let open = File::open(mount.directory.join(name)).unwrap();
@@ -74,7 +74,7 @@ fn tensors_are_right_mapped_and_loaded_while_the_files_come_and_after() {
     });
     drop(open);
 
-    // The others come slowly, under both readers.
+    // The other files download slowly while both readers run.
     proxy.set(Some(Plan { fault: Fault::Slow, every: 2 }));
     let read = |how| (how, reader(how, &mount.directory, &originals));
     for (how, reader) in ["safe_open", "load_file"].map(read) {
@@ -87,7 +87,7 @@ fn tensors_are_right_mapped_and_loaded_while_the_files_come_and_after() {
     let cache = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
     assert_eq!(cache["status"]["cachedBytes"], total, "{cache}");
 
-    // Complete, without a source.
+    // Fully cached, so reads work with the source down.
     proxy.set(Some(Plan { fault: Fault::Status(503), every: 1 }));
     for how in ["safe_open", "load_file"] {
         saw_all(how, reader(how, &mount.directory, &originals));
@@ -97,7 +97,7 @@ fn tensors_are_right_mapped_and_loaded_while_the_files_come_and_after() {
 }
 
 #[test]
-fn a_file_that_no_tier_has_room_for_is_read_ahead_of_its_reader() {
+fn file_too_large_for_any_tier_still_gets_readahead() {
     let minio = Minio::start();
     minio.create_bucket("data");
     let contents = tree::bytes(9, (64 << 20) + 12_345);
@@ -113,7 +113,7 @@ fn a_file_that_no_tier_has_room_for_is_read_ahead_of_its_reader() {
     assert!(fs::read(mount.directory.join("large")).unwrap() == contents);
     let (requests, bytes) = (proxy.requests() - before.0, proxy.bytes() - before.1);
     eprintln!("{requests} requests for {bytes} bytes");
-    // Sixteen pieces and the rest, some reads until it was clear that the reader goes on, and few that were read twice.
+    // Sixteen chunks and the tail, some reads before sequential access is detected, and a few repeats.
     assert!(requests <= 40, "{requests} requests: each read went to the source");
     assert!(bytes <= contents.len() as u64 + (16 << 20), "{bytes} bytes for {}", contents.len());
     let held = federation.api.get("cachelocation", "set.m").unwrap();

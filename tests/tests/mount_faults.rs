@@ -1,5 +1,5 @@
-//! Mounts under faults: sources that fail and lie, disks of the cache that are full, read-only or lose their power, and
-//! processes killed at random. A reader may have to wait; it never sees a wrong byte.
+//! Mounts under faults: sources that fail or return corrupt data, cache disks that are full, read-only or lose power,
+//! and random kills. Readers may block, but never see a wrong byte.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -20,11 +20,11 @@ use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
-/// Kills of one run, unless the environment says how many.
+/// Kills per run, unless `FLUVIAL_KILLS` is set.
 const KILLS: u64 = 10;
-/// What the agents of the tests of memory are given, and must not exceed.
+/// The agent's memory limit in the memory tests.
 const AGENT_PEAK: u64 = 192 << 20;
-/// Most memory of a mount process.
+/// Maximum memory of a mount process.
 const MOUNT_PEAK: u64 = 128 << 20;
 
 #[test]
@@ -56,7 +56,7 @@ fn readers_do_not_notice_a_source_that_fails_now_and_then() {
 }
 
 #[test]
-fn a_source_that_forbids_is_an_error_at_once_and_not_for_ever() {
+fn source_403_fails_reads_immediately_but_not_permanently() {
     let minio = Minio::start();
     minio.create_bucket("data");
     minio.put_object("data", "file", b"contents");
@@ -155,9 +155,9 @@ fn killed_readers_and_writers_end_while_agent_and_store_are_away() {
     }
 }
 
-/// Files that are digested, one member, and the proxy between them: what was migrated has digests.
+/// Migrates the dataset first so that its files have digests, then reads them through the fault proxy.
 #[test]
-fn wrong_bytes_of_a_source_are_found_out_by_their_digest() {
+fn corrupt_source_data_is_detected_by_digest() {
     let minio = Minio::start();
     minio.create_bucket("data");
     let proxy = Proxy::start(&minio.endpoint);
@@ -197,7 +197,7 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
     }
     let mut federation = Federation::start(1, &[]);
     let disk = Disk::new(federation.folder().join("disk"), federation.folder().join("tier"), 64);
-    // It promises more than the disk has.
+    // The tier's quota exceeds the disk's size.
     federation.member_arguments = vec!["--tier".to_owned(), format!("SSD={}/cache:1Gi", disk.text())];
     federation.add_member("m");
     federation.api.s3_dataset("set", "data", &minio);
@@ -210,10 +210,10 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
     let before = rested();
     assert!(before > 0, "nothing was written to it");
     disk.set_read_only(false);
-    // Once it was left alone for a while, it is used again.
+    // After a backoff, the tier is used again.
     let mut numbers = 0..300;
     wait_for(DEADLINE, "the cache to be used again", || {
-        // Another one each time: the kernel does not ask twice.
+        // Read a new file each time, to bypass the kernel's cache.
         assert!(read(&format!("small/{}", numbers.next().unwrap())) == small);
         let found = federation.api.get("cachelocation", "set.m").unwrap_or_default();
         if found["status"]["cachedBytes"].as_u64() > Some(0) { Ok(()) } else { Err(found["status"].to_string()) }
@@ -225,24 +225,24 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
 }
 
 #[test]
-fn memory_keeps_to_its_limit_however_large_the_file_and_many_the_readers() {
+fn memory_is_bounded_with_a_huge_file_and_many_readers() {
     memory_of_64_readers(100 << 30, "256Mi");
 }
 
 #[test]
-fn memory_keeps_to_its_limit_while_a_file_with_room_fills() {
-    // All of it comes to the disk.
+fn memory_is_bounded_while_a_large_file_is_cached() {
+    // The whole file fits in the tier.
     memory_of_64_readers(2 << 30, "3Gi");
 }
 
-/// 64 readers of one file, most of it a hole, with a tier of so many bytes.
+/// Runs 64 readers on a sparse file of `size` bytes, with a tier of size `room`.
 fn memory_of_64_readers(size: u64, room: &str) {
     let mut federation = Federation::start(1, &[]);
     let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();
     let file = File::create(source.join("large")).unwrap();
     file.set_len(size).unwrap();
-    // Some of it is no hole.
+    // Write markers between the holes.
     let marks: Vec<u64> = (0..64).map(|number| number * (size / 64) + 12_345).collect();
     for mark in &marks {
         file.write_all_at(&mark.to_le_bytes(), *mark).unwrap();
@@ -281,7 +281,7 @@ fn memory_of_64_readers(size: u64, room: &str) {
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
-/// Reads files at random and compares; errors are waited out, wrong bytes are not.
+/// Reads and verifies random ranges. Retries on errors and panics on wrong bytes.
 fn verify_for_ever(directory: &Path, files: &[Vec<u8>], seed: u64, stop: &AtomicBool, right: &AtomicU64) {
     let mut random = Random::new(seed);
     let mut buffer = vec![0; 100_000];
@@ -296,13 +296,13 @@ fn verify_for_ever(directory: &Path, files: &[Vec<u8>], seed: u64, stop: &Atomic
                 assert!(buffer == contents[offset..offset + buffer.len()], "wrong bytes in {which} at {offset}");
                 right.fetch_add(1, Ordering::Relaxed);
             }
-            // Both processes, or the power, are gone: until they are back.
+            // Both processes died, or the power was cut: wait for recovery.
             Err(_) => std::thread::sleep(Duration::from_millis(5)),
         }
     }
 }
 
-/// A mount of all of `data`, and the disk of so many MiB with everything that its agent writes, a tier of `room` too.
+/// Mounts the bucket `data`, with all the agent's files, including a tier of size `room`, on a disk of `mib` MiB.
 fn mounted_from_a_disk(minio: &Minio, mib: u64, room: &str) -> (Federation, Disk, Mounted) {
     let mut federation = Federation::start(1, &[]);
     let disk = Disk::new(federation.folder().join("disk"), federation.member_dir("m"), mib);
@@ -314,7 +314,7 @@ fn mounted_from_a_disk(minio: &Minio, mib: u64, room: &str) -> (Federation, Disk
 }
 
 #[test]
-fn what_a_killed_mount_process_had_open_has_room_as_long_as_a_program_has_it_open_and_no_longer() {
+fn files_of_a_killed_mount_process_use_space_only_while_open() {
     let minio = Minio::start();
     minio.create_bucket("data");
     let contents = tree::bytes(31, 6_000_001);
@@ -328,7 +328,7 @@ fn what_a_killed_mount_process_had_open_has_room_as_long_as_a_program_has_it_ope
             assert!(fs::read(file(number)).unwrap() == contents, "wrong bytes in {number}");
         }
     };
-    // Read once, they are complete and opened by passthrough; twice the room, so that others go.
+    // Once read, files are cached and opened by passthrough. They total twice the tier's size, which forces evictions.
     read_all(0..12);
     let before = disk.nameless_mib();
     read_all(0..2);
@@ -342,11 +342,11 @@ fn what_a_killed_mount_process_had_open_has_room_as_long_as_a_program_has_it_ope
         });
         read_all(2..3);
         if round == 1 {
-            // Not while the mount is handed over: nobody would have it.
+            // Not during the mount handover, when no process would be left holding the mount.
             federation.kill_member("m");
             federation.run_member("m");
         }
-        // Who has a file open reads on, and the cache gives up others.
+        // Open files stay readable while the cache evicts others.
         read_all(2..12);
         let mut some = vec![0; 4096];
         for file in &open {
@@ -354,7 +354,7 @@ fn what_a_killed_mount_process_had_open_has_room_as_long_as_a_program_has_it_ope
             assert!(some == contents[5_000_000..5_004_096]);
         }
     }
-    // What is open kept its name, but for what was given up in between, when nobody held it.
+    // Open files stay linked, except those evicted while no process pinned them.
     wait_for(DEADLINE, "nothing but what is open to be kept", || {
         let kept = disk.nameless_mib().saturating_sub(before);
         if kept <= 12 { Ok(()) } else { Err((kept, disk.use_of())) }
@@ -413,7 +413,7 @@ fn whatever_dies_and_whenever_no_reader_sees_a_wrong_byte() {
                 federation.kill_member("m");
                 disk.start_again_without(|| {
                     mount_processes(federation.folder()).into_iter().for_each(kill);
-                    // Which the machine's memory held, and with it files of the disk.
+                    // A real power loss also drops the mount, which holds files of the disk open.
                     let _ = Command::new("umount").arg("-l").arg(&mount.directory).output();
                 });
                 federation.run_member("m");

@@ -1,7 +1,7 @@
-//! Random operations through a writable mount and on a simple file system in memory, compared after each step, and once
-//! more after the mount was taken away and made again.
+//! Model-based test: applies random operations to a writable mount and an in-memory reference, and compares them after
+//! each step and after a remount.
 //!
-//! `FLUVIAL_SEED=N` repeats a run, `FLUVIAL_CASES=N` makes it longer.
+//! `FLUVIAL_SEED=N` repeats a run; `FLUVIAL_CASES=N` makes it longer.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use fluvial_tests::reference::{Limits, Op, Outcome, Path, Reference, SLOTS, Show
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
-/// The mounted directory of one case, and what programs have open there.
+/// One test case's directory in the mount, and its open files.
 struct Real {
     directory: PathBuf,
     slots: [Option<File>; SLOTS],
@@ -50,7 +50,7 @@ impl Real {
             Op::Replace(path, length, byte) => fs::write(self.at(path), vec![*byte; *length])?,
             Op::Truncate(path, size) => nix::unistd::truncate(&self.at(path), i64::try_from(*size).unwrap())?,
             Op::Chmod(path, mode) => {
-                // Of a file: of a directory not every home keeps it.
+                // Files only: not every backend keeps directory modes.
                 let file = OpenOptions::new().write(true).open(self.at(path))?;
                 file.set_permissions(Permissions::from_mode(*mode))?;
             }
@@ -213,13 +213,13 @@ fn rand_seed() -> u64 {
 }
 
 #[test]
-fn a_mounted_folder_does_what_a_simple_file_system_does() {
+fn mounted_folder_matches_the_reference_model() {
     promised("writable-mounts/local-rename");
     compare(HomeKind::Folder, Limits { directories_move: true }, 20, 60);
 }
 
 #[test]
-fn a_mounted_bucket_does_what_a_simple_file_system_does_but_move_directories() {
+fn mounted_bucket_matches_the_reference_model_except_directory_renames() {
     promised("writable-mounts/s3-rename");
     compare(HomeKind::Bucket, Limits { directories_move: false }, 4, 40);
 }

@@ -1,4 +1,4 @@
-//! Other people's suites through writable mounts: `fsx`, `fio` with verification, `pjdfstest`.
+//! Third-party suites on writable mounts: `fsx`, `fio` with verification, `pjdfstest`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,7 +11,7 @@ use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
 
-/// What a program said, and whether it was content.
+/// Runs a command. Returns whether it succeeded, and its output.
 fn run(command: &mut Command) -> (bool, String) {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -45,16 +45,16 @@ fn fsx(kind: HomeKind, operations: u32) {
 }
 
 #[test]
-fn fsx_is_content_with_a_folder() {
+fn fsx_passes_on_a_folder() {
     fsx(HomeKind::Folder, 4000);
 }
 
 #[test]
-fn fsx_is_content_with_a_bucket() {
+fn fsx_passes_on_a_bucket() {
     fsx(HomeKind::Bucket, 600);
 }
 
-/// Four programs that write their own files, and read back what they wrote, by checksums.
+/// Four fio jobs each write a file and verify it by checksum.
 fn fio(kind: HomeKind, megabytes: u32) {
     with_mount(kind, |mount, folder| {
         for (pattern, block) in [("write", "1m"), ("randwrite", "16k"), ("randrw", "64k")] {
@@ -78,12 +78,12 @@ fn fio(kind: HomeKind, megabytes: u32) {
 }
 
 #[test]
-fn fio_finds_what_it_wrote_in_a_folder() {
+fn fio_verify_passes_on_a_folder() {
     fio(HomeKind::Folder, 32);
 }
 
 #[test]
-fn fio_finds_what_it_wrote_in_a_bucket() {
+fn fio_verify_passes_on_a_bucket() {
     fio(HomeKind::Bucket, 8);
 }
 
@@ -120,7 +120,7 @@ fn pjdfstest_fails_where_it_is_expected_to_and_nowhere_else() {
             let words: Vec<&str> = line.split_whitespace().collect();
             let [name, outcome] = words[..] else { continue };
             let reason = list.keys().find(|pattern| covers(pattern, name));
-            // The words may be coloured.
+            // The output may contain colour codes.
             if outcome.contains("FAILED") {
                 failed.insert(name.to_owned());
                 match reason {

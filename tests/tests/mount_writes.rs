@@ -1,4 +1,4 @@
-//! Writable mounts, from outside: what programs write is at the home, in both kinds of homes.
+//! Writable mounts, end to end: writes reach the backing folder or bucket.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -22,7 +22,7 @@ fn errno<T: std::fmt::Debug>(done: std::io::Result<T>) -> i32 {
     done.unwrap_err().raw_os_error().unwrap()
 }
 
-/// What is in a home, by the home's own means.
+/// Reads a file directly from the backing store.
 fn at_home(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -> Option<Vec<u8>> {
     match kind {
         HomeKind::Folder => fs::read(folder.join("home").join(path)).ok(),
@@ -37,7 +37,7 @@ fn server(kind: HomeKind) -> Option<Minio> {
     (kind == HomeKind::Bucket).then(Minio::start)
 }
 
-/// Everything that a mount can do, in one go, with what is at the home after each step.
+/// Exercises every mount operation, checking the backing store after each.
 fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let minio = server(kind);
     let up = Up::start(1, &["a", "b"]);
@@ -149,16 +149,16 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
 }
 
 #[test]
-fn everything_that_is_written_to_a_folder_is_there() {
+fn all_writes_reach_the_backing_folder() {
     everything_that_is_written_is_at_the_home(HomeKind::Folder);
 }
 
 #[test]
-fn everything_that_is_written_to_a_bucket_is_there() {
+fn all_writes_reach_the_backing_bucket() {
     everything_that_is_written_is_at_the_home(HomeKind::Bucket);
 }
 
-/// A writer that was interrupted at any moment leaves what was there before, or all of what it wrote.
+/// Checks close-to-open consistency between two mounts.
 fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
     let minio = server(kind);
     let up = Up::start(1, &["a", "b"]);
@@ -169,7 +169,7 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
     let mut kept = Vec::new();
     for round in 0..20_usize {
         let (writer, reader) = if round % 2 == 0 { (&one, &two) } else { (&two, &one) };
-        // Of the same size each second time, and looked at just before.
+        // The size repeats every other round, and the reader has just read the file.
         let text = tree::bytes(round as u64, 100_000 + round / 2 % 2);
         let before = fs::read(reader.directory.join("file")).map(|before| before.len()).ok();
         fs::write(writer.directory.join("file"), &text).unwrap();
@@ -178,7 +178,7 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
         let name = format!("moved-{round}");
         fs::rename(writer.directory.join("file"), writer.directory.join(&name)).unwrap();
         assert!(fs::read(reader.directory.join("file")).is_err(), "round {round}");
-        // Who has it open keeps it while the other replaces it.
+        // An open handle keeps the old contents when the other mount replaces the file.
         let open = File::open(reader.directory.join(&name)).unwrap();
         let mut all = vec![0; text.len()];
         open.read_exact_at(&mut all, 0).unwrap();
@@ -201,12 +201,12 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
 }
 
 #[test]
-fn two_mounts_of_a_folder_see_what_the_other_closed() {
+fn folder_mounts_have_close_to_open_consistency() {
     two_mounts_see_what_the_other_closed(HomeKind::Folder);
 }
 
 #[test]
-fn two_mounts_of_a_bucket_see_what_the_other_closed() {
+fn bucket_mounts_have_close_to_open_consistency() {
     two_mounts_see_what_the_other_closed(HomeKind::Bucket);
 }
 
@@ -262,7 +262,7 @@ fn process(folder: &Path, last: Option<u32>) -> u32 {
     })
 }
 
-/// What is said of a file that was lost with its process: EBADF, ESTALE or EIO.
+/// Errors for a handle lost with its mount process: EBADF, ESTALE or EIO.
 const LOST: [i32; 3] = [9, 116, 5];
 
 fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
@@ -278,14 +278,14 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         fs::write(at("closed"), &closed).unwrap();
         let open = File::options().write(true).create(true).truncate(true).open(at(&format!("open-{round}"))).unwrap();
         open.write_all_at(b"not closed", 0).unwrap();
-        // One whose upload, or write, is under way.
+        // A file whose upload or write is in flight.
         let (under_way, enough) = (at("under-way"), Arc::new(AtomicBool::new(false)));
         let until = enough.clone();
         let writer = std::thread::spawn(move || {
             while !until.load(Ordering::Relaxed) {
                 let mut file = File::create(&under_way)?;
                 file.write_all(&vec![7; 30 << 20])?;
-                // What a `close` fails with nobody sees.
+                // Sync explicitly, because dropping the file ignores `close` errors.
                 file.sync_all()?;
             }
             Ok::<_, std::io::Error>(())
@@ -306,7 +306,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         fs::read(at("first")).unwrap();
         let back = since.elapsed();
         enough.store(true, Ordering::Relaxed);
-        // Between two files nothing is lost.
+        // The writer sees no error if the kill fell between two files.
         let failed = writer.join().unwrap().map_err(|error| error.raw_os_error().unwrap());
         assert!(failed.is_ok() || failed.is_err_and(|error| LOST.contains(&error)), "{failed:?}");
         eprintln!("round {round}: files could be opened again after {back:?}");
@@ -339,7 +339,7 @@ fn a_killed_process_loses_nothing_that_was_written_to_a_folder() {
 }
 
 #[test]
-fn a_killed_process_leaves_a_bucket_without_halves() {
+fn killed_mount_process_leaves_no_partial_objects() {
     a_killed_process_costs_only_what_was_not_closed(HomeKind::Bucket);
 }
 
@@ -370,7 +370,7 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
     assert_eq!(failed.raw_os_error(), Some(28));
     drop(file);
     fs::remove_file(at("too-large")).unwrap();
-    // What fits goes through, again and again, and what is read does not stay for ever.
+    // Files within the staging limit can be written repeatedly, and data staged for reads is released.
     let contents = tree::bytes(9, 48 << 20);
     for round in 0..4 {
         fs::write(at("fits"), &contents).unwrap();
@@ -387,7 +387,7 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
         assert!(read == large[from..from + read.len()], "wrong bytes around {boundary}");
     }
     drop(file);
-    // Holes take no room; and none of it is in memory.
+    // Holes use no staging space, and the file is not held in memory.
     let sparse = File::create(at("sparse")).unwrap();
     sparse.set_len(1 << 30).unwrap();
     sparse.write_all_at(b"end", (1 << 30) - 3).unwrap();
@@ -400,7 +400,7 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
 }
 
 #[test]
-fn what_cannot_be_written_says_what_would_be_right() {
+fn rejected_writable_mount_suggests_a_fix() {
     let mut federation = Federation::start(1, &["a"]);
     let api = federation.api.clone();
     writable_dataset(&api, HomeKind::Folder, "ReadWriteOnce", federation.folder(), None);

@@ -1,4 +1,4 @@
-//! Mounts, from outside: what a program sees in a mounted directory, whatever happens to the processes behind it.
+//! Mounts, end to end: what a program sees in a mounted directory when the processes behind it fail.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
@@ -16,7 +16,7 @@ use fluvial_tests::random::Random;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
-/// The one mount as the hub sees it, once it stands so.
+/// Waits until the only DatasetMount's status satisfies `good`, and returns it.
 #[track_caller]
 fn stands(api: &Api, what: &str, good: impl Fn(&serde_json::Value) -> bool) -> serde_json::Value {
     wait_for(DEADLINE, what, || {
@@ -65,7 +65,7 @@ impl Readers {
         Self { stop, rounds, threads }
     }
 
-    /// Waits until so many more reads were right.
+    /// Waits for `more` further correct reads.
     #[track_caller]
     fn go_on(&self, more: u64) {
         let aim = self.rounds.load(Ordering::Relaxed) + more;
@@ -85,7 +85,7 @@ impl Readers {
 }
 
 #[test]
-fn a_mounted_dataset_is_the_folder_and_unmounted_it_leaves_nothing() {
+fn mount_matches_its_source_and_unmount_cleans_up() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");
@@ -108,7 +108,7 @@ fn a_mounted_dataset_is_the_folder_and_unmounted_it_leaves_nothing() {
     assert!(fs::read(mount.directory.join("no such file")).is_err());
     let mode = stands(api, "how it is mounted", |status| status["phase"] == "Mounted");
     assert_eq!(mode["mode"], "passthrough", "{mode}");
-    // All of it was read: the cache says so, byte for byte.
+    // Everything was read, so the cache reports every byte.
     let cache = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
     assert_eq!(cache["status"]["cachedBytes"], cache["status"]["totalBytes"], "{cache}");
     let rows = api.query("select dataset, directory, phase, mode from mounts").unwrap();
@@ -129,12 +129,12 @@ fn a_mounted_dataset_is_the_folder_and_unmounted_it_leaves_nothing() {
 }
 
 #[test]
-fn names_that_only_look_alike_are_different_files_and_what_no_dataset_holds_is_told() {
+fn lookalike_names_stay_distinct_and_unsupported_entries_are_reported() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
-    // Case, and two ways to write the same letter.
+    // Case and Unicode normalization variants.
     for name in ["name", "Name", "NAME", "caf\u{e9}", "cafe\u{301}", "K", "\u{212a}", "..a", " ", "-rf"] {
         fs::write(source.join(name), name.escape_unicode().to_string()).unwrap();
     }
@@ -150,7 +150,7 @@ fn names_that_only_look_alike_are_different_files_and_what_no_dataset_holds_is_t
     let said = String::from_utf8_lossy(&attributes.stdout).into_owned() + &String::from_utf8_lossy(&attributes.stderr);
     assert!(said.starts_with("[]") || said.contains("not supported"), "{said}");
 
-    // Busy: a reader, and a program whose folder it is.
+    // The mount is busy: a process has it as its working directory.
     let mut inside = Command::new("sleep").arg("60").current_dir(&mount.directory).spawn().unwrap();
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
     assert!(!mount.is_there());
@@ -237,7 +237,7 @@ fn a_mount_in_the_foreground_ends_with_its_command() {
 }
 
 #[test]
-fn what_cannot_be_mounted_says_why_and_hides_nothing() {
+fn failed_mount_reports_why_and_shadows_no_files() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let (source, full) = (up.folder().join("source"), up.folder().join("full"));
@@ -285,7 +285,7 @@ fn readers_do_not_notice_when_the_mount_process_is_killed() {
     let api = &up.api;
     api.s3_dataset("set", "data", &minio);
     let mount = Mounted::new(api, "set", up.folder().join("mount"));
-    // The first kills come while the file fills, the last ones when the kernel reads it by itself.
+    // The first kills hit while the file is being cached, the last during passthrough.
     let readers = Readers::start(&mount.directory.join("large"), &contents, 4);
     let mut last = 0;
     for round in 0..8 {
@@ -331,7 +331,7 @@ fn readers_wait_for_an_agent_that_was_killed_and_its_successor_finds_the_mount()
 }
 
 #[test]
-fn a_process_that_is_late_to_find_the_next_agent_is_not_replaced() {
+fn mount_process_that_reconnects_late_is_not_replaced() {
     let mut federation = Federation::start(1, &["m"]);
     let source = federation.folder().join("source");
     let contents = Arc::new(tree::bytes(7, 3 << 20));
@@ -375,7 +375,7 @@ fn readers_wait_for_a_source_that_hangs() {
     minio.hang();
     let reader = std::thread::spawn(move || fs::read(file));
     wait_for(DEADLINE, "the reader to be stuck in a read", || {
-        // What was fetched ahead is read; then it waits, and does not fail.
+        // The reader consumes the readahead, then blocks instead of failing.
         assert!(!reader.is_finished(), "it should wait");
         let waits = fs::read_dir("/proc/self/task").unwrap().flatten().any(|task| {
             let state = fs::read_to_string(task.path().join("stack")).unwrap_or_default();
@@ -389,7 +389,7 @@ fn readers_wait_for_a_source_that_hangs() {
 }
 
 #[test]
-fn a_new_version_appears_as_a_whole_and_who_has_a_file_open_keeps_his() {
+fn new_version_appears_atomically_and_open_files_keep_the_old() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");
@@ -406,7 +406,7 @@ fn a_new_version_appears_as_a_whole_and_who_has_a_file_open_keeps_his() {
     fs::remove_file(source.join("dir/dropped")).unwrap();
     fs::write(source.join("changed"), "new and longer").unwrap();
     fs::write(source.join("dir/new"), "was not there").unwrap();
-    // A changed spec has the sources listed again.
+    // A spec change triggers a rescan.
     let uri = format!("file://{}", source.display());
     let patch = format!(r#"{{"spec":{{"mounts":[{{"mountPoint":"{uri}","name":"again","path":"/"}}]}}}}"#);
     api.kubectl(&["patch", "dataset", "set", "--type", "merge", "-p", &patch]).unwrap();
@@ -426,7 +426,7 @@ fn a_new_version_appears_as_a_whole_and_who_has_a_file_open_keeps_his() {
 }
 
 #[test]
-fn a_mount_whose_process_and_agent_both_died_comes_back_at_its_place() {
+fn mount_is_restored_after_both_process_and_agent_die() {
     let mut federation = Federation::start(1, &["m"]);
     let source = federation.folder().join("source");
     tree::make(&source, 9, 20, 2000);
@@ -464,16 +464,16 @@ fn a_directory_of_a_hundred_thousand_files_is_listed() {
     names.sort();
     assert_eq!(names.len(), 100_000);
     assert!(names.iter().enumerate().all(|(number, name)| *name == *format!("{number:06}")));
-    // From the middle on, as programs do that come back.
+    // Open a file from the middle of the directory.
     let mut file = File::open(mount.directory.join("many/050000")).unwrap();
     assert_eq!(file.seek(SeekFrom::End(0)).unwrap(), 0);
     up.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
-/// Files of the test below, in directories of a thousand, unless `FLUVIAL_FILES` says how many: a million takes two and a
+/// File count for the test below, a thousand per directory, unless `FLUVIAL_FILES` is set. A million takes two and a
 /// half minutes here.
 const FILES: u32 = 200_000;
-/// What a process may have in memory at its peak, however many there are.
+/// Peak memory allowed per process, regardless of the file count.
 const PEAK: u64 = 128 << 20;
 
 #[test]
@@ -481,7 +481,7 @@ fn many_files_are_found_by_name_and_cost_no_memory() {
     let files = std::env::var("FLUVIAL_FILES").ok().and_then(|text| text.parse().ok()).unwrap_or(FILES);
     let mut federation = Federation::start(1, &[]);
     federation.add_member("m");
-    // In memory: to make and remove so many is not what is tested.
+    // Use tmpfs: creating and deleting the files is not under test.
     let source = tempfile::tempdir_in("/dev/shm").unwrap();
     let source = source.path();
     for number in 0..files {

@@ -1,4 +1,4 @@
-//! Clusters of several machines: one cache between them, and what happens when one of them dies.
+//! Multi-node clusters: the shared cache, and node failures.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use fluvial_tests::wait::wait_for;
 
 type Files = Arc<Vec<(String, Vec<u8>)>>;
 
-/// Objects of a bucket: one of several ranges, some of several fetches, many small ones.
+/// Fills a bucket with one object spanning several ranges, some needing several fetches, and many small ones.
 fn fill(minio: &Minio, large: usize) -> Files {
     minio.create_bucket("data");
     let mut files = vec![("large.bin".to_owned(), tree::bytes(1, large))];
@@ -41,7 +41,7 @@ fn three(federation: &mut Federation) {
     knows(federation, 3);
 }
 
-/// Waits until the cluster has so many nodes.
+/// Waits until the cluster has `count` nodes.
 #[track_caller]
 fn knows(federation: &Federation, count: usize) {
     federation.api.wait_until("cluster", "a", "/status/nodes", |nodes| nodes.as_array().map(Vec::len) == Some(count));
@@ -58,7 +58,7 @@ fn mounts(federation: &Federation) -> Vec<Mounted> {
     ]
 }
 
-/// Reads everything, beginning at another file each, and compares.
+/// Reads and verifies all files, starting at index `first`.
 fn read(directory: &Path, files: &Files, first: usize) {
     for at in 0..files.len() {
         let (name, contents) = &files[(at + first) % files.len()];
@@ -77,7 +77,7 @@ fn read_all(mounted: &[Mounted], files: &Files) {
 }
 
 #[test]
-fn three_nodes_read_a_cold_dataset_and_the_source_gives_it_once() {
+fn three_nodes_fetch_a_cold_dataset_from_the_source_once() {
     let minio = Minio::start();
     let files = fill(&minio, 140_000_000);
     let proxy = Proxy::start(&minio.endpoint);
@@ -93,7 +93,7 @@ fn three_nodes_read_a_cold_dataset_and_the_source_gives_it_once() {
     let (given, once) = (proxy.bytes(), total(&files));
     assert!(given >= once, "{given} of {once}");
     assert!(given <= once + once / 10, "the source gave {given} bytes of a dataset of {once}");
-    // Each holds what was opened on it, to the byte, and says so.
+    // Each node caches and reports exactly the bytes of the files opened on it.
     wait_for(DEADLINE, "each node to say what it holds", || {
         let rows = api.query("select node, sum(cached_bytes) as held from cache_nodes group by node order by node")?;
         let held: Vec<Option<u64>> = rows.as_array().into_iter().flatten().map(|row| row["held"].as_u64()).collect();
@@ -103,7 +103,7 @@ fn three_nodes_read_a_cold_dataset_and_the_source_gives_it_once() {
         api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
     }
 
-    // A cluster that goes takes the caches of all its machines with it.
+    // Deleting the dataset empties the caches of all nodes.
     api.fluvial(&["dataset", "delete", "set"]).or_else(|_| api.kubectl(&["delete", "dataset", "set"])).unwrap();
     for node in ["n1", "n2"] {
         Federation::until_cache_is_empty(&federation.node_dir(node));
@@ -120,7 +120,7 @@ fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
     let api = federation.api.clone();
     api.s3_dataset_at("set", "data", &minio, &proxy.endpoint);
     let mut mounted = mounts(&federation);
-    // Nobody reads where the killing is done.
+    // No reader uses the node that will be killed.
     let gone = mounted.pop().unwrap();
     proxy.set(Some(Plan { fault: Fault::Slow, every: 2 }));
     proxy.take_bytes();
@@ -138,10 +138,10 @@ fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
 
     proxy.set(None);
     knows(&federation, 2);
-    // It comes back, and takes its part again.
+    // The node rejoins and owns its share again.
     federation.run_node("n2");
     knows(&federation, 3);
-    // Without the agent that tells it what to do a node reads on, from other nodes and from the source.
+    // Without the cluster's agent, a node keeps reading from its peers and the source.
     federation.kill_member("a");
     read(&gone.directory, &files, 0);
     federation.run_member("a");
@@ -152,7 +152,7 @@ fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
 }
 
 #[test]
-fn a_node_has_a_name_of_its_own_and_is_refused_when_it_or_its_cluster_was_removed() {
+fn duplicate_or_removed_nodes_are_rejected() {
     let mut federation = Federation::start(1, &[]);
     let token = {
         federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
@@ -177,7 +177,7 @@ fn a_node_has_a_name_of_its_own_and_is_refused_when_it_or_its_cluster_was_remove
     });
     process.kill();
 
-    // One that was removed is cut off, and welcome again with another token.
+    // A removed node is disconnected, and can rejoin with a new token.
     api.fluvial(&["node", "remove", "a", "n1"]).unwrap();
     wait_for(DEADLINE, "the node to be cut off", || {
         let log = federation.log("node-n1");
@@ -188,7 +188,7 @@ fn a_node_has_a_name_of_its_own_and_is_refused_when_it_or_its_cluster_was_remove
     federation.add_node("a", "n1");
     knows(&federation, 2);
 
-    // A mount on a machine that is not there says so.
+    // A mount on an unknown node reports that.
     let missing = federation.folder().join("mount");
     let source = federation.folder().join("source");
     tree::make(&source, 3, 5, 1000);

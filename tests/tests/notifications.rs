@@ -1,11 +1,11 @@
-//! A store that tells of its changes: MinIO calls the hub, and the dataset has a new version.
+//! Bucket notifications: MinIO calls the hub, and the dataset gets a new version.
 
 use fluvial_tests::federation::Up;
 use fluvial_tests::minio::{Minio, Webhook};
 use serde_json::Value;
 
 #[test]
-fn what_is_put_into_a_bucket_is_a_new_version_soon_and_nobody_asked_for_it() {
+fn bucket_notification_triggers_a_new_version() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let ca_file = up.folder().join("ca.crt");

@@ -1,7 +1,7 @@
-//! Operations of all kinds in three clusters, while hubs and agents are killed again and again: each ends well, nothing is done
-//! twice, and what arrives is what was there.
+//! Operations of all kinds in three clusters while hubs and agents are repeatedly killed: each succeeds, nothing runs
+//! twice, and the data arrives intact.
 //!
-//! `FLUVIAL_SEED=N` repeats the order of things, `FLUVIAL_OPERATIONS=N` makes it longer.
+//! `FLUVIAL_SEED=N` repeats the sequence; `FLUVIAL_OPERATIONS=N` makes it longer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,12 +19,12 @@ use serde_json::{Value, json};
 const CLUSTERS: [&str; 3] = ["a", "b", "c"];
 /// As many operations as CI has time for.
 const OPERATIONS: u64 = 10;
-/// Operations that are made at a time: more of them are no harder, only slower.
+/// Operations per batch. More would only be slower, not a harder test.
 const AT_ONCE: usize = 10;
-/// For those to end, with what is killed meanwhile.
+/// Timeout for a batch, allowing for the kills.
 const LONG: Duration = Duration::from_secs(120);
 
-/// What there is to work with.
+/// The test fixture.
 struct World {
     federation: Federation,
     random: Random,
@@ -60,7 +60,7 @@ impl World {
         usize::try_from(self.random.below(count as u64)).unwrap()
     }
 
-    /// Asks one hub after the other until one does it: what a hub that dies has done or not is done again.
+    /// Applies an object, trying each hub until one succeeds. An unknown outcome is simply retried.
     fn apply(&mut self, object: &Value) {
         let file = self.federation.folder().join("object.json");
         fs::write(&file, object.to_string()).unwrap();
@@ -70,7 +70,7 @@ impl World {
         });
     }
 
-    /// Kills something, and starts it again after a while.
+    /// Kills a random agent or hub and restarts it after a pause.
     fn kill(&mut self) {
         let pause = Duration::from_millis(self.random.below(1500));
         let which = self.pick(5);
@@ -110,7 +110,7 @@ impl World {
             }
             _ => {
                 let folder = self.federation.folder().join(&name);
-                // Only there is the repository.
+                // Only cluster `a` has the repository.
                 let directory = json!({ "cluster": "a", "path": folder });
                 ("DataRestore", json!({ "dataset": "first", "repository": "vault", "directory": directory }))
             }
@@ -135,7 +135,7 @@ impl World {
         }));
     }
 
-    /// Where each operation stands, by name, as any hub says.
+    /// Each operation's status by name, from any hub.
     fn standings(&self, kinds: &BTreeMap<String, &str>) -> Result<BTreeMap<String, Value>, String> {
         let kinds: BTreeSet<&str> = kinds.values().copied().collect();
         let kinds = kinds.into_iter().collect::<Vec<_>>().join(",");
@@ -146,7 +146,7 @@ impl World {
         Ok(listed["items"].as_array().unwrap().iter().map(named).collect())
     }
 
-    /// Looks at what an operation that is complete has left.
+    /// Verifies the result of a completed operation.
     fn check(&self, name: &str, kind: &str, dataset: &str) {
         let same = |folder: &Path| assert_eq!(tree::difference(&self.source, folder), "", "{name}");
         match kind {
@@ -164,7 +164,7 @@ impl World {
     }
 }
 
-/// The first answer of a hub that is one, or else the last refusal.
+/// The first successful answer from a hub, or else the last error.
 fn any<T>(hubs: &[usize], ask: impl Fn(usize) -> Result<T, String>) -> Result<T, String> {
     let mut said = Err("no hub runs".to_owned());
     for hub in hubs {
@@ -196,7 +196,7 @@ fn every_operation_ends_well_whoever_is_killed_meanwhile() {
                 world.kill();
             }
         }
-        // More is killed while the first of them go on; then they have their time.
+        // Kill more while the first operations run, then let them finish.
         for _ in 0..3 {
             std::thread::sleep(Duration::from_millis(world.random.below(2000)));
             world.kill();

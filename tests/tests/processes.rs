@@ -1,4 +1,4 @@
-//! Jobs and scripts over datasets, on machines.
+//! DataProcess jobs and scripts on plain hosts.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -16,21 +16,21 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
 
-/// Where a process that is nobody sees a dataset: every machine has the folder.
+/// The mount path for processes that run as `nobody`; it exists on every machine.
 const ANYWHERE: &str = "/mnt";
 const NOBODY: u32 = 65534;
 
 /// Every file below the working directory with its digest, in order.
 const SUMS: &str = "find . -type f -exec sha256sum {} + | LC_ALL=C sort";
 
-/// What a shell says in a folder.
+/// Runs a shell script in `folder` and returns its output.
 fn say(folder: &Path, script: &str) -> String {
     let said = Command::new("sh").args(["-c", script]).current_dir(folder).output().unwrap();
     assert!(said.status.success());
     String::from_utf8(said.stdout).unwrap()
 }
 
-/// The processes of this machine with such arguments.
+/// The local pids whose command line matches.
 fn running(is_it: impl Fn(&str) -> bool) -> Vec<u32> {
     let has = |process: &u32| {
         let command = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
@@ -123,8 +123,8 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
 }
 
 #[test]
-fn what_a_process_writes_into_its_dataset_is_there_when_it_is_complete() {
-    // Its processes are nobody: what is a folder's owner's counts, and a bucket has no owners.
+fn process_writes_are_in_the_dataset_on_completion() {
+    // Processes run as `nobody`, so a folder's ownership matters. Buckets have no owners.
     let federation = Federation::start(1, &["m"]);
     let api = &federation.api;
     let source = federation.folder().join("source");
@@ -155,7 +155,7 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
     fs::write(source.join("for all"), "to read").unwrap();
     federation.api.path_dataset("tree", &source);
 
-    // Nobody is who runs it, and what the agent knows is not for it.
+    // It runs as `nobody` and does not inherit the agent's environment.
     let script =
         format!("echo begun; sleep 4.53; id -u; env | grep FLUVIAL | grep -vc FLUVIAL_RESULT; cd {ANYWHERE} && {SUMS}");
     begin(&federation.api, "on", &[], &script);

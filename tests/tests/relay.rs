@@ -8,7 +8,7 @@ use fluvial_tests::federation::{DEADLINE, Federation, Up};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
-/// The folder that a `file://` home is.
+/// The directory of a `file://` home.
 fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is no folder")).into()
 }
@@ -18,7 +18,7 @@ fn two_disks(federation: &mut Federation, arguments: &[&str]) -> PathBuf {
     two_disks_of(federation, [arguments, arguments])
 }
 
-/// The same, whose members have arguments of their own.
+/// Like `two_disks`, with separate arguments for each member.
 fn two_disks_of(federation: &mut Federation, arguments: [&[&str]; 2]) -> PathBuf {
     for (name, arguments) in ["a", "b"].into_iter().zip(arguments) {
         federation.member_arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
@@ -65,7 +65,7 @@ fn either_agent_is_killed_in_mid_copy_and_the_copy_goes_on() {
     api.complete("over");
     same(&federation, &source);
 
-    // What was served for the operation is not served after it.
+    // The relay stops serving once the operation ends.
     let left = api.query("select count(*) as n from operations where phase <> 'Complete'").unwrap();
     assert_eq!(left, serde_json::json!([{ "n": 0 }]));
     let log = federation.log("member-a");
@@ -73,7 +73,7 @@ fn either_agent_is_killed_in_mid_copy_and_the_copy_goes_on() {
 }
 
 #[test]
-fn an_agent_that_nobody_can_dial_dials_the_one_that_reads() {
+fn non_listening_source_agent_dials_the_reader() {
     let listen = ["--listen", "127.0.0.1:0"];
     let mut federation = Federation::start(1, &[]);
     let source = two_disks_of(&mut federation, [&[], &listen]);
@@ -96,9 +96,9 @@ fn an_agent_that_nobody_can_dial_dials_the_one_that_reads() {
 }
 
 #[test]
-fn an_agent_whose_address_nobody_reaches_dials_too_and_a_cancelled_copy_leaves_nothing() {
+fn unreachable_source_agent_dials_out_and_cancel_cleans_up() {
     let mut federation = Federation::start(1, &[]);
-    // As behind a NAT: it listens for the nodes of its own cluster, at an address that is good for nobody else.
+    // As behind a NAT: it listens for its own nodes, at an address that other clusters cannot reach.
     let inside: &[&str] = &["--listen", "127.0.0.1:0", "--advertise", "127.0.0.1:9"];
     let source = two_disks_of(&mut federation, [inside, &["--listen", "127.0.0.1:0"]]);
     let api = federation.api.clone();
@@ -120,7 +120,7 @@ fn an_agent_whose_address_nobody_reaches_dials_too_and_a_cancelled_copy_leaves_n
 }
 
 #[test]
-fn agents_that_listen_nowhere_are_no_route_and_the_plan_says_what_to_do() {
+fn relay_without_a_listener_has_no_route_and_suggests_listen() {
     let mut federation = Federation::start(1, &[]);
     two_disks(&mut federation, &[]);
     let api = federation.api.clone();

@@ -1,4 +1,4 @@
-//! What users install, on machines that have neither Rust nor this checkout.
+//! Release artifacts work on machines without Rust or this checkout.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::Command;
 use fluvial_tests::bed::{bed_bin, fluvial_bin, repo_root};
 use serde_json::Value;
 
-/// What a command says; it has to succeed.
+/// Runs a command, asserts success and returns its output.
 fn said(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -15,7 +15,7 @@ fn said(command: &mut Command) -> String {
     text
 }
 
-/// Whether a demo went to its end, with what the program brings itself.
+/// Asserts that the demo ran to completion.
 fn assert_whole(demo: &str) {
     assert!(demo.contains("all the same") && demo.contains("[9/9]") && demo.contains("done in"), "{demo}");
 }
@@ -37,10 +37,10 @@ fn unpack_image(image: &Path, root: &Path) {
 }
 
 #[test]
-fn a_released_program_shows_the_demo_without_rust() {
+fn released_binary_runs_the_demo_without_rust() {
     let folder = tempfile::tempdir().unwrap();
     let (program, files) = (folder.path().join("fluvial"), folder.path().join("files"));
-    // Most of a debug build is for debuggers.
+    // Most of a debug build is debug info.
     said(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
     said(Command::new(repo_root().join("deploy/release.py")).arg("--program").arg(&program).arg("--out").arg(&files));
     said(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&files));

@@ -1,5 +1,5 @@
-//! Users who are not the administrator, from outside: `kubectl` and `fluvial` with kubeconfigs of their own, roles and
-//! bindings that take effect on every hub, and credentials that are taken back.
+//! Non-admin users, end to end: their kubeconfigs with `kubectl` and `fluvial`, roles and bindings on every hub, and
+//! revocation.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -46,7 +46,7 @@ fn rows(api: &Api, sql: &str) -> Vec<Value> {
 }
 
 #[test]
-fn users_do_what_their_roles_say_and_nothing_more() {
+fn users_are_limited_to_their_roles() {
     let up = Up::start(3, &["a"]);
     let admin = &up.api;
     let kubectl = |arguments: &[&str]| admin.kubectl(arguments).unwrap_or_else(|e| panic!("{arguments:?}: {e}"));
@@ -56,7 +56,7 @@ fn users_do_what_their_roles_say_and_nothing_more() {
     let bob = user(admin, up.folder(), &["bob", "--token"]);
     assert!(admin.fluvial(&["user", "list"]).unwrap().contains("vision"));
 
-    // Nothing at first, but to see what there is.
+    // Initially only discovery is allowed.
     for who in [&ann, &bob] {
         assert!(who.kubectl(&["api-resources"]).unwrap().contains("datamigrates"));
         refused(who.kubectl(&["get", "datasets"]), "no role");
@@ -161,7 +161,7 @@ impl Drop for Watching {
 }
 
 #[test]
-fn what_is_taken_back_opens_nothing_any_more_not_even_what_is_open() {
+fn revocation_denies_new_requests_and_ends_open_watches() {
     let up = Up::start(1, &["a"]);
     let admin = &up.api;
     admin.apply(DATASET).unwrap();
@@ -177,7 +177,7 @@ fn what_is_taken_back_opens_nothing_any_more_not_even_what_is_open() {
         can(&api, &["watch", "datasets.data.fluid.io"], true);
         people.push((arguments[0], Watching::start(&api), api));
     }
-    // A certificate and a token by `user revoke`, a token by the end of its user.
+    // Revoke a certificate and a token with `user revoke`, and another token by deleting its user.
     admin.fluvial(&["user", "revoke", "ann"]).unwrap();
     admin.fluvial(&["user", "revoke", "bob"]).unwrap();
     admin.kubectl(&["delete", "users.fluvial.io", "cid"]).unwrap();
@@ -189,18 +189,18 @@ fn what_is_taken_back_opens_nothing_any_more_not_even_what_is_open() {
             "{name}: {error}"
         );
     }
-    // Who is given something new may go on.
+    // Newly issued credentials work.
     let again = up.folder().join("again");
     admin.fluvial(&["user", "kubeconfig", "ann", "-f", again.to_str().unwrap()]).unwrap();
     let again = Api { kubeconfig: again };
     can(&again, &["list", "datasets.data.fluid.io"], true);
-    // The list of what was given holds no secret.
+    // The token list contains no secrets.
     admin.fluvial(&["user", "kubeconfig", "bob", "--token", "-f", up.folder().join("bob2").to_str().unwrap()]).unwrap();
     let tokens = admin.kubectl(&["get", "usertokens", "-o", "yaml"]).unwrap();
     let kubeconfig = std::fs::read_to_string(up.folder().join("bob2")).unwrap();
     let secret = kubeconfig.lines().find_map(|line| line.split("token: fluvialu.").nth(1)).unwrap();
     assert!(tokens.contains("user: bob") && !tokens.contains(secret.split('.').nth(1).unwrap()), "{tokens}");
-    // A token that is over.
+    // An expired token.
     let short = up.folder().join("short");
     admin.fluvial(&["user", "kubeconfig", "bob", "--token", "--ttl", "1s", "-f", short.to_str().unwrap()]).unwrap();
     let short = Api { kubeconfig: short };

@@ -1,4 +1,4 @@
-//! Operations that repeat, by the clock and on events.
+//! Scheduled and event-triggered operations.
 
 use std::fs;
 use std::process::Command;
@@ -12,9 +12,9 @@ use fluvial_tests::wait::wait_for;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// What `deploy/examples` says of schedules.
+/// The example schedule from `deploy/examples`.
 const EXAMPLE: &str = include_str!("../../deploy/examples/schedules.yaml");
-/// Between two runs in the test.
+/// The interval between runs in the test.
 const SECONDS: i64 = 10;
 
 /// Names and phases of the runs of a DataLoad, in their order.
@@ -28,7 +28,7 @@ fn runs(loads: &str, of: &str) -> Vec<(String, String)> {
     runs
 }
 
-/// The runs of a DataLoad, once there are so many and all are complete.
+/// Waits for exactly `count` complete runs of a DataLoad and returns their names.
 #[track_caller]
 fn complete(api: &Api, of: &str, count: usize) -> Vec<String> {
     wait_for(DEADLINE, "its runs", || {
@@ -39,7 +39,7 @@ fn complete(api: &Api, of: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn the_example_misses_and_doubles_no_run_while_leaders_are_killed_when_it_is_due() {
+fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     let mut federation = Federation::start(3, &["m"]);
     let source = federation.folder().join("source");
     tree::make(&source, 41, 20, 2000);
@@ -80,7 +80,7 @@ fn the_example_misses_and_doubles_no_run_while_leaders_are_killed_when_it_is_due
 }
 
 #[test]
-fn each_end_of_another_operation_runs_it_once_until_it_is_stopped() {
+fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
     let up = Up::start(1, &["m"]);
     let api = &up.api;
     let source = up.folder().join("source");
@@ -123,7 +123,7 @@ fn each_end_of_another_operation_runs_it_once_until_it_is_stopped() {
 }
 
 #[test]
-fn a_load_runs_once_for_an_event_of_another_system_however_often_that_tells_it() {
+fn redelivered_cloud_event_triggers_one_run() {
     let up = Up::start(1, &["m"]);
     let api = &up.api;
     let source = up.folder().join("source");

@@ -49,7 +49,7 @@ fn a_dataset_on_hdfs_goes_to_s3_and_to_a_path_and_is_mounted() {
 }
 
 #[test]
-fn places_that_are_only_read_are_no_storages_and_what_is_wrong_with_them_is_said() {
+fn read_only_sources_cannot_be_storages_and_errors_are_reported() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
     for uri in ["webhdfs://localhost:9870/homes", "https://mirror.example.org/homes/"] {

@@ -1,4 +1,4 @@
-//! Datasets as volumes of pods: the driver by the book, and what its readers are spared.
+//! Datasets as pod volumes: CSI conformance, and failures that readers must not notice.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,7 +28,7 @@ use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
-/// A user without rights.
+/// An unprivileged user.
 const NOBODY: u32 = 65534;
 
 /// What csi-sanity skips, by the end of its message, and why the driver does not have it.
@@ -41,7 +41,7 @@ const SKIPPED: [(&str, &str); 3] = [
     ("capacity of the volume is unknown", "a dataset is as large as it is"),
 ];
 
-/// A cluster that holds the dataset `set`, of one `file` in the folder `source`, and gives it as a volume at this socket.
+/// Starts a cluster that caches the dataset `set` (one `file` in `source`), and returns its CSI socket.
 fn start(contents: &[u8]) -> (Federation, PathBuf) {
     let mut federation = Federation::start(1, &[]);
     let (socket, source) = (federation.folder().join("csi.sock"), federation.folder().join("source"));
@@ -82,7 +82,7 @@ fn csi_sanity_finds_nothing_wrong_with_the_driver() {
     let unexplained: Vec<_> =
         said.iter().filter(|message| !SKIPPED.iter().any(|(known, _)| message.ends_with(known))).collect();
     assert!(unexplained.is_empty(), "skipped without a reason of ours: {unexplained:#?}");
-    // It asks for a volume at `some/path`, which is nowhere.
+    // csi-sanity asks about a volume at the nonexistent `some/path`.
     assert!(!Path::new("some").exists(), "who asks changes nothing");
 }
 
@@ -149,7 +149,7 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
     Federation::until_cache_is_empty(&federation.member_dir("a"));
 }
 
-/// What a shell says that is of a user without rights.
+/// Runs a shell script as an unprivileged user and returns its output.
 fn as_nobody(script: &str) -> String {
     let said = Command::new("sh").args(["-c", script]).uid(NOBODY).gid(NOBODY).output().unwrap();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -158,7 +158,7 @@ fn as_nobody(script: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pods_write_to_the_sources_of_a_dataset_and_go_on_when_those_or_the_mount_process_change() {
+async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     let minio = Minio::start();
     let mut federation = Federation::start(1, &[]);
     let socket = federation.folder().join("csi.sock");
@@ -170,7 +170,7 @@ async fn pods_write_to_the_sources_of_a_dataset_and_go_on_when_those_or_the_moun
     let place = ["placement", "create", "near", "--dataset", "set", "--cluster", "a", "--wait", "--timeout", "60s"];
     api.fluvial(&place).unwrap();
 
-    // Where users without rights get to.
+    // A directory that unprivileged users can reach.
     let pods = tempfile::tempdir().unwrap();
     fs::set_permissions(pods.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let mut node = driver(socket).await;
@@ -203,7 +203,7 @@ async fn pods_write_to_the_sources_of_a_dataset_and_go_on_when_those_or_the_moun
     });
     assert_eq!(fs::write(format!("{reader}/run/result"), "x").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
 
-    // Those that read have a process of their own.
+    // Read-only volumes have a separate mount process.
     assert_eq!(mount_processes(federation.folder()).len(), 2);
     mount_processes(federation.folder()).into_iter().for_each(kill);
     as_nobody(&format!("echo two > {writer}/run/result && cat {reader}/first"));
@@ -234,12 +234,12 @@ async fn pods_write_to_the_sources_of_a_dataset_and_go_on_when_those_or_the_moun
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_volume_is_there_when_all_of_its_dataset_is_if_pods_are_to_wait_for_that() {
+async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
     let (federation, socket) = start(b"x");
     let api = &federation.api;
     let source = federation.folder().join("source");
     fs::write(source.join("weights"), tree::bytes(2, 40 << 20)).unwrap();
-    // Nothing of it is there beforehand.
+    // Keep the new file out of the cache initially.
     api.kubectl(&["patch", "placement", "near", "--type=merge", "--patch", r#"{"spec":{"paths":["file"]}}"#]).unwrap();
     let refused = api.kubectl(&["label", "dataset", "set", "fluvial.io/load-first=soon"]).unwrap_err();
     assert!(refused.contains("must be disk or page-cache"), "{refused}");

@@ -1,4 +1,4 @@
-//! Takes connections, within limits, for as long as the server runs.
+//! The accept loop and its limits.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,12 +20,12 @@ use super::strangers::{Stranger, Strangers};
 use super::{Front, Guard, Peer};
 use crate::identity::Identity;
 
-/// The most handshakes that are worked on at a time: each costs about a millisecond of a core, so all are done well before
-/// the next heartbeat. Sixteen addresses that stall have to stall as much as each may before others wait for them.
+/// Maximum concurrent handshakes. Each costs about 1 ms of CPU, so all finish well before the next heartbeat. Blocking
+/// other clients takes sixteen addresses that each stall up to their own limit.
 const MAX_HANDSHAKES: usize = 256;
-/// How long a client may take to answer within its turn: a round trip, on a bad line and a busy machine.
+/// How long a client may hold a handshake permit: one round trip on a slow link and a busy machine.
 const TURN: Duration = Duration::from_secs(2);
-/// How long a connection may take until it has shown who it is; waiting for a turn counts too.
+/// The deadline for the whole handshake, including the wait for a permit.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after the system refused a connection, for example because there are no more file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -46,8 +46,7 @@ impl RunningServer {
         self.address
     }
 
-    /// Takes no more connections, lets requests finish for `grace`, then cuts what is left. Returns when every task
-    /// has ended.
+    /// Stops accepting, lets requests finish for `grace`, then aborts the rest. Returns when every task has ended.
     pub async fn shutdown(mut self, grace: Duration) {
         self.ending.soon.cancel();
         self.tasks.close();
@@ -68,7 +67,7 @@ impl Drop for RunningServer {
     }
 }
 
-/// Serves what stands behind `front` on `listener`, to at most `connections` at a time.
+/// Serves requests on `listener` with the handler `front`, on at most `connections` connections at a time.
 ///
 /// # Errors
 /// If the listener has no address.
@@ -114,7 +113,7 @@ impl Acceptor {
 
     async fn accept_all(&self, mut listener: Listener) {
         loop {
-            // Without a permit connections wait in the system's own queue.
+            // Without a permit, connections wait in the kernel's backlog.
             let Ok(permit) = self.connections.clone().acquire_owned().await else { return };
             match listener.accept().await {
                 Ok((socket, address)) => self.spawn(socket, address, permit),
@@ -151,7 +150,8 @@ impl Acceptor {
     }
 }
 
-/// On the heap: a future that hands a connection on holds every place that it was in, as large as it is.
+/// Performs the TLS handshake. The stream is boxed because a future reserves its full size for every variable that it
+/// is moved through.
 async fn handshake(
     socket: Stream,
     guard: &Guard,
@@ -159,22 +159,22 @@ async fn handshake(
     stranger: &Stranger,
 ) -> io::Result<Box<TlsStream<Stream>>> {
     socket.set_nodelay(true)?;
-    // What the client says first is awaited without a turn: nobody waits behind one that says nothing.
+    // Wait for the ClientHello without a permit, so that a silent client blocks nobody.
     let begun = LazyConfigAcceptor::new(ClientHello::default(), socket).await?;
-    // Its own address first: whoever stalls keeps few from the turns of all.
+    // Take the per-address permit first, so that a stalling address holds only a few global permits.
     let _own = stranger.turn().await;
     let _turn = handshakes.acquire().await.map_err(io::Error::other)?;
     let stream = tokio::time::timeout(TURN, begun.into_stream(guard.credentials.server_config())).await;
     stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(|stream| Box::new(TlsStream::Server(stream)))
 }
 
-/// Who is at the other end; nothing if it showed a certificate that says nothing we know.
+/// Identifies the peer; `None` if it presented a certificate with an invalid identity or an unknown root.
 pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, guard: &Guard) -> Option<Peer> {
     let Some(leaf) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) else {
         return Some(Peer { address, verified: None, expired: None, known: Arc::default() });
     };
     match Identity::from_leaf(leaf, &guard.trust_domain) {
-        // One that was revoked is let in to be told so, request by request.
+        // A revoked peer is admitted so that its requests can be rejected with the reason.
         Ok(mut verified) => {
             verified.authority = guard.credentials.current().bundle.root_of(leaf);
             if verified.authority.is_none() {

@@ -20,34 +20,33 @@ use super::strangers::Stranger;
 use super::{Front, Guard, Limits, Peer};
 use crate::identity::Verified;
 
-/// How often a quiet HTTP/2 connection is asked whether it is there, and how long it may take to answer: a connection
-/// whose other end vanished is gone after 50 s.
+/// The HTTP/2 keep-alive interval. With the timeout, a dead connection is closed after 50 s.
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// A connection without a certificate is good for a join or a probe, and for no longer than these take, unless somebody
-/// shows a token on it.
+/// The lifetime of a connection without a certificate: enough for a join or a probe. Authenticating by token lifts it.
 const ANONYMOUS_LIFE: Duration = Duration::from_secs(60);
-/// A connection with a certificate that was revoked before is good for being told so.
+/// The lifetime of a connection whose certificate was already revoked: enough to return the error.
 const REVOKED_LIFE: Duration = Duration::from_secs(5);
-/// How long before its certificate ends a connection takes no more requests: a tenth of the time that is left, and at most this.
+/// A connection stops accepting requests before its certificate expires: by a tenth of the remaining time, at most by
+/// this.
 const AGING: Duration = Duration::from_secs(30);
-/// How long requests may go on after the connection's certificate was revoked or has ended.
+/// The grace period for running requests after the certificate is revoked or expires.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 /// How often a connection's expiry is compared with the wall clock: timers do not notice a suspend or a clock that was set.
 const CLOCK_CHECK: Duration = Duration::from_secs(30);
 /// How long a client may take to send the head of an HTTP/1 request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most bytes of all headers of one request.
+/// The maximum total size of a request's headers.
 const MAX_HEADERS: u32 = 16 * 1024;
-/// Streams that may be opened and given up before the connection is cut (CVE-2023-44487).
+/// Maximum pending reset streams before the connection is closed (CVE-2023-44487).
 const MAX_RESET_STREAMS: usize = 20;
 
-/// The two ways in which a server ends.
+/// The server's shutdown signals.
 #[derive(Debug, Clone)]
 pub(super) struct Ending {
-    /// Finish what has begun, begin nothing.
+    /// Graceful: finish running requests and accept no new ones.
     pub(super) soon: CancellationToken,
-    /// Stop.
+    /// Stop immediately.
     pub(super) now: CancellationToken,
 }
 
@@ -58,12 +57,12 @@ pub(super) struct Connection {
     pub(super) front: Arc<dyn Front>,
     pub(super) ending: Ending,
     pub(super) tasks: TaskTracker,
-    /// It has no certificate, and makes way when others come.
+    /// Set if the peer has no certificate. Such a connection can be evicted by newer ones.
     pub(super) stranger: Option<Stranger>,
 }
 
 impl Connection {
-    /// Serves requests until either side ends the connection or it may no longer exist.
+    /// Serves requests until either side closes the connection, or it expires or is revoked.
     pub(super) async fn run(self) {
         let Self { stream, peer, guard, front, ending, tasks, stranger } = self;
         // Streams of this connection end with it, whoever ends it.
@@ -85,7 +84,7 @@ impl Connection {
                 None => std::future::pending().await,
             }
             if peer.known.load(Ordering::Relaxed) {
-                // A token has shown since who it is.
+                // The peer has since authenticated with a token.
                 std::future::pending::<()>().await;
             }
         });
@@ -123,12 +122,12 @@ impl Connection {
     }
 }
 
-/// Returns when the connection may no longer exist, with the reason.
+/// Resolves, with the reason, when the connection must be closed.
 pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
     let Some(verified) = &peer.verified else {
         tokio::time::sleep(ANONYMOUS_LIFE).await;
         if peer.known.load(Ordering::Relaxed) {
-            // Each request proves again who is there, and a peer that vanished does not answer its pings.
+            // Each request is authenticated again, and keep-alive pings detect a dead peer.
             std::future::pending::<()>().await;
         }
         return "without a certificate a connection is short";
@@ -149,7 +148,7 @@ pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
                 return;
             }
             if changed.changed().await.is_err() {
-                // Nobody can revoke any more: the server is ending.
+                // The server is shutting down, so no more revocations can arrive.
                 std::future::pending::<()>().await;
             }
         }
@@ -160,7 +159,7 @@ pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
     }
 }
 
-/// Returns when the other end should connect again with a newer certificate: what it asks goes on meanwhile.
+/// Resolves when the peer should reconnect with a newer certificate. Running requests continue.
 async fn aging(peer: &Peer) {
     match &peer.verified {
         Some(verified) => {

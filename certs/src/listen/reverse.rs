@@ -1,11 +1,11 @@
-//! Connections whose ends have changed roles: who dials answers, who was dialled asks.
+//! Reverse connections: the dialling side is the HTTP server, and the accepting side is the client.
 //!
-//! A server that nobody can dial dials its client. TLS is as ever, both ends show who they are, and the protocol that they
-//! agree on is [`ALPN_REVERSE`]. Then the dialler says in one word what for: a byte with the length, and so many bytes. If
-//! somebody waits for that, HTTP/2 follows, whose client is who was dialled; else the connection is closed.
+//! A server that cannot be dialled dials its client, with mutual TLS and the protocol [`ALPN_REVERSE`]. It then sends
+//! the connection's purpose: a length byte and that many bytes. If the accepting side expects it, HTTP/2 follows with
+//! that side as the client; otherwise the connection is closed.
 //!
-//! Invariants: the dialler answers by the same rules, limits and ends as on connections that it accepts; who was dialled ends
-//! the connection when the dialler's certificate ends or is revoked.
+//! Invariants: the dialler applies the same access rules, limits and expiry as on connections that it accepts; the
+//! accepting side closes the connection when the dialler's certificate expires or is revoked.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,20 +25,21 @@ use super::connection::{Connection, Ending, must_end};
 use super::{Answer, Front, Guard, Limits, Peer};
 use crate::tls::ALPN_REVERSE;
 
-/// How long who dialled may take to say what for.
+/// The timeout for the dialler to send the purpose.
 const PURPOSE_WITHIN: Duration = Duration::from_secs(10);
-/// How long who was dialled may take to ask: it does so at once, or closes the connection.
+/// The timeout for the first request. The accepting side sends it at once, or closes the connection.
 const ASKED_WITHIN: Duration = Duration::from_secs(10);
-/// Bytes that wait on each side of each direction.
+/// The buffer size per side and direction.
 pub const BUFFER: usize = 64 << 10;
 
 impl Connection {
-    /// Whether the other end wants to be asked.
+    /// Whether the peer negotiated a reverse connection.
     pub(super) fn is_reverse(&self) -> bool {
         self.stream.get_ref().1.alpn_protocol() == Some(ALPN_REVERSE)
     }
 
-    /// Carries the bytes between the connection and who waits for it, until one of them ends or it may no longer exist.
+    /// Proxies bytes between the connection and the waiting client, until either closes or the certificate expires or
+    /// is revoked.
     pub(super) async fn hand_over(mut self) {
         let address = self.peer.address;
         let carried = async {
@@ -78,12 +79,11 @@ async fn carry(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'static
     }
 }
 
-/// Answers the requests that come from the other end of a connection which this side dialled for `purpose`, by the rules of
-/// `front`, until either side ends it; dropping the future ends it too. Returns whether anything was asked: else nobody
-/// waited for it.
+/// Serves requests with `front` on a connection that this side dialled for `purpose`, until either side closes it or
+/// the future is dropped. Returns whether any request arrived; if not, the peer did not expect the connection.
 ///
 /// # Errors
-/// When the purpose is longer than 255 bytes, or cannot be said.
+/// If the purpose is longer than 255 bytes or cannot be sent.
 pub async fn answer(
     stream: tokio_rustls::client::TlsStream<Stream>,
     purpose: &str,
@@ -117,7 +117,7 @@ pub async fn answer(
     Ok(asked.load(Ordering::Relaxed))
 }
 
-/// Notices the first request.
+/// A handler wrapper that records whether a request has arrived.
 struct Noticing {
     front: Arc<dyn Front>,
     asked: Arc<AtomicBool>,

@@ -1,10 +1,10 @@
-//! Connections that have not shown who they are: how many there may be, and whose turn it is.
+//! Limits and handshake permits for unauthenticated connections.
 //!
-//! Whoever is in the middle of a handshake, or has no certificate, costs memory and may mean no good. An address has so
-//! many of them and no more, so that it gets in nobody's way but its own. Where many addresses have too many together, the
-//! oldest makes way for the newest: an honest handshake is over long before it is the oldest.
+//! A connection that is mid-handshake or has no certificate costs memory and may be hostile. A per-address limit
+//! ensures that an address can block only itself. At the global limit the oldest connection is evicted; a legitimate
+//! handshake finishes long before it becomes the oldest.
 //!
-//! Invariant: who has shown a certificate is not counted here.
+//! Invariant: connections authenticated by certificate are not counted here.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,16 +13,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
-/// The most strangers of one address: what it takes to shake hands with 2,000 agents behind one address within
-/// [`HANDSHAKE_TIMEOUT`](super::accept), at a millisecond of a core each. At about 10 KB each, 20 MB.
+/// Maximum unauthenticated connections per address: enough for 2,000 agents behind one address to connect within
+/// [`HANDSHAKE_TIMEOUT`](super::accept), at 1 ms of CPU each. At about 10 KB each, 20 MB.
 const PER_ADDRESS: usize = 2048;
-/// The most strangers of all addresses: 40 MB.
+/// Maximum unauthenticated connections in total: 40 MB.
 const MAX: usize = 4096;
-/// Handshakes of one address that are worked on at a time. A client that has begun one and does not end it holds its
-/// turn for a while: 16 of them hold up their own address alone.
+/// Maximum concurrent handshakes per address. A stalled handshake holds its permit for a while, but 16 of them block
+/// only their own address.
 const TURNS: usize = 16;
 
-/// All strangers of a server.
+/// All unauthenticated connections of a server.
 #[derive(Debug, Default)]
 pub(super) struct Strangers {
     inner: Mutex<Inner>,
@@ -42,7 +42,7 @@ struct Address {
     turns: Arc<Semaphore>,
 }
 
-/// One connection's place among the strangers; it leaves when dropped.
+/// The slot of one unauthenticated connection, released on drop.
 #[derive(Debug)]
 pub(super) struct Stranger {
     all: Arc<Strangers>,
@@ -57,7 +57,7 @@ impl Strangers {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in a connection from `address`; nothing if that has too many.
+    /// Registers a connection; `None` if `address` is at its limit.
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Stranger> {
         let address = network(address);
         let mut inner = self.inner();
@@ -71,7 +71,7 @@ impl Strangers {
         if inner.present.len() >= MAX
             && let Some((_, oldest)) = inner.present.pop_first()
         {
-            // It leaves by itself, as soon as it sees this.
+            // The evicted connection closes itself when it sees this.
             oldest.cancel();
         }
         inner.last += 1;
@@ -82,12 +82,12 @@ impl Strangers {
 }
 
 impl Stranger {
-    /// Waits until the connection must make way for another.
+    /// Waits until the connection is evicted.
     pub(super) async fn displaced(&self) {
         self.displaced.cancelled().await;
     }
 
-    /// Waits for its turn among those of its address.
+    /// Waits for a per-address handshake permit.
     pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         self.turns.acquire().await.ok()
     }
@@ -106,7 +106,7 @@ impl Drop for Stranger {
     }
 }
 
-/// What counts as one address: of IPv6 the network, since whoever has one address has all of its network.
+/// The key for per-address limits. For IPv6 it is the /64 prefix, since a client controls its whole network.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => IpAddr::V4(address),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_so_many_and_others_have_theirs() {
+    fn limit_applies_per_address() {
         let all = Arc::new(Strangers::default());
         let mut there: Vec<_> = (0..PER_ADDRESS).map(|_| all.enter(address(1)).unwrap()).collect();
         assert!(all.enter(address(1)).is_none());
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_makes_way_and_nobody_else() {
+    fn only_the_oldest_connections_are_evicted() {
         let all = Arc::new(Strangers::default());
         let there: Vec<_> = (0..MAX + 10).map(|number| all.enter(address(number)).unwrap()).collect();
         let displaced = there.iter().filter(|stranger| stranger.displaced.is_cancelled()).count();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_addresses_of_a_network_are_one() {
+    fn ipv6_addresses_are_grouped_by_prefix() {
         let [one, two, other] =
             ["2001:db8::1", "2001:db8::2:0:0:5", "2001:db8:0:1::1"].map(|text| network(text.parse().unwrap()));
         assert_eq!(one, two);

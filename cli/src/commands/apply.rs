@@ -1,10 +1,11 @@
-//! `fluvial apply`: makes objects be what documents say.
+//! `fluvial apply`: creates or updates objects from manifests.
 //!
-//! What was applied is noted in the annotation that `kubectl apply` uses, so that both can be mixed, and a field that
-//! is taken out of a document is taken out of the object. Secrets carry no such note: their data is replaced as a whole.
+//! The applied configuration is stored in the annotation that `kubectl apply` uses, so the two can be mixed, and a
+//! field removed from a document is removed from the object. Secrets get no such annotation; their data is replaced as
+//! a whole.
 //!
-//! Invariant: every document is tried without effect before the first is written, so that a mistake in the last one
-//! leaves nothing half done.
+//! Invariant: all documents pass a dry run before the first is written, so a mistake in the last one leaves nothing
+//! half done.
 
 use std::path::PathBuf;
 
@@ -21,7 +22,7 @@ use crate::documents::{self, LAST_APPLIED};
 use crate::kinds::{Kind, Kinds};
 use crate::output;
 
-/// Attempts where another writer comes in between.
+/// Maximum attempts when racing with another writer.
 const ROUNDS: usize = 4;
 
 #[derive(Debug, Args)]
@@ -29,7 +30,7 @@ pub(crate) struct Arguments {
     /// A YAML or JSON file with one or more objects, a directory of such files, or - for stdin.
     #[arg(short, long = "filename", value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Where objects go that name no namespace.
+    /// The namespace for objects that specify none.
     #[command(flatten)]
     namespace: Namespace,
     /// Validate without changing anything.
@@ -37,7 +38,7 @@ pub(crate) struct Arguments {
     dry_run: bool,
 }
 
-/// What became of a document.
+/// The result of applying a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Done {
     Created,
@@ -127,7 +128,7 @@ fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value
     if kind.namespaced {
         metadata.insert("namespace".to_owned(), json!(namespace));
     }
-    // What the hub says of an object, not what a user asks for.
+    // Drop server-managed fields.
     for field in ["resourceVersion", "uid", "creationTimestamp", "generation", "managedFields"] {
         metadata.remove(field);
     }
@@ -151,7 +152,7 @@ fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value
     Ok(Document { at, kind, namespace, name, body })
 }
 
-/// Applies a document without effect. What it refers to may be an earlier document's to make.
+/// Dry-runs a document. It may refer to objects that earlier documents will create.
 async fn tried(client: &Client, document: &Document<'_>, earlier: &[Document<'_>]) -> Result<Done> {
     match bring(client, document, true).await {
         Ok(done) => Ok(done),
@@ -169,7 +170,7 @@ async fn tried(client: &Client, document: &Document<'_>, earlier: &[Document<'_>
     }
 }
 
-/// Whether all that a refusal misses is made by documents before this one.
+/// Whether the error is only about missing objects that earlier documents will create.
 fn waits_for(status: &Status, document: &Document<'_>, earlier: &[Document<'_>]) -> bool {
     let made =
         |kind: &str, name: &str| earlier.iter().any(|e| e.kind.kind.eq_ignore_ascii_case(kind) && e.name == name);
@@ -194,7 +195,7 @@ async fn bring(client: &Client, document: &Document<'_>, dry_run: bool) -> Resul
                 let path = client::with_query(&document.kind.collection(Some(&document.namespace))?, query);
                 match client::write(client, Method::POST, &path, Some((JSON, &document.body))).await {
                     Ok(_) => return Ok(Done::Created),
-                    // Somebody was faster: it is to be changed now.
+                    // Another writer created it first; retry as an update.
                     Err(Failure::Refused(status)) if status.reason == "AlreadyExists" => continue,
                     Err(failure) => return Err(failure.into()),
                 }
@@ -215,8 +216,8 @@ async fn bring(client: &Client, document: &Document<'_>, dry_run: bool) -> Resul
     bail!("it is created and deleted again and again by somebody else: try again")
 }
 
-/// The merge patch that makes `live` what `wanted` says: what differs, and what was applied before and is not wanted
-/// any more.
+/// The three-way merge patch from `live` to `wanted`. It sets changed fields and removes previously applied ones that
+/// are now absent.
 fn patch(kind: &Kind, live: &Value, wanted: &Value) -> Value {
     let mut wanted = wanted.clone();
     let before = if kind.is_secret() {
@@ -231,7 +232,7 @@ fn patch(kind: &Kind, live: &Value, wanted: &Value) -> Value {
     Value::Object(patch)
 }
 
-/// Plain text of a Secret, encoded as the hub keeps it, so that it compares.
+/// Moves a Secret's `stringData` into base64 `data`, so that it can be compared with the stored object.
 fn plain_into_data(secret: &mut Value) {
     use base64::Engine as _;
     let Some(fields) = secret.as_object_mut() else { return };

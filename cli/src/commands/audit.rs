@@ -1,6 +1,6 @@
-//! `fluvial audit`: who did what, and whether the trail that says so is whole.
+//! `fluvial audit`: lists and verifies the audit log.
 //!
-//! The records are checked here, not by the hub: what it would say of itself proves nothing.
+//! Verification runs in the client, because a hub's claim about its own log would prove nothing.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use super::query::{self, ask, table};
 use crate::output::Listing;
 use crate::{args, client, output};
 
-/// Records that are asked for at once: some 8 MB of the 64 MiB that an answer may have.
+/// Records per page: about 8 MB, against a response limit of 64 MiB.
 const PAGE: u64 = 10_000;
 
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub(crate) struct Arguments {
     /// Only records from this period, such as 90m or 7d.
     #[arg(long, value_parser = args::duration)]
     since: Option<Duration>,
-    /// Only what this user did; `cluster/NAME`, `hub/ID` and `system:PART` are users too.
+    /// Only records of this user; `cluster/NAME`, `hub/ID` and `system:PART` are users too.
     #[arg(long)]
     user: Option<String>,
     /// Show at most this many of the newest records.
@@ -98,7 +98,7 @@ async fn verify(client: &Client, head: Option<Head>) -> Result<()> {
     let mut verifier = Verifier::new(head);
     let (mut count, mut last) = (0, 0);
     loop {
-        // The first page waits for all that was acknowledged; the others are of the same hub.
+        // The first page is linearizable, so it sees all acknowledged writes. Later pages come from the same hub.
         let sql = format!("SELECT * FROM audit WHERE sequence > {last} ORDER BY sequence LIMIT {PAGE}");
         let page = records(client, &sql, if count == 0 { "linearizable" } else { "stale" }).await?;
         for record in &page {

@@ -1,4 +1,4 @@
-//! `fluvial backup`, `fluvial restore`: snapshots of datasets, and what becomes of them.
+//! `fluvial backup`, `fluvial restore`: create and restore dataset snapshots.
 
 use std::path::PathBuf;
 

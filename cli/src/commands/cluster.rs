@@ -1,4 +1,4 @@
-//! `fluvial cluster`: the member clusters, and seeing one off.
+//! `fluvial cluster`: list, drain and remove member clusters.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -105,10 +105,11 @@ async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
     items.map(R::from_value).collect::<Result<Vec<_>, _>>().context("reading the hub's answer")
 }
 
-/// Removes a cluster, and waits until it is gone if a time is given. Tells what is cleaned up and what is left.
+/// Removes a cluster, and waits for that if `within` is set. Reports what is cleaned up and what remains through
+/// `tell`.
 ///
 /// # Errors
-/// With what the hub says; if it takes too long: the removal goes on.
+/// If an API call fails, or on timeout, in which case the removal continues.
 pub(crate) async fn remove(
     client: &Client,
     name: &str,

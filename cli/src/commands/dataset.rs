@@ -1,4 +1,4 @@
-//! `fluvial dataset`: creates datasets and looks into them.
+//! `fluvial dataset`: create and inspect datasets.
 
 mod change;
 mod copy;
@@ -29,9 +29,9 @@ use crate::kinds::in_path;
 use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
-/// How often a dataset is looked at while it is waited for.
+/// The poll interval while waiting for a dataset.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long sources may be unreadable before that is taken for the answer: an agent tries again meanwhile.
+/// How long sources may stay unreadable before the command fails. The agent retries meanwhile.
 const UNREADABLE_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
@@ -63,7 +63,7 @@ pub(crate) struct Rescan {
     name: String,
     #[command(flatten)]
     namespace: Namespace,
-    /// Do not wait for the listing.
+    /// Do not wait for the scan.
     #[arg(long)]
     no_wait: bool,
     /// How long to wait.
@@ -141,7 +141,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-/// Asks for a listing, and, unless told not to, waits for it.
+/// Requests a scan, and waits for it unless `--no-wait` is given.
 async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     let Rescan { name, namespace, no_wait, timeout } = arguments;
     let namespace = namespace.of(client);
@@ -157,25 +157,25 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     output::print(&format!("{}{changed}", totals(&name, &after)))
 }
 
-/// A dataset to be made.
+/// The parameters of a new dataset.
 #[derive(Debug, Default)]
 pub(crate) struct Wish {
     pub name: String,
-    /// Where the bytes are and where they appear.
+    /// The sources and their paths in the dataset.
     pub mounts: Vec<Mount>,
     pub labels: BTreeMap<String, String>,
-    /// The time between two listings of the sources.
+    /// The interval for periodic scans.
     pub rescan_every: Option<String>,
-    /// What its mounts may do.
+    /// The access modes for mounts.
     pub access_modes: Vec<String>,
-    /// Of every mount that is no local folder; of all mounts if all are.
+    /// Applied to every non-local mount, or to all mounts if all are local.
     pub options: Sorted,
 }
 
-/// Creates a dataset, and the Secret with its secret options.
+/// Creates a dataset and the Secret for its secret options.
 ///
 /// # Errors
-/// With what the hub says; then neither exists.
+/// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, namespace: &str, wish: Wish) -> Result<Dataset> {
     let Wish { name, mut mounts, labels, rescan_every, access_modes, options } = wish;
     let keeper = options_secret(namespace, &name, options.secret);
@@ -212,11 +212,10 @@ async fn wait_for_scan(
     interruptible(&format!("dataset {name} -n {namespace}"), scan).await
 }
 
-/// Waits until the content of a dataset is known, as asked for by `request` if it is not empty. A hub that is away for a
-/// moment is waited for.
+/// Waits until a dataset is scanned; for the given `request`, unless that is empty. Tolerates brief hub outages.
 ///
 /// # Errors
-/// If its sources cannot be read, or it takes too long: the scan goes on.
+/// If the sources are unreadable, or on timeout, in which case the scan continues.
 pub(crate) async fn scanned(
     client: &Client,
     namespace: &str,
@@ -263,7 +262,7 @@ pub(crate) async fn scanned(
     }
 }
 
-/// What a dataset holds, in a line.
+/// A one-line summary of a dataset's size.
 pub(crate) fn totals(name: &str, status: &DatasetStatus) -> String {
     let by = status.source_cluster.as_deref().map(|cluster| format!(", listed by {cluster}")).unwrap_or_default();
     format!(

@@ -18,7 +18,7 @@ use crate::client::{self, ANSWER_WITHIN, Call, Failure, JSON};
 use crate::kinds::Kinds;
 use crate::output;
 
-/// How often an object that is going is looked at.
+/// The poll interval while waiting for a deletion.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
@@ -85,10 +85,10 @@ fn uid(object: &Value) -> Option<&str> {
     object.pointer("/metadata/uid").and_then(Value::as_str)
 }
 
-/// Waits until an object is gone, or another has taken its name. A hub that is away for a moment is waited for.
+/// Waits until an object is deleted or replaced by one of the same name. Tolerates brief hub outages.
 ///
 /// # Errors
-/// If it takes too long: the deletion goes on.
+/// On timeout; the deletion continues.
 pub(crate) async fn gone(client: &Client, path: &str, object: &Value, within: Duration) -> Result<()> {
     let deadline = Instant::now() + within;
     let mut last = object.clone();

@@ -1,9 +1,10 @@
-//! `fluvial demo`: the main job, ① to ⑧, on real input in one process.
+//! `fluvial demo`: runs the whole path, ① to ⑧, on real data in one process.
 //!
-//! Three hubs, two clusters ("onprem" with a folder as its store, "cloud" with an S3 endpoint over loopback), a dataset
-//! from a real folder, a cache of it, a migration to the other cloud, three questions to the catalog, a cluster that
-//! leaves. Everything goes through the same API, tokens and agents as in earnest.
-//! Invariant: the source is only read; all that is written lies in one folder, which is removed unless it was named.
+//! It starts three hubs and two clusters ("onprem" with a directory as storage, "cloud" with a loopback S3 endpoint),
+//! creates a dataset from a real directory, caches it, migrates it to the other cloud, runs three catalog queries and
+//! removes a cluster. It uses the same API, tokens and agents as production.
+//!
+//! Invariant: the source is only read; all output goes to one directory, which is removed unless the user named it.
 
 mod bucket;
 mod compare;
@@ -38,9 +39,9 @@ const DISK: &str = "onprem-disk";
 const STORE: &str = "cloud-s3";
 const DATASET: &str = "sample";
 const PLACEMENT: &str = "near-the-gpus";
-/// For steps that depend on how much data there is: a terabyte at 30 MB/s would still end.
+/// The timeout for steps that depend on the data size: enough for a terabyte at 30 MB/s.
 const DATA_LIMIT: Duration = Duration::from_secs(10 * 3600);
-/// For steps that do not.
+/// The timeout for the other steps.
 const STEP_LIMIT: Duration = Duration::from_secs(120);
 const STEPS: usize = 9;
 
@@ -80,7 +81,7 @@ fn named_source(named: &Path) -> Result<PathBuf> {
     Ok(found)
 }
 
-/// The archives of the packages that this program, or another one, was built of.
+/// Cargo's cache of downloaded packages, if it is not empty.
 fn cargo_packages() -> Option<PathBuf> {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")))?;
@@ -88,7 +89,7 @@ fn cargo_packages() -> Option<PathBuf> {
     packages.read_dir().ok()?.next().is_some().then_some(packages)
 }
 
-/// A folder with what every machine has that runs this: the program, a large file, and many small ones, its definitions of kinds.
+/// Creates fallback sample data: this binary as a large file, and its CRDs as many small ones.
 fn own_files(folder: &Path) -> Result<PathBuf> {
     let making = || format!("making {}", folder.display());
     let definitions = folder.join("definitions");
@@ -187,7 +188,7 @@ const QUESTIONS: [&str; 3] = [
 ];
 
 async fn make_storages(client: &Client, source: &Path, endpoint: &Endpoint) -> Result<()> {
-    // It says whose disk the source lies on: both agents are on this machine, and either could read it.
+    // This Storage assigns the source to one cluster. Both agents run on this machine, so either could read it.
     let disk = StorageSpec { uri: file_uri(source)?, cluster: ONPREM.into(), ..StorageSpec::default() };
     storage::create(client, DISK, disk, Sorted::default()).await?;
     let cloud = StorageSpec { uri: format!("s3://{BUCKET}/homes"), cluster: CLOUD.into(), ..StorageSpec::default() };
@@ -203,7 +204,7 @@ fn file_uri(folder: &Path) -> Result<String> {
     Ok(format!("file://{path}"))
 }
 
-/// Caches the dataset, and says what is held.
+/// Caches the dataset and returns a summary.
 async fn place_cache(client: &Client) -> Result<String> {
     let spec = PlacementSpec {
         datasets: DatasetChoice { names: vec![DATASET.into()], selector: None },
@@ -221,7 +222,7 @@ async fn place_cache(client: &Client) -> Result<String> {
     Ok(locations.iter().map(held).collect::<Vec<_>>().join("; "))
 }
 
-/// Migrates the dataset, with a bar on a terminal, and says how it went.
+/// Migrates the dataset, with a progress bar on a terminal, and returns a summary.
 async fn move_to_cloud(client: &Client) -> Result<String> {
     let name = format!("{DATASET}-to-cloud");
     let wish = migrate::Wish {

@@ -1,4 +1,4 @@
-//! `fluvial describe`: one object for people, with what happened to it.
+//! `fluvial describe`: a human-readable view of one object and its events.
 
 use std::path::PathBuf;
 
@@ -80,7 +80,7 @@ fn text(object: &Value) -> Result<String> {
     for (label, field) in [("Labels", "labels"), ("Annotations", "annotations"), ("Finalizers", "finalizers")] {
         let mut value = metadata.get(field).cloned().unwrap_or(Value::Null);
         if let Some(map) = value.as_object_mut() {
-            // A copy of the spec below.
+            // This annotation only repeats the spec.
             map.remove(crate::documents::LAST_APPLIED);
         }
         section(&mut out, label, &value)?;

@@ -1,4 +1,4 @@
-//! `fluvial flow`: operations that depend on each other, as one.
+//! `fluvial flow`: run and inspect workflows of dependent operations.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -82,7 +82,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             if let Some(name) = &begin.name {
                 flow.metadata.name.clone_from(name);
             } else if !flow.metadata.name.is_empty() {
-                // The same file runs again and again.
+                // Generate a unique name, so that the same file can be run repeatedly.
                 flow.metadata.generate_name = format!("{}-", std::mem::take(&mut flow.metadata.name));
             }
             let (name, made) = operation::make(&client, &flow).await?;
@@ -100,7 +100,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             }
             let attempt = flow.spec.attempt + 1;
             let limit = timeout.unwrap_or(operation::DAY);
-            // Until the hub has seen that, it says how the attempt before ended.
+            // Until the hub has reconciled the new attempt, the status still shows the previous result.
             let begun = objects::until::<DataFlow, ()>(&client, (namespace, &name), limit, "the flow", |flow| {
                 let status = flow.and_then(|flow| flow.status);
                 Ok(status.is_some_and(|status| status.attempt >= attempt).then_some(()))

@@ -1,4 +1,4 @@
-//! `fluvial get`: objects of any kind, as the hub shows them in a table or as they are.
+//! `fluvial get`: prints objects of any kind, as the hub's table or in full.
 
 use std::path::PathBuf;
 
@@ -12,10 +12,10 @@ use crate::client::{self, JSON, TABLE};
 use crate::kinds::{Kind, Kinds};
 use crate::output;
 
-/// Objects of one answer: the hub holds them in memory while it answers.
+/// Objects per page. The hub holds a page in memory while it responds.
 const PAGE: &str = "1000";
 
-/// In which form objects are printed.
+/// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Form {
     #[default]
@@ -47,7 +47,7 @@ pub(crate) struct Arguments {
     output: Form,
 }
 
-/// Which objects of a kind.
+/// Selects objects of a kind.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Which<'a> {
     pub namespace: Option<&'a str>,
@@ -69,10 +69,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     show(&client, &kinds, which, arguments.output).await
 }
 
-/// Prints the objects of some kinds.
+/// Prints the objects of the given kinds.
 ///
 /// # Errors
-/// With what the hub says, and if an object that is named is not there.
+/// If an API call fails, or a named object does not exist.
 pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: Which<'_>, form: Form) -> Result<()> {
     match form {
         Form::Table | Form::Wide => {
@@ -141,10 +141,10 @@ fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
     row.pointer("/object/metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// One object, or all pages of a list in one.
+/// Fetches one object, or all pages of a list merged into one.
 ///
 /// # Errors
-/// With what the hub says.
+/// If the API call fails.
 pub(crate) async fn fetch(client: &Client, kind: &Kind, which: Which<'_>, accept: &'static str) -> Result<Value> {
     if let Some(name) = which.name {
         let namespace = which.namespace.unwrap_or_else(|| client.default_namespace());
@@ -171,7 +171,7 @@ pub(crate) async fn fetch(client: &Client, kind: &Kind, which: Which<'_>, accept
     Ok(all)
 }
 
-/// The hub's table for people; none if it has no rows. `full` writes names with their kind.
+/// Renders the hub's table; `None` if it has no rows. `full` prefixes names with their kind.
 pub(crate) fn text(table: &Value, kind: &Kind, which: Which<'_>, wide: bool, full: bool) -> Option<String> {
     let columns: Vec<(usize, &str, bool)> = columns(table, wide);
     let everywhere = kind.namespaced && which.namespace.is_none();
@@ -222,10 +222,10 @@ fn columns(table: &Value, wide: bool) -> Vec<(usize, &str, bool)> {
         .collect()
 }
 
-/// Prints one kind by its name, for commands that are about it.
+/// Prints the objects of the kind named `word`, for kind-specific commands.
 ///
 /// # Errors
-/// See [`show`]; a word that names no kind.
+/// As [`show`], or if the kind is unknown.
 pub(crate) async fn one_kind(client: &Client, word: &str, which: Which<'_>, form: Form) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(word).context("finding the kind on the hub")?;

@@ -1,4 +1,4 @@
-//! `fluvial hook`: addresses that stores call when something in them changed, and other systems when something has happened.
+//! `fluvial hook`: webhooks for change notifications from object stores and events from other systems.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     print.print_value(&line, &format!("sourcehook.fluvial.io/{name}"), || Ok(answer))
 }
 
-/// Where the hub of a kubeconfig is, and its CA certificates in PEM.
+/// The hub's URL and PEM CA certificates from a kubeconfig.
 pub(super) fn hub(path: &std::path::Path) -> Result<(String, Vec<u8>)> {
     let shown = || format!("reading {}", path.display());
     let file = Kubeconfig::read_from(path).with_context(shown)?;

@@ -1,4 +1,4 @@
-//! `fluvial hub`: init, join, run; the fleet of hubs, and leaving it; its keys, and snapshots of it.
+//! `fluvial hub`: init, join, run, list and remove hubs; key rotation and snapshots.
 
 pub(crate) mod keys;
 pub(crate) mod snapshot;
@@ -24,7 +24,7 @@ use crate::client::{self, Failure, JSON, write_private};
 use crate::output;
 
 const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
-/// How often the fleet is looked at while a hub leaves.
+/// The poll interval while waiting for a hub's removal or a key rotation.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
@@ -73,7 +73,7 @@ pub(crate) enum Command {
         /// How long after its expiry the certificate of an agent or a node is still renewed; 0 for never.
         #[arg(long, default_value = "30d", value_parser = grace_period)]
         certificate_grace_period: Duration,
-        /// In place of what the hub was made with: another address or user of the same etcd.
+        /// Overrides the saved address or user for the same etcd.
         #[command(flatten)]
         store: StoreArgs,
         #[command(flatten)]
@@ -106,7 +106,7 @@ pub(crate) enum Command {
     },
 }
 
-/// How long the log may become. For hubs with little disk, and for tests; all hubs of a federation should have the same.
+/// Raft log limits, for hubs with little disk and for tests. All hubs of a federation should use the same values.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Advanced")]
 pub(crate) struct Log {
@@ -186,7 +186,7 @@ fn table(items: &[Value]) -> String {
     output::table(&fields.map(str::to_uppercase), items.iter().map(row).collect(), &[0])
 }
 
-/// Takes a hub out of the fleet and waits until it is.
+/// Removes a hub from the fleet and waits until it is gone.
 async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
     client::write(client, Method::DELETE, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs()), None).await?;
     // Two more seconds for a removal that began at the last moment.
@@ -208,7 +208,7 @@ async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
     }
 }
 
-/// Long enough to be renewed in time over a slow link, short enough to be called temporary.
+/// Parses a lifetime. It must be long enough for renewal over a slow link, and at most a year.
 fn certificate_lifetime(text: &str) -> Result<Duration, String> {
     const ALLOWED: std::ops::RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(365 * 86_400);
     let lifetime = duration(text)?;

@@ -1,4 +1,4 @@
-//! Which store a hub is made for or run with: the arguments of `fluvial hub init|join|run`.
+//! The store arguments of `fluvial hub init|join|run`.
 
 use std::path::PathBuf;
 
@@ -43,7 +43,7 @@ pub(crate) struct StoreArgs {
 }
 
 impl StoreArgs {
-    /// The etcd that is named, if one is.
+    /// The etcd options, if etcd is selected.
     pub(crate) fn etcd(self) -> Result<Option<EtcdOptions>> {
         let named = !self.etcd_endpoints.is_empty();
         if self.store != Some(Kind::Etcd) {
@@ -52,7 +52,7 @@ impl StoreArgs {
             return Ok(None);
         }
         ensure!(named, "--store etcd: needs --etcd-endpoints URL[,URL]");
-        // They are kept for later starts, which may be in another directory.
+        // The paths are saved for later starts, which may have another working directory.
         let absolute = |path: Option<PathBuf>| {
             path.map(|path| std::path::absolute(&path).with_context(|| format!("finding {}", path.display())))
                 .transpose()
@@ -69,7 +69,7 @@ impl StoreArgs {
     }
 }
 
-/// The password that the environment has. On a command line it would be seen by all.
+/// The etcd password from the environment. On the command line it would be visible to other users.
 pub(crate) fn password() -> Option<SecretString> {
     std::env::var("FLUVIAL_ETCD_PASSWORD").ok().filter(|password| !password.is_empty()).map(SecretString::from)
 }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn etcd_is_named_whole_or_not_at_all() {
+    fn incomplete_etcd_options_are_rejected() {
         assert_eq!(etcd(&[]).unwrap(), None);
         assert_eq!(etcd(&["--store", "raft"]).unwrap(), None);
         let named = etcd(&["--store", "etcd", "--etcd-endpoints", "https://a:1,https://b:2", "--etcd-ca", "ca"]);

@@ -1,4 +1,4 @@
-//! What an agent is told of its cluster, if that is Kubernetes.
+//! Agent options for Kubernetes clusters.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -55,10 +55,10 @@ fn named(text: &str) -> Result<(String, String), String> {
 }
 
 impl Options {
-    /// The platform, if it is Kubernetes.
+    /// The Kubernetes platform settings; `None` for a host.
     ///
     /// # Errors
-    /// When something is given that is for Kubernetes alone, or cannot be reached.
+    /// If a Kubernetes-only option is given for a host, or the webhook has no usable address.
     pub(super) fn platform(self) -> Result<Option<Platform>> {
         if self.platform == Kind::Host {
             for (given, option) in [

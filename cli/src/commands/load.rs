@@ -1,4 +1,4 @@
-//! `fluvial load`: brings a dataset, or parts of it, into the caches that hold it.
+//! `fluvial load`: prefetches all or part of a dataset into its caches.
 
 use std::path::PathBuf;
 

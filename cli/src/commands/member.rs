@@ -1,4 +1,4 @@
-//! `fluvial member`: join, run, and what a cluster of Kubernetes is told of our kinds.
+//! `fluvial member`: join a cluster, run its agent, and generate Kubernetes manifests, CRDs and the image.
 
 mod image;
 mod install;
@@ -85,13 +85,13 @@ pub(crate) enum Command {
     },
     /// Print the CustomResourceDefinitions, for `kubectl apply --server-side`.
     Crds {
-        /// Write a file for each into this folder instead.
+        /// Write one file per CRD to this directory instead.
         #[arg(long, value_name = "DIR")]
         output: Option<PathBuf>,
     },
 }
 
-/// How a kubelet of the machine is given datasets.
+/// Options for providing datasets to the local kubelet.
 #[derive(Debug, Args)]
 pub(crate) struct Volumes {
     /// Serve the CSI driver on this socket.
@@ -111,7 +111,7 @@ pub(crate) struct Volumes {
 }
 
 impl Volumes {
-    /// An agent that gives them.
+    /// An agent configuration with these options.
     pub(super) fn config(self) -> AgentConfig {
         let Self { csi_endpoint: csi, kubelet, control_groups, local: folder } = self;
         AgentConfig { csi, kubelet, control_groups, folder, ..AgentConfig::default() }
@@ -153,7 +153,7 @@ pub(super) fn tier(text: &str) -> Result<TierConfig, String> {
     Ok(TierConfig { medium: medium.to_owned(), dir: dir.into(), quota_bytes, marks })
 }
 
-/// Bytes of a text such as `1048576`, `512Mi` or `20Gi`; at least one.
+/// Parses a positive size such as `1048576`, `512Mi` or `20Gi` into bytes.
 fn bytes(text: &str) -> Option<u64> {
     let units = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40)];
     let unit = units.iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift)));
@@ -187,7 +187,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             if data_dir.is_some() {
                 bail!("--data-dir is for a machine: a Kubernetes cluster keeps what its agent needs");
             }
-            // The variable names a hub.
+            // `FLUVIAL_KUBECONFIG` points at a hub, not at the cluster that joins.
             let kubeconfig = kubeconfig
                 .filter(|path| std::env::var_os("FLUVIAL_KUBECONFIG").is_none_or(|hub| hub != path.as_os_str()));
             install::join(kubeconfig, manifest, cluster, timeout).await
@@ -252,7 +252,7 @@ fn definitions(folder: Option<&Path>) -> Result<()> {
     Ok(())
 }
 
-/// Runs the agent and says how it stands with the hubs whenever that changes.
+/// Runs the agent and prints each change of its connection state.
 pub(super) async fn serve(config: AgentConfig) -> Result<()> {
     let mut stop = std::pin::pin!(until_told_to_stop()?);
     let agent = Agent::start(config).await?;

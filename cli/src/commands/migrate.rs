@@ -1,4 +1,4 @@
-//! `fluvial migrate`: brings a dataset into a Storage.
+//! `fluvial migrate`: copies or moves a dataset into a Storage.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -80,7 +80,7 @@ pub(crate) struct Arguments {
     begin: operation::Begin,
 }
 
-/// A migration to be made.
+/// The parameters of a new migration.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Wish {
     pub dataset: String,
@@ -92,7 +92,7 @@ pub(crate) struct Wish {
     pub priority: Option<i32>,
     pub dry_run: bool,
     pub when: operation::When,
-    /// Made from the dataset's if empty.
+    /// Generated from the dataset's name if empty.
     pub name: String,
 }
 
@@ -126,7 +126,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// Creates a DataMigrate.
 ///
 /// # Errors
-/// With what the hub says.
+/// If the API call fails.
 pub(crate) async fn create(client: &Client, namespace: &str, wish: &Wish) -> Result<DataMigrate> {
     let dataset = Some(DatasetRef { name: wish.dataset.clone(), ..DatasetRef::default() });
     let (policy, schedule, trigger) = wish.when.fields();
@@ -153,7 +153,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, wish: &Wish) -> Res
     DataMigrate::from_value(&made).context("reading the hub's answer")
 }
 
-/// Follows a migration until it has ended, well or not.
+/// Waits until a migration reaches a final phase.
 ///
 /// # Errors
 /// See [`operation::follow`].
@@ -168,10 +168,10 @@ pub(crate) async fn follow(
     serde_json::from_value(ended).context("reading the hub's answer")
 }
 
-/// Whether a migration ended well.
+/// Checks that a migration completed.
 ///
 /// # Errors
-/// How else it ended, and why.
+/// The phase and reason, if it did not.
 pub(crate) fn complete(name: &str, status: &DataMigrateStatus) -> Result<()> {
     let OperationStatus { phase, reason, message, .. } = status.operation.clone();
     operation::complete(name, &Standing { phase, reason, message, ..Standing::default() })

@@ -1,4 +1,4 @@
-//! `fluvial mount`, `fluvial unmount`: datasets as directories of this machine, and the process behind each of them.
+//! `fluvial mount`, `fluvial unmount`: mount datasets on this machine. Also the entry point of mount processes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,9 +23,9 @@ use crate::kinds::in_path;
 use crate::wait::{WaitReason, scan_problem};
 use crate::{objects, output};
 
-/// How often it is looked whether a mount still stands.
+/// The poll interval for checking that a mount still exists.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often while it goes.
+/// The poll interval while unmounting.
 const GOING_EVERY: Duration = Duration::from_millis(50);
 /// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
@@ -135,7 +135,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
                 return until_gone(&directory, arguments.timeout).await;
             }
             () = tokio::time::sleep(LOOK_EVERY) => {
-                // The hub may be away for a while: the mount does not mind.
+                // Ignore errors: the mount keeps working while the hub is unavailable.
                 if let Ok(None) = objects::get::<DatasetMount>(&client, &namespace, &name).await {
                     output::print(&format!("{} was unmounted from {shown}", spec.dataset))?;
                     return Ok(());
@@ -173,7 +173,7 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
         )
     };
     delete(&client, &namespace, &mount.metadata.name).await?;
-    // One that failed has nothing there; what is there may be another's.
+    // A failed mount has nothing mounted, and the directory may belong to another mount.
     let failed = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Failed);
     if local && !failed {
         until_gone(Path::new(&mount.spec.directory), arguments.timeout).await?;
@@ -181,7 +181,7 @@ pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> 
     output::print(&format!("{} is unmounted from {}", mount.spec.dataset, mount.spec.directory))
 }
 
-/// One name for one dataset at one directory of one cluster.
+/// A deterministic name for a dataset's mount at one directory of one machine.
 fn name_of(spec: &DatasetMountSpec) -> String {
     let node = if spec.node.is_empty() { String::new() } else { format!("\0{}", spec.node) };
     let text = format!("{}\0{}{node}", spec.cluster, spec.directory);
@@ -296,7 +296,7 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
     }
 }
 
-/// Waits until readers are served, and says how.
+/// Waits until the mount is ready, and returns its mode.
 async fn until_mounted(client: &Client, (namespace, name): (&str, &str), limit: Duration) -> Result<String> {
     let (mut last, mut waiting) = (String::new(), WaitReason::new());
     let waited = objects::until::<DatasetMount, String>(client, (namespace, name), limit, "the mount", |mount| {
@@ -320,7 +320,7 @@ async fn until_mounted(client: &Client, (namespace, name): (&str, &str), limit: 
     if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
 }
 
-/// Waits until nothing of ours is at a directory.
+/// Waits until no Fluvial file system is mounted at the directory.
 async fn until_gone(directory: &Path, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let resolved = mounts::named(directory).unwrap_or_else(|_| directory.to_owned());

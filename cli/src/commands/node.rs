@@ -1,4 +1,4 @@
-//! `fluvial node`: one more machine of a cluster, beside the one whose agent speaks for it: join, run.
+//! `fluvial node`: join and run additional machines of a cluster, besides the one with the cluster's agent.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -120,7 +120,7 @@ pub(crate) enum Command {
     Shows { folder: PathBuf },
 }
 
-/// Takes a node's certificates back.
+/// Revokes a node's certificates.
 async fn remove(kubeconfig: Option<PathBuf>, cluster: &str, node: &str) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let path = objects::path(&Cluster::INFO, "", Some(in_path("cluster", cluster)?));
@@ -131,7 +131,7 @@ async fn remove(kubeconfig: Option<PathBuf>, cluster: &str, node: &str) -> Resul
     ))
 }
 
-/// Joins; false if it is told to stop before.
+/// Joins as a pod. Returns `false` if stopped first.
 async fn joins(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> {
     tokio::select! {
         joined = join_as_pod(pod) => joined.map(|()| true).map_err(Into::into),
@@ -139,7 +139,7 @@ async fn joins(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> 
     }
 }
 
-/// Shows a pod its dataset for as long as the pod has other containers.
+/// Runs the sidecar: keeps the dataset mounted while the pod's other containers run.
 async fn accompany(pod: PodConfig, folder: &Path, config: AgentConfig) -> Result<()> {
     let mut stop = std::pin::pin!(until_told_to_stop()?);
     if !joins(&pod, &mut stop).await? {

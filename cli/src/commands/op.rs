@@ -188,10 +188,10 @@ async fn list(client: &Client, kinds: &[&Kind], which: Which<'_>, wide: bool) ->
     output::print(&table(&headings[first..], rows, &[]))
 }
 
-/// Changes what is wished of an operation; returns its kind.
+/// Sets a boolean field in an operation's spec, and returns the operation's kind.
 ///
 /// # Errors
-/// With what the hub says.
+/// If the API call fails.
 async fn change(client: &Client, namespace: &str, name: &str, field: &str, wished: bool) -> Result<&'static KindInfo> {
     let patch = json!({ "spec": { field: wished } });
     let info = operation::find(client, namespace, name).await?;

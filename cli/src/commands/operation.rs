@@ -1,4 +1,4 @@
-//! Operations of any kind: made, followed to their end, told to stop.
+//! Helpers to create, find and wait for operations of any kind.
 
 use std::time::Duration;
 
@@ -21,21 +21,21 @@ use crate::kinds::in_path;
 use crate::wait::scan_problem;
 use crate::{objects, output};
 
-/// How often an operation is looked at while it is followed.
+/// The poll interval while waiting for an operation.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long an operation is followed if nobody says.
+/// The default timeout when waiting for an operation.
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a plan without work may take: an agent or a scan may be waited for.
+/// The default timeout for a dry run, which may have to wait for an agent or a scan.
 const PLAN_WITHIN: Duration = Duration::from_secs(60);
-/// A plan that could not be deleted here goes by itself, seconds after its end.
+/// The TTL in seconds of a finished dry run, in case the command fails to delete it.
 pub(crate) const PLAN_KEPT: i64 = 600;
 
 /// The kinds of operations.
 pub(crate) const KINDS: [&KindInfo; 6] =
     [&DataFlow::INFO, &DataMigrate::INFO, &DataLoad::INFO, &DataBackup::INFO, &DataRestore::INFO, &DataProcess::INFO];
 
-/// What every command that begins an operation is told of it: where, under which name, and whether it is followed.
+/// The arguments common to all commands that start an operation.
 #[derive(Debug, Args)]
 pub(crate) struct Begin {
     /// Wait until it ends; exit with 0 only if it succeeds.
@@ -56,7 +56,7 @@ pub(crate) struct Begin {
     pub output: output::Form,
 }
 
-/// When an operation runs, if not now and once.
+/// The arguments for recurring operations.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct When {
     /// Repeat on this cron schedule, such as "*/2 * * * *".
@@ -68,7 +68,7 @@ pub(crate) struct When {
 }
 
 impl When {
-    /// What a spec says of it: `policy`, `schedule` and `trigger`.
+    /// The spec fields `policy`, `schedule` and `trigger`.
     pub(crate) fn fields(&self) -> (String, String, Option<Trigger>) {
         let Some(schedule) = self.schedule.clone() else { return Default::default() };
         let zone = self.time_zone.clone();
@@ -79,10 +79,10 @@ impl When {
 /// An operation: its kind, namespace and name.
 pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 
-/// Makes an operation; returns its name, and it as the hub has it.
+/// Creates an operation, and returns its name and the stored object.
 ///
 /// # Errors
-/// With what the hub says.
+/// If the API call fails.
 pub(crate) async fn make<R: Resource>(client: &Client, wish: &R) -> Result<(String, Value)> {
     let object = wish.to_value().context("writing the operation as JSON")?;
     let path = objects::path(&R::INFO, &wish.meta().namespace, None);
@@ -91,7 +91,7 @@ pub(crate) async fn make<R: Resource>(client: &Client, wish: &R) -> Result<(Stri
     Ok((name, made))
 }
 
-/// What an operation that only plans has come to; nothing of it stays.
+/// Waits for a dry run, deletes it, and returns its status.
 ///
 /// # Errors
 /// See [`follow`].
@@ -102,7 +102,7 @@ pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Dura
     planned
 }
 
-/// Says that an operation was made, and follows it if that is wished.
+/// Reports that an operation was created, and waits for it if requested.
 ///
 /// # Errors
 /// See [`wait`].
@@ -126,7 +126,7 @@ pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin
     Ok(())
 }
 
-/// The operation of this name.
+/// Finds the kind of the operation with this name.
 ///
 /// # Errors
 /// If there is none, or several of different kinds.
@@ -149,10 +149,10 @@ pub(crate) async fn find(client: &Client, namespace: &str, name: &str) -> Result
     }
 }
 
-/// Follows an operation on this terminal, and fails unless it is complete. Ctrl-C ends the waiting alone.
+/// Waits for an operation and shows its progress. Ctrl-C stops waiting but does not cancel it.
 ///
 /// # Errors
-/// As the operation ended, or that it goes on.
+/// If the operation ends without completing, or is still running when the wait ends.
 pub(crate) async fn wait(
     client: &Client,
     named: Named<'_>,
@@ -227,10 +227,10 @@ pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
     fields.iter().find_map(|field| operation.pointer(field)?.as_str())
 }
 
-/// Whether an operation ended well.
+/// Checks that an operation completed.
 ///
 /// # Errors
-/// How else it ended, and why.
+/// The phase and reason, if it did not.
 pub(crate) fn complete(name: &str, status: &Standing) -> Result<()> {
     if status.phase == OperationPhase::Complete {
         return Ok(());
@@ -245,10 +245,10 @@ fn goes_on(namespace: &str, name: &str, why: &str) -> String {
     )
 }
 
-/// Follows an operation until it has ended, well or not, and returns its status. A hub that is away for a while is waited for.
+/// Polls an operation until it reaches a final phase, and returns its status. Tolerates hub outages.
 ///
 /// # Errors
-/// If it is deleted, or has not ended in time: then it goes on.
+/// If it is deleted, or on timeout, in which case it continues.
 pub(crate) async fn follow(
     client: &Client,
     named: Named<'_>,

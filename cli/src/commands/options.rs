@@ -1,7 +1,7 @@
-//! Options of a place: what stands in the spec, and what goes into a Secret beside it.
+//! Storage options: plain ones go into the spec, secret ones into a Secret.
 //!
-//! Invariants: a value that is a secret is in no spec, no error and no output; the Secret belongs to the object that
-//! uses it and goes with it.
+//! Invariants: secret values never appear in a spec, an error or output; the Secret is owned by the object that uses it
+//! and is deleted with it.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -23,9 +23,9 @@ use crate::args::pair;
 use crate::client::{self, Failure, JSON, MERGE_PATCH};
 use crate::objects;
 
-/// Says whose options a Secret holds: `dataset.NAME` or `storage.NAME`.
+/// The label that names the owner of an options Secret: `dataset.NAME` or `storage.NAME`.
 const OWNER_LABEL: &str = "fluvial.io/options-of";
-/// The most bytes of one secret value.
+/// The maximum size of a secret value.
 const MAX_VALUE: u64 = 64 * 1024;
 
 #[derive(Debug, Default, Args)]
@@ -38,7 +38,7 @@ pub(crate) struct Options {
     secret_options: Vec<String>,
 }
 
-/// Options, sorted into what may be seen and what may not.
+/// Options split into plain and secret ones.
 #[derive(Debug, Default)]
 pub(crate) struct Sorted {
     pub plain: BTreeMap<String, String>,
@@ -46,8 +46,8 @@ pub(crate) struct Sorted {
 }
 
 impl Options {
-    /// Sorts what was given on the command line. A malformed option ends the process as a wrong usage, which, unlike
-    /// the parser's own errors, does not repeat it.
+    /// Splits the command line's options into plain and secret ones. A malformed option exits with a usage error that,
+    /// unlike the parser's own, does not echo it.
     ///
     /// # Errors
     /// If a file or variable with a secret cannot be read.
@@ -74,7 +74,7 @@ fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
     Some(found)
 }
 
-/// Sorts options that are known already; see [`Options::sorted`].
+/// Splits already parsed options; see [`Options::sorted`].
 ///
 /// # Errors
 /// If a file or variable with a secret cannot be read.
@@ -132,7 +132,7 @@ impl Keeper {
         Self { namespace: namespace.to_owned(), name, owner, values }
     }
 
-    /// How the spec refers to the values.
+    /// The `encryptOptions` that refer to this Secret's values.
     pub(crate) fn references(&self, with_namespace: bool) -> Vec<EncryptOption> {
         let reference = |key: &String| EncryptOption {
             name: key.clone(),
@@ -174,10 +174,10 @@ impl Keeper {
         &self.name
     }
 
-    /// Stores the values. What an earlier attempt for the same owner left behind is replaced.
+    /// Creates the Secret, replacing one left by an earlier attempt for the same owner.
     ///
     /// # Errors
-    /// With what the hub says; if the name is taken by a Secret of somebody else.
+    /// If an API call fails, or another owner's Secret has the name.
     pub(crate) async fn store(&self, client: &Client) -> Result<()> {
         if self.values.is_empty() {
             return Ok(());
@@ -209,10 +209,10 @@ impl Keeper {
         Ok(())
     }
 
-    /// Lets the Secret go with its owner from now on.
+    /// Sets the Secret's owner reference, so that it is deleted with its owner.
     ///
     /// # Errors
-    /// With what the hub says.
+    /// If the API call fails.
     pub(crate) async fn give_to(&self, client: &Client, owner: &Value) -> Result<()> {
         if self.values.is_empty() {
             return Ok(());
@@ -227,10 +227,10 @@ impl Keeper {
     }
 }
 
-/// Creates an object and the Secret that it refers to: tried first, so that a mistake leaves neither.
+/// Creates an object and the Secret that it refers to. A dry run comes first, so that a mistake leaves neither behind.
 ///
 /// # Errors
-/// With what the hub says.
+/// If the API call fails.
 pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, keeper: &Keeper) -> Result<Value> {
     let trial = client::with_query(path, [("dryRun", "All")]);
     client::write(client, Method::POST, &trial, Some((JSON, object))).await?;
@@ -238,7 +238,7 @@ pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, kee
     let made = match client::write(client, Method::POST, path, Some((JSON, object))).await {
         Ok(made) => made,
         Err(failure) => {
-            // An outcome that is not known may be a success, which needs the Secret.
+            // Keep the Secret if the outcome is unknown, since the object may have been created.
             if failure.code().is_some_and(|code| code != 504) && !keeper.values.is_empty() {
                 let _ = client::write(client, Method::DELETE, &keeper.path(), None).await;
             }
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_a_secret_by_its_name_goes_into_the_secret() {
+    fn known_credential_options_go_into_the_secret() {
         let sorted = sort(map(&[("endpoint", "http://e"), ("secret_access_key", "k")]), map(&[("x", "y=z")])).unwrap();
         assert_eq!(sorted.plain, map(&[("endpoint", "http://e")]));
         assert_eq!(shown(&sorted.secret), map(&[("secret_access_key", "k"), ("x", "y=z")]));

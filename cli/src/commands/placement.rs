@@ -21,7 +21,7 @@ use crate::kinds::in_path;
 use crate::wait::{WaitReason, interruptible, scan_problem};
 use crate::{objects, output};
 
-/// How often caches are looked at while they fill.
+/// The poll interval while caches fill.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
@@ -149,7 +149,7 @@ async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -
 /// Creates a Placement.
 ///
 /// # Errors
-/// With what the hub says.
+/// If the API call fails.
 pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: PlacementSpec) -> Result<Placement> {
     let object = Placement::new(namespace, name, spec).to_value().context("writing it as JSON")?;
     let path = objects::path(&Placement::INFO, namespace, None);

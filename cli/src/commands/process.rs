@@ -1,4 +1,5 @@
-//! `fluvial process`: runs a job or a script over a dataset; what it writes; and the process behind each on a machine.
+//! `fluvial process`: runs a job or script over a dataset. Also prints its log, and has the entry point of its
+//! supervisor on a host.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -61,7 +62,7 @@ pub(crate) struct Arguments {
     begin: operation::Begin,
 }
 
-/// The process that looks after one of a machine. Agents start it.
+/// The supervisor of a DataProcess on a host. Agents start it.
 #[derive(Debug, Args)]
 pub(crate) struct Supervise {
     #[arg(long)]
@@ -145,10 +146,10 @@ fn wish(namespace: &str, arguments: &Arguments) -> Result<DataProcess> {
     Ok(operation)
 }
 
-/// Prints what a process has written, and goes on with that until it has ended if `follow` is given.
+/// Prints a process's log; with `follow`, streams it until the process ends.
 ///
 /// # Errors
-/// With what the hub says of it, or that the answer breaks off.
+/// If the API call fails or the stream is interrupted.
 pub(crate) async fn logs(client: &Client, namespace: &str, name: &str, follow: bool) -> Result<()> {
     let info = operation::find(client, namespace, name).await?;
     if info.kind != DataProcess::INFO.kind {

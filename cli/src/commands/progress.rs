@@ -1,4 +1,4 @@
-//! How far an operation is: a bar on a terminal, lines now and then elsewhere.
+//! Displays an operation's progress: a bar on a terminal, periodic lines otherwise.
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(crate) struct Standing {
     pub duration: String,
 }
 
-/// Where progress goes.
+/// A progress display.
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     lines: bool,
@@ -34,7 +34,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Nowhere.
+    /// Displays nothing.
     pub(crate) const fn silent() -> Self {
         Self { bar: None, lines: false, reason: None, last: None }
     }
@@ -50,7 +50,7 @@ impl Progress {
             return Self { bar: None, lines: true, reason: None, last: None };
         }
         let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
-        // The rate and the rest of the time are the agent's own, in the message: this side sees only samples.
+        // The rate and ETA come from the agent and go in the message, since the client sees only samples.
         let style = ProgressStyle::with_template("{wide_bar:.cyan} {bytes}/{total_bytes} {msg}");
         if let Ok(style) = style {
             bar.set_style(style);
@@ -71,7 +71,7 @@ impl Progress {
         }
     }
 
-    /// Shows why nothing is known at present.
+    /// Shows why the status is currently unavailable.
     pub(crate) fn trouble(&mut self, why: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(why.to_owned()),
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_how_far_how_fast_and_how_long_still() {
+    fn progress_line_shows_amount_rate_and_eta() {
         let progress = Done {
             files_done: 1,
             files_total: 4,

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use crate::client::{self, Call, JSON};
 use crate::output;
 
-/// Where questions are asked.
+/// The query endpoint.
 pub(crate) const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
-/// Where tables and columns are listed.
+/// The endpoint that lists tables and columns.
 const SCHEMA: &str = "/apis/fluvial.io/v1alpha1/query/schema";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     /// List the tables and their columns.
     #[arg(long)]
     schema: bool,
-    /// A table on a terminal and JSON elsewhere, if not given.
+    /// The output format. Defaults to a table on a terminal, otherwise JSON.
     #[arg(short, long, value_enum)]
     output: Option<Form>,
     #[arg(long, value_enum, default_value = "linearizable")]
@@ -70,10 +70,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
 }
 
-/// Asks one question; the answer in the hub's form of `form`.
+/// Runs one query and returns the raw response in the format `form`.
 ///
 /// # Errors
-/// With what the hub says of the statement.
+/// If the API call fails.
 pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &str) -> Result<Vec<u8>> {
     let format = match form {
         Form::Table => "table",
@@ -94,7 +94,7 @@ pub(crate) fn table(answer: &Value) -> String {
     let headings: Vec<String> = columns.iter().map(|column| output::plain(&text(column, "name"))).collect();
     let rows: Vec<&[Value]> =
         list("rows").iter().map(|row| row.as_array().map(Vec::as_slice).unwrap_or_default()).collect();
-    // Computed columns have no declared type: what is in them tells.
+    // Computed columns have no declared type, so infer it from the values.
     let number = |index: usize| {
         let mut cells = rows.iter().filter_map(|row| row.get(index)).filter(|cell| !cell.is_null()).peekable();
         cells.peek().is_some() && cells.all(Value::is_number)
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_stand_right_and_nothing_is_empty() {
+    fn numbers_are_right_aligned_and_nulls_are_blank() {
         let answer = json!({
             "columns": [{ "name": "name", "type": "text" }, { "name": "n", "type": "" }, { "name": "x", "type": "text" }],
             "rows": [["a", 1, null], ["b\n", 200, "y"]],

@@ -25,7 +25,7 @@ use crate::kinds::in_path;
 use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
-/// Repositories stand in no namespace: their Secrets are kept in this one.
+/// Repositories are cluster-scoped, so their Secrets are kept in this namespace.
 const SECRETS_IN: &str = "default";
 /// How long `snapshots` waits for the listing that follows each backup.
 const CATCH_UP: Duration = Duration::from_secs(30);
@@ -218,7 +218,7 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &made)
 }
 
-/// A text that was never asked for before.
+/// A new, unique request ID.
 fn request(prefix: &str) -> String {
     format!("{prefix}{}", jiff::Timestamp::now())
 }
@@ -278,7 +278,7 @@ async fn ask(
     let done = Box::pin(objects::until(client, ("", name), within, "it", judge));
     let status = interruptible(&format!("repository {name}"), done).await?;
     let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
-    // A check says itself what it found.
+    // The caller reports the problems that a check found.
     if let Some(ready) = ready.filter(|ready| ready.status == ConditionStatus::False && ready.reason != "Damaged") {
         bail!("repository \"{name}\": {}", ready.message);
     }

@@ -69,7 +69,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     output::print(&output::table(&headings, all.iter().map(line).collect(), &[2, 3, 4, 5, 6]))
 }
 
-/// All objects of a kind that belongs to no namespace.
+/// All objects of a cluster-scoped kind, by name.
 async fn by_name<R: Resource>(client: &Client) -> Result<BTreeMap<String, R>> {
     let all = objects::list::<R>(client, "").await?;
     Ok(all.into_iter().map(|object| (object.meta().name.clone(), object)).collect())

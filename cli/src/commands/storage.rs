@@ -1,4 +1,4 @@
-//! `fluvial storage`: places where data of record can live.
+//! `fluvial storage`: locations for homes, the replicas of record of datasets.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use crate::args::bytes;
 use crate::kinds::in_path;
 use crate::{client, objects, output};
 
-/// Storages stand in no namespace: their Secrets are kept in this one.
+/// Storages are cluster-scoped, so their Secrets are kept in this namespace.
 const SECRETS_IN: &str = "default";
 
 #[derive(Debug, Subcommand)]
@@ -102,10 +102,10 @@ async fn check(client: &Client, name: &str) -> Result<Option<String>> {
     }
 }
 
-/// Creates a Storage, and the Secret with its secret options.
+/// Creates a Storage and the Secret for its secret options.
 ///
 /// # Errors
-/// With what the hub says; then neither exists.
+/// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: Sorted) -> Result<Storage> {
     let keeper = Keeper::new(SECRETS_IN, format!("{name}-storage-options"), format!("storage.{name}"), options.secret);
     let spec = StorageSpec { options: options.plain, encrypt_options: keeper.references(true), ..spec };

@@ -1,4 +1,4 @@
-//! `fluvial token`: tokens that one cluster, or one hub, may join with, once.
+//! `fluvial token`: single-use join tokens for clusters and hubs.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `fluvial user`: users of the hub's own making, and their credentials.
+//! `fluvial user`: hub-managed users and their credentials.
 
 use std::path::PathBuf;
 
@@ -44,7 +44,7 @@ pub(crate) enum Command {
     Revoke { name: String },
 }
 
-/// What the kubeconfig holds.
+/// Options for the credential in the kubeconfig.
 #[derive(Debug, Args)]
 pub(crate) struct Credential {
     /// A bearer token in place of a certificate.
@@ -98,7 +98,7 @@ async fn give(client: &Client, settings: &std::path::Path, name: &str, credentia
         let answer = ask(json!({ "csr": csr, "ttlSeconds": ttl })).await?;
         (run::by_certificate(text(&answer, "certificate")?, &key), answer)
     };
-    // The authorities of now: the caller's own kubeconfig may know a former one.
+    // Use the current CAs from the response; the caller's kubeconfig may have an old one.
     let ((server, _), ca) = (hub(settings)?, text(&answer, "ca")?.as_bytes());
     let yaml = run::kubeconfig(&server, ca, (name, &user), client.default_namespace())?;
     match file {

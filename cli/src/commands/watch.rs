@@ -1,7 +1,7 @@
-//! `fluvial watch`: a line for each change, for as long as it is read.
+//! `fluvial watch`: prints a line for each change.
 //!
-//! Invariant: no change of state is missed and none shown twice: after a break the watch goes on from the last version
-//! seen, and where the hub has forgotten that, everything is listed and compared.
+//! Invariant: no state change is missed or shown twice. After a disconnect the watch resumes from the last resource
+//! version; if that was compacted, it relists and compares.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,9 +21,9 @@ use crate::client::{self, Call, Failure, JSON};
 use crate::kinds::{Kind, Kinds};
 use crate::output;
 
-/// Pauses between attempts to go on, the first and the longest.
+/// The initial and maximum reconnect backoff.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
-/// A quiet watch hears a bookmark every 10 s: after this silence the connection is dead.
+/// An idle watch receives a bookmark every 10 s, so this much silence means that the connection is dead.
 const SILENCE: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -71,7 +71,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let mut watch =
         Watch { client: &client, kind, which, form: arguments.output, seen: BTreeMap::new(), version: String::new() };
     match arguments.timeout {
-        // The time was the user's to choose: that it is over is no failure.
+        // Reaching the requested timeout is not an error.
         Some(limit) => tokio::time::timeout(limit, watch.follow()).await.unwrap_or(Ok(())),
         None => watch.follow().await,
     }
@@ -126,7 +126,7 @@ impl Watch<'_> {
         }
     }
 
-    /// Shows how what is there now differs from what was shown.
+    /// Lists the objects and prints the changes since they were last shown.
     async fn list(&mut self) -> Result<()> {
         let mut list = get::fetch(self.client, self.kind, self.which, JSON).await?;
         meta(&list, "resourceVersion").clone_into(&mut self.version);
@@ -201,7 +201,7 @@ impl Watch<'_> {
         if what == "DELETED" {
             self.seen.remove(&key(&object));
         } else {
-            // What is compared and what is shown of an object that is gone; the rest need not be kept.
+            // Keep only what is needed for comparison and for printing a deletion.
             let mut short = json!({ "metadata": object.get("metadata") });
             if let Some(fields) = object.get_mut("status").filter(|_| self.form == Form::Table) {
                 short["status"] = fields.take();

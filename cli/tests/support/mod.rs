@@ -31,7 +31,7 @@ impl Hub {
         Self { process, data_dir }
     }
 
-    /// SIGKILL, and the same data directory again.
+    /// Kills the hub with SIGKILL and restarts it on the same data directory.
     pub fn killed_and_run_again(mut self) -> Self {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
@@ -73,6 +73,6 @@ pub fn first_hub(folder: &Path) -> (Hub, PathBuf) {
     (Hub::run(data_dir), kubeconfig)
 }
 
-/// A dataset that no agent has looked at.
+/// A dataset that no agent has scanned.
 pub const DATASET: &str = "apiVersion: data.fluid.io/v1alpha1\nkind: Dataset\nmetadata: {name: d, labels: {team: a}}\n\
                        spec: {mounts: [{mountPoint: \"file:///data\", path: \"/\"}]}\n";

@@ -1,6 +1,7 @@
-//! ① Who may do what. Denied unless a rule allows it.
+//! ① Authorization. A request is denied unless a rule allows it.
 //!
-//! Deliberately absent: the rules ([`Rights`] has those of the store), and who the caller is, which the server finds out.
+//! Deliberately absent: the rules themselves ([`Rights`] holds the stored ones) and authentication, which the server
+//! does.
 
 use std::sync::Arc;
 
@@ -15,12 +16,12 @@ use super::status::ApiError;
 use crate::oidc::Problem;
 use crate::rights::Rights;
 
-/// Who calls, by certificate or by token; put into every request's extensions. `None` is a caller with neither.
+/// The identity from the certificate or token, or `None` if anonymous. Present in every request's extensions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller(pub Option<Identity>);
 
 impl Caller {
-    /// The user in the words of access rules; only users have rights.
+    /// The caller as an RBAC subject; only users have permissions.
     #[must_use]
     pub fn who(&self) -> Option<Who<'_>> {
         match &self.0 {
@@ -30,25 +31,26 @@ impl Caller {
     }
 }
 
-/// The token by which a caller was known, in the request's extensions: it ends, and may be taken back, while an answer lasts.
+/// The caller's bearer token. Kept in the request's extensions because it can expire or be revoked while a response
+/// streams.
 #[derive(Clone)]
 pub struct Bearer {
     pub proof: Proof,
-    /// When it ends.
+    /// Expiry time.
     pub until: Timestamp,
 }
 
-/// What such a token is worth something by.
+/// What a token's validity depends on.
 #[derive(Clone)]
 pub enum Proof {
-    /// The hub's record of it.
+    /// The hub's stored record of the token.
     Own(Arc<SecretString>),
     /// The identity provider with this uid.
     Provider(String),
 }
 
 impl Bearer {
-    /// Looks whether it is still worth something.
+    /// Checks that the token is still valid.
     ///
     /// # Errors
     /// 401 if it is not.
@@ -66,7 +68,7 @@ impl Bearer {
     }
 }
 
-/// What a caller wants to do, in Kubernetes' words.
+/// A Kubernetes API verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
     Get,
@@ -77,18 +79,18 @@ pub enum Verb {
     Patch,
     Delete,
     DeleteCollection,
-    /// A question to the catalog.
+    /// A catalog query.
     Query,
-    /// Giving a role that allows what the giver may not do.
+    /// Binding a role with permissions that the caller lacks.
     Bind,
-    /// Writing a role that allows what the writer may not do.
+    /// Writing a role with permissions that the caller lacks.
     Escalate,
-    /// Acting as somebody else, or making credentials for them.
+    /// Acting as another user, or issuing credentials for one.
     Impersonate,
 }
 
 impl Verb {
-    /// Whether it changes something.
+    /// Whether the verb mutates state.
     #[must_use]
     pub const fn changes(self) -> bool {
         match self {
@@ -98,7 +100,7 @@ impl Verb {
         }
     }
 
-    /// The word for it.
+    /// The verb's name in RBAC rules.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -118,7 +120,7 @@ impl Verb {
     }
 }
 
-/// The caller may not.
+/// Why authorization failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Denied {
     #[error("no identity was presented")]
@@ -129,10 +131,10 @@ pub enum Denied {
     Refused(#[from] Refusal),
 }
 
-/// Whether `caller` may do `verb` to what `on` names.
+/// Authorizes `caller` for `verb` on `on`.
 ///
 /// # Errors
-/// Whatever no rule allows.
+/// If no rule allows it.
 pub fn authorize(rights: &Rights, caller: &Caller, verb: Verb, on: On<'_>) -> Result<(), Denied> {
     let action = Action { verb: verb.as_str(), on };
     match (&caller.0, caller.who()) {
@@ -140,7 +142,7 @@ pub fn authorize(rights: &Rights, caller: &Caller, verb: Verb, on: On<'_>) -> Re
             rights.policy().decide(who, action)?;
             Ok(())
         }
-        // Agents and hubs speak gRPC, where each call checks whose things it touches.
+        // Agents and hubs use gRPC, where each method checks ownership itself.
         (Some(other), None) => Err(Denied::NotAUser { caller: other.path(), action: action.to_string() }),
         (None, None) => Err(Denied::Anonymous),
     }
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_rule_only_masters_may_anything() {
+    fn only_masters_are_authorized_without_a_rule() {
         for (groups, on, expected) in [
             (&["system:masters"][..], DATASETS, true),
             (&["system:masters"], On::Path("/elsewhere"), true),

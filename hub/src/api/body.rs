@@ -1,7 +1,6 @@
-//! ① Bodies: bytes to JSON or YAML to an object of the kind, strictly.
+//! ① Request bodies: strict decoding of JSON or YAML into an object of the kind.
 //!
-//! Invariants: nothing larger than [`MAX_BODY`] is read, nothing deeper than the parser's limit is built, and a value
-//! of a Secret is never repeated in an error.
+//! Invariants: size is limited to [`MAX_BODY`] and depth to the parser's limit; errors never echo a Secret's values.
 
 use std::ops::Deref;
 use std::sync::{Arc, LazyLock};
@@ -21,25 +20,25 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::options::FieldValidation;
 use super::status::{ApiError, Subject};
 
-/// The most bytes of one body: etcd's default request limit, which Kubernetes' users know.
+/// Maximum body size: etcd's default request limit, familiar to Kubernetes users.
 pub const MAX_BODY: usize = 3 * 512 * 1024;
 
-/// How long a body may take to come.
+/// Timeout for receiving a body.
 pub(crate) const BODY_WITHIN: Duration = Duration::from_secs(30);
-/// Bodies up to this size are taken at once; what takes more is rare, and waits for its turn.
+/// Bodies up to this size are read immediately; larger ones are rare and need a permit.
 const SMALL: usize = 64 * 1024;
-/// Larger bodies that are received at a time: 24 MiB at most.
+/// Maximum large bodies received concurrently: 24 MiB in total.
 const RECEIVED_AT_ONCE: usize = 16;
-/// Larger bodies that are worked on at a time: one, because it keeps a thread busy that others wait for. A list of numbers takes 16 times its bytes when it is parsed, and is held
-/// three times while it is decoded: some 75 MB.
+/// Maximum large bodies processed concurrently: one, because it occupies a shared thread. A list of numbers grows
+/// 16-fold when parsed and is held three times during decoding: about 75 MB.
 const WORKED_ON_AT_ONCE: usize = 1;
-/// How long a larger body waits for a turn.
+/// How long a large body waits for a permit.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 
 static RECEIVED: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(RECEIVED_AT_ONCE)));
 static WORKED_ON: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(WORKED_ON_AT_ONCE)));
 
-/// A whole body; a large one has its turn for as long as this lives.
+/// A complete body. A large one holds its permit until dropped.
 #[derive(Debug)]
 pub struct Received {
     bytes: Bytes,
@@ -54,10 +53,10 @@ impl Deref for Received {
     }
 }
 
-/// Reads a whole body.
+/// Reads a complete body.
 ///
 /// # Errors
-/// 413 if it is too large, 408 if it is too slow, 429 if many large ones come at a time, 400 if it broke off.
+/// 413 if too large, 408 if too slow, 429 if too many large bodies are in flight, 400 if truncated.
 pub async fn read(body: Body) -> Result<Received, ApiError> {
     let received = tokio::time::timeout(BODY_WITHIN, receive(body)).await;
     let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_WITHIN.as_secs() })??;
@@ -91,7 +90,7 @@ async fn turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> 
     }
 }
 
-/// How a body is written down.
+/// The serialization format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Notation {
     Json,
@@ -99,10 +98,10 @@ pub enum Notation {
 }
 
 impl Notation {
-    /// The notation of an object's media type; JSON if none is named.
+    /// The format for a media type; JSON by default.
     ///
     /// # Errors
-    /// 415 for any other.
+    /// 415 for an unsupported media type.
     pub fn of(media_type: &str) -> Result<Self, ApiError> {
         match media_type {
             "" | "application/json" => Ok(Self::Json),
@@ -117,12 +116,11 @@ impl Notation {
     }
 }
 
-/// The most brackets that are open at a time in YAML. Its parser looks at all of them for each byte that follows, before
-/// it looks at the depth: 100,000 of them keep it busy for a minute.
+/// Maximum bracket nesting in YAML. The parser scans all open brackets for each following byte before it checks the
+/// depth: 100,000 of them take a minute.
 const MAX_OPEN: usize = 256;
 
-/// Whether more brackets are open at some place of a text than any object has. Quotes and comments are not looked at: who
-/// quotes that many is refused, too.
+/// Whether bracket nesting exceeds `MAX_OPEN`. Brackets in quotes and comments count too.
 fn opens_too_much(bytes: &[u8]) -> bool {
     let mut open = 0_usize;
     bytes.iter().any(|byte| {
@@ -146,7 +144,7 @@ pub fn parse(bytes: &[u8], notation: Notation, secret: bool) -> Result<Value, Ap
             Err(error) if error.to_string().starts_with("recursion limit exceeded") => {
                 "it is nested deeper than 127 levels, the greatest depth that is accepted".to_owned()
             }
-            // Syntax errors speak of positions, not of values.
+            // Syntax errors contain positions, never values.
             Err(error) => error.to_string(),
         },
         Notation::Yaml if opens_too_much(bytes) => {
@@ -167,18 +165,18 @@ pub fn parse(bytes: &[u8], notation: Notation, secret: bool) -> Result<Value, Ap
     Err(ApiError::BadRequest(format!("the body could not be read: {problem}")))
 }
 
-/// An object of the kind, and what the caller should be warned of.
+/// A decoded object and the warnings for the caller.
 #[derive(Debug)]
 pub struct Incoming {
     pub object: Value,
     pub warnings: Vec<String>,
 }
 
-/// Reads a value as an object of the kind: unknown fields pruned or refused, nulls taken as absent, a Secret's plain
-/// text folded into its data.
+/// Decodes a value as the kind: prunes or rejects unknown fields, treats nulls as absent, and merges a Secret's
+/// `stringData` into `data`.
 ///
 /// # Errors
-/// 400 for what is no such object, 422 for fields that break the kind's own rules already in reading.
+/// 400 if the value is not such an object, 422 for fields that fail validation during decoding.
 pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValidation) -> Result<Incoming, ApiError> {
     let info = &kind.info;
     let bad = |message: String| ApiError::BadRequest(message);
@@ -232,7 +230,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     Ok(Incoming { object, warnings })
 }
 
-/// Serde's words for a value that does not fit, as an answer.
+/// Converts a Serde error into an API error.
 fn refused(kind: &Kind, name: &str, error: DecodeError) -> ApiError {
     let DecodeError::Type { path, problem } = error;
     let subject = Subject::new(&kind.info, name);
@@ -243,16 +241,16 @@ fn refused(kind: &Kind, name: &str, error: DecodeError) -> ApiError {
     if problem.starts_with("unknown variant") {
         return ApiError::invalid(subject, &path, problem);
     }
-    // Serde repeats the value that it did not expect.
+    // Serde echoes the unexpected value.
     let problem = if kind.info.secret { "the value has the wrong type" } else { problem.as_str() };
     let kind = kind.info.kind;
     ApiError::BadRequest(format!("the body cannot be handled as a {kind}: {path}: {problem}"))
 }
 
-/// Serde reads a list as an object whose fields it gives in order, which no client means. Finds where that happened: the
-/// types of kinds refuse it themselves, but for flattened ones.
+/// Finds a list that Serde accepted as a struct's positional fields, which no client intends. The kinds' types reject
+/// this themselves, except flattened ones.
 fn list_for_object(given: &Value, read: &Value) -> Option<String> {
-    // The path is put together on the way back, from its end: mostly there is none.
+    // Build the path while the recursion returns, since usually none is needed.
     let under = |step: String, rest: String| match rest.chars().next() {
         None | Some('[') => format!("{step}{rest}"),
         Some(_) => format!("{step}.{rest}"),
@@ -271,7 +269,7 @@ fn list_for_object(given: &Value, read: &Value) -> Option<String> {
     }
 }
 
-/// Takes fields that are null away: in a request they mean "not given".
+/// Removes null fields: in a request they mean "unset".
 fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -341,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secrets_plain_text_is_folded_and_never_repeated() {
+    fn secret_string_data_is_merged_and_never_echoed() {
         let body = json!({ "stringData": { "a": "hunter2" }, "data": { "b": "aGk=" } });
         let secret = decode(kind("secrets"), "s", body, FieldValidation::Strict).unwrap().object;
         assert_eq!(secret["data"], json!({ "a": "aHVudGVyMg==", "b": "aGk=" }));
@@ -357,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_is_named_when_it_is_what_is_wrong() {
+    fn excessive_nesting_is_named_in_the_error() {
         for (text, notation) in [("[".repeat(100_000), Notation::Json), ("[".repeat(1_000_000), Notation::Yaml)] {
             let error = parse(text.as_bytes(), notation, false).unwrap_err();
             assert!(error.to_string().contains("deeper than"), "{error}");

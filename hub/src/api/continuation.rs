@@ -1,7 +1,7 @@
-//! ① Continue tokens: where the next page of a list begins, and at which revision.
+//! ① Continue tokens: the position and revision of a list's next page.
 //!
-//! A token is sealed with the hubs' data key for the collection it came from, so that every hub accepts it, nobody can
-//! alter it, and it opens no other collection.
+//! A token is encrypted with the hubs' data key and bound to its collection, so it is valid on every hub, tamper-proof,
+//! and useless for other collections.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::status::ApiError;
 use crate::vault::Vault;
 
-/// The longest token that is looked at: a key of 1,024 bytes and the seal, twice in base64, with room.
+/// Maximum token length: a 1,024-byte key plus encryption overhead, base64-encoded twice, with headroom.
 const MAX_TOKEN: usize = 8 * 1024;
 
 /// Where the next page begins.
@@ -19,7 +19,7 @@ const MAX_TOKEN: usize = 8 * 1024;
 pub struct Continuation {
     /// The list's revision: every page shows the same state.
     pub revision: Revision,
-    /// The last key that was looked at.
+    /// The last key scanned.
     pub after: String,
 }
 
@@ -28,10 +28,10 @@ fn context(prefix: &str) -> String {
 }
 
 impl Continuation {
-    /// The token's text for the collection under `prefix`.
+    /// Encodes the token for the collection under `prefix`.
     ///
     /// # Errors
-    /// If it cannot be sealed.
+    /// If encryption fails.
     pub fn seal(&self, vault: &Vault, prefix: &str) -> Result<String, ApiError> {
         let failed = |why: String| ApiError::Internal { message: format!("sealing a continue token: {why}") };
         let plain = serde_json::to_vec(self).map_err(|error| failed(error.to_string()))?;
@@ -39,10 +39,10 @@ impl Continuation {
         Ok(URL_SAFE_NO_PAD.encode(sealed))
     }
 
-    /// What a token says.
+    /// Decodes a token.
     ///
     /// # Errors
-    /// 400 if this hub's cluster did not make it for this collection.
+    /// 400 unless this hub cluster issued it for this collection.
     pub fn open(text: &str, vault: &Vault, prefix: &str) -> Result<Self, ApiError> {
         let refused = || {
             ApiError::BadRequest(
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_opens_only_unaltered_and_for_its_own_collection() {
+    fn token_is_rejected_if_altered_or_for_another_collection() {
         let vault = Vault::new(&Zeroizing::new([3; crate::vault::KEY_BYTES]));
         let place = Continuation { revision: Revision(7), after: "/registry/x/y/z".into() };
         let token = place.seal(&vault, "/registry/x/y/").unwrap();

@@ -1,4 +1,4 @@
-//! ① What every fleet has from the beginning.
+//! ① The default objects of every fleet.
 
 use fluvial_model::access::defaults;
 use fluvial_model::kinds::core::{NamespaceSpec, NamespaceStatus};
@@ -15,7 +15,7 @@ use crate::objects::Objects;
 /// The namespace that always exists.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
-/// A namespace that the hub makes by itself, not yet stored.
+/// Builds a hub-created namespace without storing it.
 pub(crate) fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
     let mut namespace = Namespace::new("", name, NamespaceSpec::default());
     begin(&mut namespace.metadata, clock.now());
@@ -24,23 +24,23 @@ pub(crate) fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
     namespace
 }
 
-/// Makes the `default` namespace if it is absent. Doing it again, or on two hubs at once, changes nothing.
+/// Creates the `default` namespace if absent. Idempotent, and safe on several hubs concurrently.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn ensure_defaults(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
     let namespace = namespace(DEFAULT_NAMESPACE, clock);
     let value = objects.encode(&namespace)?;
-    // A conflict means that it is there.
+    // A conflict means it already exists.
     objects.store.txn(Txn::create(namespace.key(), value)).await?;
     Ok(())
 }
 
-/// Makes the roles and bindings that are absent, and completes those roles that a newer hub knows more of. Doing it again,
-/// or on two hubs at once, changes nothing: a conflict means that the other did it.
+/// Creates missing default roles and bindings, and adds the rules that a newer hub version defines. Idempotent, and
+/// safe on several hubs concurrently: a conflict means another hub did it.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn ensure_roles(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
     for role in defaults::roles() {
         match objects.get::<ClusterRole>("", &role.metadata.name, Consistency::Linearizable).await? {

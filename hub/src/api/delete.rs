@@ -1,7 +1,7 @@
 //! ① delete and deletecollection.
 //!
-//! Invariants: an object with finalizers is marked and stays until they are gone; the `default` namespace stays; what
-//! the caller said about uid and resourceVersion holds where the object goes.
+//! Invariants: an object with finalizers is marked for deletion and stays until they are removed; the `default`
+//! namespace cannot be deleted; uid and resourceVersion preconditions hold atomically with the deletion.
 
 use axum::response::Response;
 use fluvial_model::kinds::Namespace;
@@ -27,12 +27,12 @@ use super::{copies, garbage};
 use crate::admission;
 use crate::objects::Objects;
 
-/// Held until the dependents of an object that is deleted with `propagationPolicy: Orphan` have been let go.
+/// Keeps an object deleted with `propagationPolicy: Orphan` until its dependents have been orphaned.
 pub const ORPHAN_FINALIZER: &str = "fluvial.io/orphan";
-/// How many objects a namespace's deletion removes before it answers; the leader removes the rest.
+/// How many objects a namespace deletion removes before responding; the leader removes the rest.
 const AT_ONCE: usize = 200;
 
-/// What a deletion must find.
+/// Preconditions of a deletion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Preconditions {
@@ -50,7 +50,7 @@ struct DeleteOptions {
     dry_run: Option<Vec<String>>,
 }
 
-/// How objects are to be deleted.
+/// Parsed deletion options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct How {
     pub preconditions: Preconditions,
@@ -90,12 +90,12 @@ fn how(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<How, ApiE
     Ok(How { preconditions: body.preconditions.unwrap_or_default(), orphan, dry_run })
 }
 
-/// What became of an object.
+/// The outcome of a deletion.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fate {
-    /// It is gone; this was its last state.
+    /// Deleted; holds the object's last state.
     Gone(Value),
-    /// It waits for its finalizers.
+    /// Marked for deletion, waiting for finalizers.
     Marked(Value),
 }
 
@@ -110,7 +110,7 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
 /// Deletes one object, or marks it for deletion.
 ///
 /// # Errors
-/// 404, 409 where a precondition fails, 403 for the `default` namespace, or whatever the store says.
+/// 404, 409 if a precondition fails, 403 for the `default` namespace, or a store error.
 pub async fn delete_object(
     objects: &Objects,
     now: Timestamp,
@@ -189,7 +189,7 @@ fn push_finalizer(object: &mut Value, finalizer: &str) {
     }
 }
 
-/// Notes when the deletion was asked for.
+/// Sets the deletion timestamp.
 fn mark(object: &mut Value, now: Timestamp, is_namespace: bool) {
     if is_namespace && let Some(fields) = object.as_object_mut() {
         fields.insert("status".into(), json!({ "phase": "Terminating" }));
@@ -229,7 +229,7 @@ pub async fn delete(
         }
         Fate::Marked(object) => {
             if target.kind.info.plural == Namespace::INFO.plural && !how.dry_run {
-                // Most namespaces are small: their deletion is over when it is answered.
+                // Most namespaces are small enough to be fully deleted before the response.
                 garbage::empty_namespace(&state.objects, now, name, AT_ONCE).await?;
             }
             answer(state, target, headers, options, StatusCode::OK, &object)?
@@ -260,7 +260,7 @@ pub async fn delete_collection(
         kept.extend(copies::within(state, info, name).await);
         match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &how).await {
             Ok(Fate::Gone(object) | Fate::Marked(object)) => items.push(object),
-            // Somebody else was faster.
+            // Deleted concurrently.
             Err(ApiError::NotFound(_)) => {}
             Err(error) => return Err(error),
         }

@@ -22,7 +22,7 @@ pub fn kinds_of<'a>(group: &'a str, version: &'a str) -> impl Iterator<Item = &'
     KINDS.iter().filter(move |kind| kind.info.group == group && kind.info.version == version)
 }
 
-/// What can be done to a kind.
+/// The verbs that a kind supports.
 #[must_use]
 pub fn verbs(info: &KindInfo) -> &'static [&'static str] {
     match info.writers {

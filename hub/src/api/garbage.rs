@@ -1,10 +1,9 @@
-//! ① What goes when something else has gone: dependents without owners, and the contents of namespaces.
+//! ① Garbage collection of dependents whose owners are gone, and of the contents of terminating namespaces.
 //!
-//! Called by the leader from time to time; it does no harm if two hubs do it at once, because every deletion compares
-//! with what was read.
+//! The leader runs it periodically. Concurrent runs are safe because every deletion is conditional on what was read.
 //!
-//! Invariant: an object goes only if each of its owners was read, by a linearizable read, and found gone. Owners of
-//! kinds that the hub does not know count as alive.
+//! Invariant: a dependent is deleted only after a linearizable read shows each of its owners to be gone. Owners of
+//! unknown kinds count as alive.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +23,7 @@ use crate::admission::NAMESPACE_FINALIZER;
 use crate::clock::Clock;
 use crate::objects::{Objects, visit_all};
 
-/// What was done.
+/// Counts from one garbage collection pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Collected {
     /// Dependents whose owners are gone, deleted or marked.
@@ -33,7 +32,7 @@ pub struct Collected {
     pub namespaces: usize,
 }
 
-/// The metadata that decides, read from the stored bytes without the rest of the object.
+/// The metadata needed for garbage collection, decoded without the rest of the object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Meta {
@@ -66,11 +65,11 @@ fn read(objects: &Objects, kind: &'static Kind, kv: &KeyValue) -> Option<Found> 
     Some(Found { kind, meta: read.metadata })
 }
 
-/// Deletes dependents whose owners are all gone, lets dependents go whose owner was deleted as `Orphan`, and goes on
-/// with the deletion of namespaces.
+/// Deletes dependents whose owners are all gone, orphans those whose owner was deleted with `Orphan`, and continues
+/// namespace deletions.
 ///
 /// # Errors
-/// If the store does not answer; what was done so far stays done, and the next call goes on.
+/// If the store is unavailable. Progress is kept and the next call resumes.
 pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Collected, ApiError> {
     let now = clock.now();
     let mut collected = Collected::default();
@@ -91,7 +90,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         })
         .await?;
     }
-    // Only those that somebody asks for are remembered: a store may hold millions of objects that nobody owns.
+    // Keep only the uids referenced as owners: the store may hold millions of other objects.
     let asked: BTreeSet<String> = dependents.iter().flat_map(|found| owner_uids(&found.meta)).collect();
     let mut uids = BTreeSet::new();
     for kind in KINDS.iter().filter(|_| !asked.is_empty()) {
@@ -130,7 +129,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     Ok(collected)
 }
 
-/// Shows what decides of every object of a kind, and holds no more than a page of them.
+/// Visits the metadata of every object of a kind, one page at a time.
 async fn visit(objects: &Objects, kind: &'static Kind, mut show: impl FnMut(Found)) -> Result<(), ApiError> {
     let prefix = kind.info.prefix();
     let pages = |page: Vec<KeyValue>| page.iter().filter_map(|kv| read(objects, kind, kv)).for_each(&mut show);
@@ -144,7 +143,7 @@ fn owner_uids(meta: &Meta) -> impl Iterator<Item = String> + '_ {
 async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) -> Result<bool, ApiError> {
     let same = |kind: &&Kind| kind.info.kind == owner.kind && kind.info.api_version() == owner.api_version;
     let Some(kind) = KINDS.iter().find(same) else { return Ok(true) };
-    // An owner's name comes from a user: it must not point outside of its kind.
+    // The owner's name is user input: it must not escape its kind's key prefix.
     if kind.info.name_rule.problem(&owner.name).is_some() {
         return Ok(false);
     }
@@ -153,7 +152,7 @@ async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) ->
     Ok(held.is_some_and(|held| stored::meta(&held.object, "uid") == owner.uid))
 }
 
-/// Changes an object if it is still there; another writer's change in between is left to the next call.
+/// Updates an object if it still exists. A write conflict is left to the next pass.
 async fn edit(objects: &Objects, kind: &Kind, meta: &Meta, change: impl Fn(&mut Value)) -> Result<(), ApiError> {
     let key = kind.info.key(&meta.namespace, &meta.name);
     let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(()) };
@@ -189,11 +188,11 @@ fn drop_finalizer(object: &mut Value, finalizer: &str) {
     retain(object, "finalizers", |held| held.as_str() != Some(finalizer));
 }
 
-/// Deletes the contents of a namespace whose deletion was asked for, at most `most` objects of them, and the namespace
-/// itself once it is empty. Returns whether it is gone.
+/// Deletes up to `most` objects of a terminating namespace, and the namespace itself once empty. Returns whether it is
+/// gone.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub(super) async fn empty_namespace(
     objects: &Objects,
     now: Timestamp,
@@ -203,8 +202,7 @@ pub(super) async fn empty_namespace(
     let key = Namespace::INFO.key("", name);
     let namespaces = fluvial_model::kinds::find("", Namespace::INFO.plural);
     let Some(kind) = namespaces else { return Ok(false) };
-    // Read before the contents: whatever is created later compares with the namespace as it was before it was marked,
-    // and fails.
+    // Read before the contents: a later create has the namespace's pre-deletion revision as a precondition, and fails.
     let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(true) };
     if !stored::is_deleting(&held.object) {
         return Ok(false);

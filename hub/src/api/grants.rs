@@ -1,9 +1,10 @@
-//! ① Nobody hands out what they do not have: neither by a role, nor by a binding, nor by a user's groups.
+//! ① Privilege escalation prevention: callers cannot grant permissions they lack through a role, a binding or a user's
+//! groups.
 //!
-//! As in Kubernetes, the verb `escalate` on a role lifts this for what is written into it, `bind` for what is given by it, and
-//! `impersonate` on users and groups is what it takes to make somebody's credentials.
+//! As in Kubernetes, `escalate` waives this for writing a role and `bind` for binding it. Issuing credentials requires
+//! `impersonate` on the user and groups.
 //!
-//! Deliberately absent: a change of roles while this is asked. What is compared with is in force on this hub.
+//! Deliberately absent: protection against concurrent role changes. The check uses this hub's current rules.
 
 use fluvial_certs::Identity;
 use fluvial_model::access::{On, PolicyRule, RBAC_GROUP, RoleRef, Ungranted, ungranted};
@@ -19,13 +20,13 @@ use super::stored;
 use super::{Caller, Verb, authorize, caller};
 use crate::rights::Rights;
 
-/// How many missing rights a refusal names.
+/// Maximum number of missing permissions listed in an error.
 const MOST_NAMED: usize = 5;
 
-/// Whether the caller may write an object that gives rights to others; objects of other kinds pass.
+/// Checks that the caller may write an object that grants permissions. Other kinds always pass.
 ///
 /// # Errors
-/// 403, with what of it the caller does not have; 404 for a role that does not exist.
+/// 403 listing the permissions that the caller lacks; 404 if the role does not exist.
 pub(super) fn check(
     extensions: &Extensions,
     target: &Target,
@@ -61,7 +62,7 @@ fn role_on<'a>(plural: &'a str, namespace: &'a str, name: &'a str) -> On<'a> {
     On::Resource { group: RBAC_GROUP, resource: plural, subresource: "", namespace, name }
 }
 
-/// A role with these rules.
+/// Checks that the caller may write a role with these rules.
 fn writes(
     rights: &Rights,
     caller: &Caller,
@@ -76,7 +77,7 @@ fn writes(
     within(rights, caller, place, rules).map_err(|missing| refused(target, name, caller, &missing))
 }
 
-/// A binding to this role.
+/// Checks that the caller may bind this role.
 fn gives(
     rights: &Rights,
     caller: &Caller,
@@ -86,7 +87,7 @@ fn gives(
     role: &RoleRef,
 ) -> Result<(), ApiError> {
     let (plural, home) = if role.kind == "Role" { (Role::INFO.plural, place) } else { (ClusterRole::INFO.plural, "") };
-    // A ClusterRole may be bound in one namespace by whoever may do so there.
+    // `bind` in a namespace is enough to bind a ClusterRole there.
     if authorize(rights, caller, Verb::Bind, role_on(plural, place, &role.name)).is_ok() {
         return Ok(());
     }
@@ -99,7 +100,7 @@ fn gives(
     within(rights, caller, place, &rules).map_err(|missing| refused(target, name, caller, &missing))
 }
 
-/// Whether the caller has all that `rules` allow, in `place`.
+/// Checks that the caller's permissions in namespace `place` cover `rules`.
 fn within(rights: &Rights, caller: &Caller, place: &str, rules: &[PolicyRule]) -> Result<(), Ungranted> {
     let Some(who) = caller.who() else { return Err(Ungranted::Parts(rules.to_vec())) };
     if who.is_master() {
@@ -126,10 +127,10 @@ fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) ->
     ApiError::Forbidden { subject: Some(subject), message }
 }
 
-/// Whether the caller may act as this user of these groups, which is what credentials let their bearer do.
+/// Checks that the caller may impersonate this user and these groups, which issuing credentials amounts to.
 ///
 /// # Errors
-/// 403 that names the first of them that is not allowed.
+/// 403 naming the first user or group that is denied.
 pub(crate) fn may_act_as(rights: &Rights, caller: &Caller, user: &str, groups: &[String]) -> Result<(), ApiError> {
     let on = |resource, name| On::Resource { group: "", resource, subresource: "", namespace: "", name };
     let all = std::iter::once(("users", user)).chain(groups.iter().map(|group| ("groups", group.as_str())));
@@ -142,7 +143,7 @@ pub(crate) fn may_act_as(rights: &Rights, caller: &Caller, user: &str, groups: &
     Ok(())
 }
 
-/// A caller who acts as somebody else.
+/// An impersonated caller.
 pub(super) fn acting(user: String, groups: Vec<String>) -> Caller {
     Caller(Some(Identity::User { name: user, groups }))
 }

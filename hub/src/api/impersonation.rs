@@ -1,6 +1,6 @@
-//! ① Acting as somebody else, by Kubernetes' headers: `kubectl --as ann --as-group team`.
+//! ① Impersonation through Kubernetes' headers: `kubectl --as ann --as-group team`.
 //!
-//! Invariant: whoever sends such a header is either allowed to and acts as the other, or is refused; it is never ignored.
+//! Invariant: an impersonation header either takes effect or fails the request; it is never ignored.
 //!
 //! Deliberately absent: uids and extra values, which no rule here could use.
 
@@ -13,13 +13,13 @@ use crate::rights::Rights;
 
 const USER: &str = "impersonate-user";
 const GROUP: &str = "impersonate-group";
-/// What all these headers begin with.
+/// The prefix of all impersonation headers.
 const ANY: &str = "impersonate-";
 
-/// As whom the caller of a request acts.
+/// Returns the effective caller after impersonation.
 ///
 /// # Errors
-/// 400 for headers that make no sense, 403 without the right to.
+/// 400 for invalid headers, 403 without permission.
 pub(crate) fn acts_as(headers: &HeaderMap, rights: &Rights, caller: Caller) -> Result<Caller, ApiError> {
     let Some(first) = headers.keys().find(|name| name.as_str().starts_with(ANY)) else { return Ok(caller) };
     if caller.0.is_none() {

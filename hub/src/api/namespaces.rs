@@ -1,9 +1,9 @@
-//! ① Which namespaces there are, and which of them have quotas, as this replica has them: what every creation asks.
+//! ① This replica's cache of namespaces and whether they have quotas, consulted on every create.
 //!
-//! Invariants: before the store was read, and while it cannot be followed, nothing is known; what is known may be old, so a
-//! creation compares with the namespace's revision, and nobody is refused for what stands here.
+//! Invariants: the cache is empty before the first list and while the watch is broken. It may be stale, so a create has
+//! the namespace's revision as a precondition and is never rejected on cached data alone.
 //!
-//! Deliberately absent: what quotas say (`crate::quota`).
+//! Deliberately absent: quota limits (`crate::quota`).
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,14 +16,14 @@ use fluvial_raft::{Store, StoreError};
 
 use crate::objects::follow;
 
-/// Pause after the store did not answer.
+/// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Those that are not about to go, and the revisions of their last changes.
+    /// Non-terminating namespaces and their mod revisions.
     living: HashMap<String, Revision>,
-    /// How many quotas each has, if any.
+    /// Number of quotas per namespace; absent if zero.
     quotas: HashMap<String, usize>,
 }
 
@@ -50,7 +50,7 @@ impl Known {
     }
 }
 
-/// What is known; clones share it.
+/// The namespace cache, shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct Namespaces {
     known: Arc<RwLock<Option<Known>>>,
@@ -61,7 +61,7 @@ impl Namespaces {
         self.known.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(question)
     }
 
-    /// The revision of a namespace's last change, if it is there and stays, as far as is known here.
+    /// The cached mod revision of a namespace that exists and is not terminating.
     #[must_use]
     pub fn living(&self, name: &str) -> Option<Revision> {
         self.ask(|known| known.living.get(name).copied()).flatten()
@@ -73,7 +73,7 @@ impl Namespaces {
         self.ask(|known| !known.quotas.contains_key(name)).unwrap_or_default()
     }
 
-    /// Follows the store for ever.
+    /// Watches the store forever.
     pub async fn run(self, store: Arc<dyn Store>) {
         loop {
             if let Err(error) = self.follow(&*store).await {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_lives_until_it_is_about_to_go_and_quotas_are_counted() {
+    fn cache_drops_terminating_namespaces_and_counts_quotas() {
         let mut known = Known::default();
         let mut namespace = Namespace::new("", "a", Default::default());
         known.namespace(&namespace.key(), Some(&stored(&namespace, 3)));

@@ -1,11 +1,11 @@
-//! ① In which shape the caller wants its answer: the object, a `Table` of it, or its metadata alone.
+//! ① Content negotiation: the full object, a `Table`, or metadata only.
 
 use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};
 
 use super::status::ApiError;
 
-/// The shape of an answer.
+/// The representation of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     Object,
@@ -13,18 +13,18 @@ pub enum Shape {
     Metadata,
 }
 
-/// What the caller says that it takes.
+/// The values of the `Accept` header.
 fn accepted(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok())
 }
 
-/// Whether a media type is among what the caller takes, by its name.
+/// Whether `Accept` explicitly names the media type.
 #[must_use]
 pub fn accepts(headers: &HeaderMap, media: &str) -> bool {
     accepted(headers).any(|value| value.contains(media))
 }
 
-/// The first shape of `Accept` that can be served.
+/// The first supported representation in `Accept`.
 ///
 /// # Errors
 /// 406 if there is none.
@@ -54,7 +54,7 @@ fn served(range: &str) -> Option<Shape> {
             Some(("as", _)) => return None,
             Some(("g", group)) if group != "meta.k8s.io" => return None,
             Some(("v", version)) if version != "v1" => return None,
-            // Not at all wanted.
+            // `q=0` means "not acceptable".
             Some(("q", quality)) if quality.parse() == Ok(0.0_f32) => return None,
             _ => {}
         }
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_shape_that_can_be_served_wins() {
+    fn first_supported_accept_entry_wins() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
         assert_eq!(ask(kubectl), Ok(Shape::Table));
         assert_eq!(ask("application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json"), Ok(Shape::Object));

@@ -14,8 +14,8 @@ fn path_of(group: &str, version: &str) -> String {
     if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
-/// `/openapi/v3`: where the documents are. The hash lets clients keep what they have. It is asked for by each `kubectl apply`,
-/// and takes every document to make: it is made once.
+/// `/openapi/v3`: the document index, with hashes for client caching. Built once, because every `kubectl apply`
+/// requests it and building it generates every document.
 #[must_use]
 pub fn index() -> &'static Value {
     static INDEX: LazyLock<Value> = LazyLock::new(make_index);
@@ -56,18 +56,19 @@ pub fn document(group: &str, version: &str) -> Option<Value> {
     }))
 }
 
-/// `/openapi/v2` for clients that ask for it: what it is, without schemas, which version 3 has.
+/// `/openapi/v2`: a stub without schemas, which are served in version 3.
 #[must_use]
 pub fn version_2() -> Value {
     json!({ "swagger": "2.0", "info": { "title": "Fluvial", "version": env!("CARGO_PKG_VERSION") }, "paths": {}, "definitions": {} })
 }
 
-/// How `kubectl` asks for version 2, which it does before it sends a `List`. It sends what it finds no schema of unchecked.
+/// The media type with which `kubectl` requests version 2 before sending a `List`. It skips validation where it finds
+/// no schema.
 pub const VERSION_2_MESSAGE: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
-/// What such an answer is called: no media type may have an `@`.
+/// The response's content type, since `@` is illegal in a media type.
 pub const VERSION_2_ANSWER: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
 
-/// The beginning of gnostic's `openapi.v2.Document`.
+/// The first fields of gnostic's `openapi.v2.Document`.
 #[derive(Message)]
 struct Document {
     #[prost(string, tag = "1")]
@@ -170,7 +171,7 @@ fn operation(info: &KindInfo, verb: &str) -> Value {
         "delete" | "deletecollection" => json!({ "type": "object" }),
         _ => reference.clone(),
     };
-    // The words that Kubernetes' own documents use here.
+    // The action names of Kubernetes' own documents.
     let action = match verb {
         "create" => "post",
         "update" => "put",
@@ -243,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_a_schema_and_checks_fields_itself() {
+    fn every_kind_has_a_schema_and_advertises_field_validation() {
         for kind in KINDS {
             let info = &kind.info;
             let document = document(info.group, info.version).unwrap();
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn schemas_hold_nothing_that_openapi_3_0_does_not_know() {
+    fn schemas_use_only_openapi_3_0_keywords() {
         let text = document("data.fluid.io", "v1alpha1").unwrap().to_string();
         for word in ["$schema", "\"const\"", "\"definitions\""] {
             assert!(!text.contains(word), "{word}");

@@ -8,7 +8,7 @@ use fluvial_model::store::Revision;
 
 use super::status::ApiError;
 
-/// What to do about fields that a kind does not have.
+/// How to treat unknown fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldValidation {
     Strict,
@@ -23,7 +23,7 @@ pub enum VersionMatch {
     Exact,
 }
 
-/// Every parameter that some call understands; unknown ones are ignored, as Kubernetes does.
+/// A request's query parameters. Unknown ones are ignored, as in Kubernetes.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     values: BTreeMap<String, String>,
@@ -52,10 +52,10 @@ impl Options {
         self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// A yes-or-no parameter; `watch` and `watch=` are yes.
+    /// A boolean parameter; `watch` and `watch=` are true.
     ///
     /// # Errors
-    /// If it is neither.
+    /// If the value is not a boolean.
     pub fn flag(&self, key: &str) -> Result<bool, ApiError> {
         match self.values.get(key).map(String::as_str) {
             None | Some("false" | "0" | "False" | "FALSE" | "f") => Ok(false),
@@ -68,7 +68,7 @@ impl Options {
         self.text(key).map(|text| text.parse().map_err(|_| bad(key, text, "a number of at least 0"))).transpose()
     }
 
-    /// `limit`; none for "everything", which 0 means too.
+    /// `limit`, or `None` (unlimited) if absent or 0.
     ///
     /// # Errors
     /// If it is not a number.
@@ -87,7 +87,7 @@ impl Options {
     /// `resourceVersionMatch`, if given.
     ///
     /// # Errors
-    /// If it is no word of it.
+    /// If the value is unknown.
     pub fn version_match(&self) -> Result<Option<VersionMatch>, ApiError> {
         match self.text("resourceVersionMatch") {
             None => Ok(None),
@@ -117,10 +117,10 @@ impl Options {
         }
     }
 
-    /// `fieldValidation`; strict unless told otherwise.
+    /// `fieldValidation`; strict by default.
     ///
     /// # Errors
-    /// If it is no word of it.
+    /// If the value is unknown.
     pub fn field_validation(&self) -> Result<FieldValidation, ApiError> {
         match self.text("fieldValidation") {
             None | Some("Strict") => Ok(FieldValidation::Strict),

@@ -7,11 +7,11 @@ use json_patch::PatchOperation;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-/// The deepest object that is handled: what the JSON parser reads.
+/// Maximum nesting depth: the JSON parser's limit.
 pub const MAX_DEPTH: usize = 127;
-/// The most operations of a JSON patch, as in Kubernetes.
+/// Maximum operations in a JSON patch, as in Kubernetes.
 pub const MAX_OPERATIONS: usize = 10_000;
-/// The most bytes that copies in one JSON patch may add: twice the largest body.
+/// Maximum bytes that the copies in one JSON patch may add: twice the body limit.
 pub const MAX_COPIED_BYTES: usize = 3 * 1024 * 1024;
 
 /// Which rules a patch follows.
@@ -41,10 +41,10 @@ impl PatchKind {
 /// Why a patch was not applied.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PatchError {
-    /// It is no patch.
+    /// Not a valid patch.
     #[error("the patch is malformed: {0}")]
     Malformed(String),
-    /// It is one, but not for this object.
+    /// A valid patch that does not apply to this object.
     #[error("{0}")]
     DoesNotFit(String),
 }
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_json_patch_is_checked_by_its_tests() {
+    fn json_patch_honours_test_operations() {
         let object = json!({ "a": [1, 2] });
         let good = json!([{ "op": "test", "path": "/a/0", "value": 1 }, { "op": "add", "path": "/a/-", "value": 3 }]);
         assert_eq!(apply(PatchKind::Json, &object, &good).unwrap(), json!({ "a": [1, 2, 3] }));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_json_patch_cannot_make_the_object_huge_or_bottomless() {
+    fn json_patch_result_is_limited_in_size_and_depth() {
         let doubling: Vec<Value> =
             (0..60).map(|i| json!({ "op": "copy", "from": "/a", "path": format!("/a/x{i}") })).collect();
         let object = json!({ "a": { "text": "0123456789" } });

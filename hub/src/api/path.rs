@@ -32,11 +32,12 @@ impl Target {
         self.namespace.as_deref().unwrap_or_default()
     }
 
-    /// What access rules call it.
+    /// The target as an RBAC resource.
     #[must_use]
     pub fn on(&self) -> On<'_> {
         let info = &self.kind.info;
-        // A Namespace lies in itself, as in Kubernetes: who may read one namespace may read its object.
+        // As in Kubernetes, a Namespace is authorized within itself, so a binding in the namespace can grant access to
+        // it.
         let of_itself = info.group.is_empty() && info.plural == "namespaces";
         let namespace = if of_itself { self.name.as_deref() } else { self.namespace.as_deref() };
         On::Resource {
@@ -51,7 +52,7 @@ impl Target {
         }
     }
 
-    /// The start of the keys of the collection.
+    /// The collection's key prefix.
     #[must_use]
     pub fn prefix(&self) -> String {
         match &self.namespace {
@@ -96,10 +97,10 @@ fn decode(part: &str) -> Result<String, ApiError> {
     Ok(text)
 }
 
-/// Finds what `rest`, the segments behind the group and version, names.
+/// Resolves `rest`, the segments after the group and version.
 ///
 /// # Errors
-/// 404 if the kind or subresource does not exist, 400 if a name breaks its kind's rule.
+/// 404 if the kind or subresource does not exist, 400 if a name is invalid for its kind.
 pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result<Target, ApiError> {
     let nowhere = || ApiError::NoSuchPath { path: printable(path) };
     let find =
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_name_nothing_are_refused() {
+    fn unknown_or_malformed_paths_are_rejected() {
         for (path, code) in [
             ("namespaces/a/clusters", 404),
             ("datasets", 404),

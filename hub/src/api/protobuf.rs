@@ -15,7 +15,7 @@ use fluvial_model::resource::{KindInfo, Resource as _};
 use prost::Message;
 use serde_json::{Value, json};
 
-/// What every such body begins with.
+/// The prefix of every Kubernetes protobuf body.
 const MAGIC: &[u8] = b"k8s\0";
 
 /// The media type.
@@ -57,7 +57,7 @@ struct Meta {
     finalizers: Vec<String>,
 }
 
-/// A Secret, or the part of a Namespace that it begins like.
+/// The metadata field common to Secrets and Namespaces.
 #[derive(Message)]
 struct Body {
     #[prost(message, optional, tag = "1")]
@@ -76,14 +76,14 @@ struct SecretBody {
     immutable: Option<bool>,
 }
 
-/// Whether a kind's objects are read in this form.
+/// Whether protobuf bodies are supported for a kind.
 #[must_use]
 pub fn is_read(info: &KindInfo) -> bool {
     let core = info.plural == Namespace::INFO.plural || info.plural == Secret::INFO.plural;
     info.group == RBAC_GROUP || (info.group.is_empty() && core)
 }
 
-/// The object in a body, as JSON; none if the bytes are not one. Says no more, because they may hold a secret.
+/// Decodes a body to JSON, or `None` if it is malformed. Gives no details because the body may hold a secret.
 #[must_use]
 pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
     let envelope = Envelope::decode(bytes.strip_prefix(MAGIC)?).ok()?;
@@ -116,7 +116,7 @@ pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
     Some(object)
 }
 
-/// A review of a kind, as JSON; none if the bytes are not one.
+/// Decodes a review to JSON, or `None` if it is malformed.
 #[must_use]
 pub fn parse_review(kind: &str, bytes: &[u8]) -> Option<Value> {
     let envelope = Envelope::decode(bytes.strip_prefix(MAGIC)?).ok()?;
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_read() {
+    fn protobuf_secret_is_decoded() {
         let meta = Meta { name: "s".into(), ..Meta::default() };
         let mut raw = Body { metadata: Some(meta) }.encode_to_vec();
         let data = BTreeMap::from([("a".to_owned(), b"hunter2".to_vec())]);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_are_not() {
+    fn malformed_protobuf_is_rejected() {
         for bytes in [&b""[..], b"k8s\0", b"{}", b"k8s\0\xff\xff\xff", &wrapped("Secret", vec![0xff; 9])] {
             assert_eq!(parse(&Secret::INFO, bytes), None, "{bytes:?}");
         }

@@ -1,7 +1,6 @@
 //! ① get and list.
 //!
-//! Invariants: all pages of a list show one revision; an answer without a `resourceVersion` asked for sees every write
-//! that was acknowledged before.
+//! Invariants: all pages of a list show one revision; a read without `resourceVersion` is linearizable.
 
 use axum::response::Response;
 use fluvial_model::store::Revision;
@@ -20,10 +19,10 @@ use super::stored;
 use super::table::{self, Include};
 use crate::objects::PAGE;
 
-/// One object in the shape asked for.
+/// Renders one object in the requested representation.
 ///
 /// # Errors
-/// 406 if the shape cannot be served.
+/// 406 if that is unsupported.
 pub fn answer(
     state: &ApiState,
     target: &Target,
@@ -72,7 +71,7 @@ async fn consistency(state: &ApiState, version: Option<Revision>) -> Result<Cons
 /// `GET` of one object.
 ///
 /// # Errors
-/// 404, or whatever the store says.
+/// 404, or a store error.
 pub async fn get(
     state: &ApiState,
     target: &Target,
@@ -87,7 +86,7 @@ pub async fn get(
     answer(state, target, headers, options, StatusCode::OK, &held.object)
 }
 
-/// What a list came to.
+/// The result of a list.
 pub struct Listed {
     pub objects: Vec<Value>,
     pub revision: Revision,
@@ -99,7 +98,7 @@ pub struct Listed {
 /// `GET` of a collection.
 ///
 /// # Errors
-/// 400 for options that make no sense, 410 for a state that is forgotten, or whatever the store says.
+/// 400 for invalid options, 410 for a compacted revision, or a store error.
 pub async fn list(
     state: &ApiState,
     target: &Target,
@@ -178,7 +177,7 @@ pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Re
     let mut request = start(state, &prefix, options, limit.is_some()).await?;
     let mut objects = Vec::new();
     loop {
-        // Without a selector, no more is read than is shown.
+        // Without a selector, read only as many objects as are returned.
         let wanted = limit.map_or(PAGE, |limit| limit - objects.len());
         request.limit = Some(if selection.is_everything() { wanted.min(PAGE) } else { PAGE });
         let page = state.objects.store.list(request.clone()).await.map_err(|error| expired(error, options))?;
@@ -205,7 +204,7 @@ pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Re
     }
 }
 
-/// A forgotten state has its own advice in a paged list.
+/// Reports compaction during a paged list as an expired continue token.
 fn expired(error: StoreError, options: &Options) -> ApiError {
     match error {
         StoreError::Compacted { .. } if options.text("continue").is_some() => ApiError::Expired {

@@ -1,11 +1,11 @@
-//! ① May I, may they, and who am I: Kubernetes' reviews, which `kubectl auth` asks. They are answered and stored nowhere.
+//! ① Kubernetes' access and identity reviews, used by `kubectl auth`. They are never stored.
 //!
 //! | call | answer |
 //! |---|---|
-//! | `POST …/authorization.k8s.io/v1/selfsubjectaccessreviews` | whether the caller may |
-//! | `POST …/authorization.k8s.io/v1/subjectaccessreviews`, `…/namespaces/NS/localsubjectaccessreviews` | whether somebody may |
+//! | `POST …/authorization.k8s.io/v1/selfsubjectaccessreviews` | whether the caller is allowed |
+//! | `POST …/authorization.k8s.io/v1/subjectaccessreviews`, `…/namespaces/NS/localsubjectaccessreviews` | whether a subject is allowed |
 //! | `POST …/authorization.k8s.io/v1/selfsubjectrulesreviews` | the caller's rules in a namespace |
-//! | `POST …/authentication.k8s.io/v1/selfsubjectreviews` | who the caller is |
+//! | `POST …/authentication.k8s.io/v1/selfsubjectreviews` | the caller's identity |
 
 use axum::body::Body;
 use axum::response::Response;
@@ -63,7 +63,7 @@ pub fn asked<'a>(group: &str, version: &str, rest: &[&'a str]) -> Option<Review<
     }
 }
 
-/// What may be asked for.
+/// The spec fields of all review kinds.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Spec {
@@ -95,7 +95,7 @@ struct Path {
 /// Answers a review.
 ///
 /// # Errors
-/// 403 without the right to ask, 400 for a question that is none.
+/// 403 without permission to create it, 400 if it is malformed.
 pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Response, ApiError> {
     let (group, resource, kind) = review.names();
     if parts.method != Method::POST {
@@ -144,7 +144,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
     Ok(json_response(StatusCode::CREATED, &object))
 }
 
-/// Whether `who` may do what a spec asks; in `inside` alone, if that is given.
+/// Whether `who` may perform the spec's action, which must be in namespace `inside` if given.
 fn may(rights: &Rights, who: Who<'_>, spec: &Spec, inside: Option<&str>) -> Result<Value, ApiError> {
     let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     let action = match (&spec.resource_attributes, &spec.non_resource_attributes) {

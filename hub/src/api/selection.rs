@@ -12,7 +12,7 @@ use super::status::ApiError;
 
 /// The fields that every kind can be selected by.
 const FIELDS: &[&str] = &["metadata.name", "metadata.namespace"];
-/// Those of Events besides.
+/// Additional selectable fields of Events.
 const EVENT_FIELDS: &[&str] = &[
     "involvedObject.kind",
     "involvedObject.namespace",
@@ -33,7 +33,7 @@ struct FieldTerm {
     value: String,
 }
 
-/// Which objects of a collection are meant.
+/// A request's label and field selectors.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
     labels: Option<LabelSelector>,
@@ -59,13 +59,13 @@ impl Selection {
         Ok(Self { labels, fields })
     }
 
-    /// Whether everything is meant.
+    /// Whether every object is selected.
     #[must_use]
     pub fn is_everything(&self) -> bool {
         self.labels.is_none() && self.fields.is_empty()
     }
 
-    /// Whether an object is meant.
+    /// Whether the object is selected.
     #[must_use]
     pub fn matches(&self, object: &Value) -> bool {
         let field = |term: &FieldTerm| {
@@ -75,7 +75,7 @@ impl Selection {
         self.fields.iter().all(field) && self.labels.as_ref().is_none_or(|selector| selector.matches(&labels(object)))
     }
 
-    /// The start of the keys that can match: a selection by name need not read the collection.
+    /// The narrowest key prefix that can match, so that selecting by name does not scan the collection.
     #[must_use]
     pub fn prefix(&self, target: &Target) -> String {
         let equal =
@@ -126,7 +126,7 @@ fn parse_fields(text: &str, info: &KindInfo) -> Result<Vec<FieldTerm>, ApiError>
         .collect()
 }
 
-/// Takes the escapes of a value away.
+/// Removes backslash escapes.
 fn unescaped(value: &str) -> String {
     let mut out = String::new();
     let mut rest = value.chars();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_found_by_their_object_and_others_are_not() {
+    fn only_events_are_selectable_by_involved_object() {
         let event = json!({ "metadata": {}, "involvedObject": { "name": "d", "uid": "u" } });
         let query = "fieldSelector=involvedObject.name%3Dd,involvedObject.uid%3Du";
         assert!(selection(query, &Event::INFO).unwrap().matches(&event));
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_narrows_what_is_read() {
+    fn name_selector_narrows_the_key_prefix() {
         let kind = fluvial_model::kinds::find("fluvial.io", "clusters").unwrap();
         let target = Target { kind, namespace: None, name: None, part: super::super::path::Part::Whole };
         let by_name = selection("fieldSelector=metadata.name%3Da", &Cluster::INFO).unwrap();

@@ -1,4 +1,4 @@
-//! ① Calls that are about no object: questions to the catalog.
+//! ① Non-object endpoints: SQL queries against the catalog.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -14,7 +14,7 @@ use super::negotiate::content_type;
 use super::status::{ApiError, json_response};
 use crate::catalog::{Format, QueryError, Sight};
 
-/// Where questions are asked.
+/// The query endpoint.
 pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";
 /// Where the catalog's tables and columns are listed.
 pub const SCHEMA_PATH: &str = "/apis/fluvial.io/v1alpha1/query/schema";
@@ -37,11 +37,11 @@ enum Freshness {
     Stale,
 }
 
-/// `POST` of a question: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`, from somebody
-/// who sees `sight`.
+/// `POST` of a query: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `sight` is the
+/// caller's row-level filter.
 ///
 /// # Errors
-/// 400 for a statement that is not allowed or wrong, 422 for one that exceeds a limit, 429 if too many run.
+/// 400 for a forbidden or invalid statement, 422 if it exceeds a limit, 429 if too many queries are running.
 pub async fn query(state: &ApiState, headers: &HeaderMap, bytes: &[u8], sight: &Sight) -> Result<Response, ApiError> {
     let value = body::parse(bytes, Notation::of(&content_type(headers))?, false)?;
     let question: Question = serde_json::from_value(value)

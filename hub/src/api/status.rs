@@ -1,6 +1,6 @@
 //! ① Errors as Kubernetes `Status` objects, with the codes and reasons that its clients act on.
 //!
-//! Invariants: a write whose outcome is unknown is a 504 that says so, never a failure; nothing secret is repeated.
+//! Invariants: a write with an unknown outcome is a 504 that says so, never a failure; secrets are never echoed.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::objects::ObjectError;
 
-/// What a call is about, for the message and the details.
+/// The object or collection that an error refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
     pub group: &'static str,
@@ -38,7 +38,7 @@ impl Subject {
         qualified(self.plural, self.group)
     }
 
-    /// `datasets.data.fluid.io "d" is `, as a refusal begins.
+    /// The prefix of a Forbidden message: `datasets.data.fluid.io "d" is `.
     #[must_use]
     pub fn described(&self) -> String {
         let name = if self.name.is_empty() { String::new() } else { format!(" \"{}\"", self.name) };
@@ -109,7 +109,7 @@ fn listed(errors: &FieldErrors) -> String {
 }
 
 impl ApiError {
-    /// A broken rule of one field.
+    /// A validation error for one field.
     #[must_use]
     pub fn invalid(subject: Subject, field: &str, message: impl Into<String>) -> Self {
         let errors = FieldErrors(vec![FieldError { field: field.to_owned(), message: message.into() }]);
@@ -199,7 +199,7 @@ impl ApiError {
     }
 }
 
-/// Kubernetes' names for the ways in which a field can be wrong, read off the wording of `model::field`.
+/// Derives the Kubernetes cause type from the wording of a `model::field` error.
 fn cause(error: &FieldError) -> Value {
     let reason = if error.message.starts_with("required value") {
         "FieldValueRequired"
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_field_is_a_cause() {
+    fn each_invalid_field_is_a_status_cause() {
         let subject = Subject { group: "fluvial.io", kind: "Storage", plural: "storages", name: "s".into() };
         let status = ApiError::invalid(subject, "spec.uri", "required value: a location").status();
         let expected = json!({

@@ -1,6 +1,6 @@
 //! ① Untyped objects in the store: the API reads and writes every kind the same way.
 //!
-//! Invariant: `resourceVersion` is never stored; a Secret passes the vault both ways.
+//! Invariant: `resourceVersion` is never stored; the vault encrypts Secrets on write and decrypts them on read.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::status::ApiError;
 use crate::objects::{Objects, visit_all};
 use crate::vault::VaultError;
 
-/// An object as it stands in the store.
+/// A stored object.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Held {
     pub key: String,
@@ -24,17 +24,17 @@ pub struct Held {
     pub bytes: Vec<u8>,
 }
 
-/// The object in a stored value, shown at `revision`.
+/// Decodes a stored value, with `revision` as its resourceVersion.
 ///
 /// # Errors
-/// If the value is damaged or was sealed with another key.
+/// If the value is corrupt or encrypted with another key.
 pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision) -> Result<Value, ApiError> {
     let broken = |error: &dyn std::error::Error| ApiError::Internal {
         message: format!("the object stored at {} cannot be read: {}", kv.key, chain(error)),
     };
     let mut object: Value = if kind.info.secret {
         let plain = objects.vault.open(&kv.key, &kv.value).map_err(|error| match error {
-            // What is stored now is sealed anew before a key goes; what was, is history.
+            // Current values are re-encrypted before a key is retired, so this one comes from history.
             VaultError::WrongKey { .. } => ApiError::Expired {
                 message: format!("{error}: if it was read from history, its key was replaced since; list again"),
             },
@@ -48,7 +48,7 @@ pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision)
     Ok(object)
 }
 
-/// Writes the kind and the revision into an object that goes out.
+/// Sets `apiVersion`, `kind` and `resourceVersion` on an outgoing object.
 pub fn stamp(kind: &Kind, object: &mut Value, revision: Revision) {
     let Value::Object(fields) = object else { return };
     fields.insert("apiVersion".into(), json!(kind.info.api_version()));
@@ -58,10 +58,10 @@ pub fn stamp(kind: &Kind, object: &mut Value, revision: Revision) {
     }
 }
 
-/// The bytes to store for an object.
+/// Encodes an object for the store.
 ///
 /// # Errors
-/// If a Secret cannot be sealed.
+/// If a Secret cannot be encrypted.
 pub fn encode(objects: &Objects, kind: &Kind, key: &str, object: &Value) -> Result<Vec<u8>, ApiError> {
     let plain = if object.pointer("/metadata/resourceVersion").is_none() {
         serde_json::to_vec(object)
@@ -83,7 +83,7 @@ fn unversioned(object: &Value) -> Value {
     object
 }
 
-/// Whether two objects say the same, whatever the order of their fields and their revisions.
+/// Whether two objects are equal, ignoring field order and revision.
 #[must_use]
 pub fn same(one: &Value, other: &Value) -> bool {
     unversioned(one) == unversioned(other)
@@ -131,7 +131,7 @@ pub fn finalizers(object: &Value) -> Vec<&str> {
     list.map(|items| items.iter().filter_map(Value::as_str).collect()).unwrap_or_default()
 }
 
-/// Whether the object's deletion has been asked for.
+/// Whether the object has a deletion timestamp.
 #[must_use]
 pub fn is_deleting(object: &Value) -> bool {
     !meta(object, "deletionTimestamp").is_empty()

@@ -1,8 +1,8 @@
-//! ① watch: changes as JSON lines, from a revision on.
+//! ① watch: streams the changes after a revision as JSON lines.
 //!
-//! Invariants: events come in the order of their revisions and none is left out; whoever fell behind the kept history
-//! gets one `ERROR` event with 410 and the end of the stream. The stream holds no task: it works while it is read, so
-//! a slow reader slows nothing but itself. Whoever loses the right gets one `ERROR` event with 403.
+//! Invariants: events arrive in revision order without gaps. A watcher that falls behind compaction gets one `ERROR`
+//! event with 410, and the stream ends; one that loses permission gets one with 403. The stream has no task and runs
+//! only when polled, so a slow reader slows only itself.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -32,14 +32,14 @@ use super::table::{self, Include};
 use super::watches::Place;
 use super::{ApiState, Verb, allowed, caller};
 
-/// How often a quiet watcher hears how far history has come.
+/// Interval between bookmarks on an idle watch.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(10);
-/// How long a watch lasts when the caller does not say, and at most: half an hour, as in Kubernetes.
+/// Default and maximum watch duration: half an hour, as in Kubernetes.
 const LONGEST: Duration = Duration::from_secs(30 * 60);
-/// Tells that the state at the beginning is complete.
+/// The annotation that marks the end of the initial events.
 const INITIAL_END: &str = "k8s.io/initial-events-end";
 
-/// What a stream needs to go on.
+/// The state of a watch stream.
 struct Stage {
     state: ApiState,
     target: Target,
@@ -53,19 +53,19 @@ struct Stage {
     next_bookmark: Instant,
     deadline: Instant,
     lasts_until: Option<Timestamp>,
-    /// Whoever may not watch any more is told nothing more.
+    /// Triggers reauthorization, so that a watcher who lost permission gets no more events.
     rights_changed: tokio::sync::watch::Receiver<u64>,
     extensions: Extensions,
     waiting: VecDeque<Bytes>,
     over: bool,
-    /// Counts it for as long as it lasts.
+    /// Counts against the watch limits until dropped.
     _place: Option<Place>,
 }
 
 /// `GET` with `watch=true`.
 ///
 /// # Errors
-/// Bad options, and what the store says before the first event; later errors are events.
+/// Invalid options, or a store error before the first event. Later errors are sent as events.
 pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: &Parts) -> Result<Response, ApiError> {
     let shape = shape(&parts.headers)?;
     let place = match caller(&parts.extensions).0.0 {
@@ -88,7 +88,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     let from = match version {
         Some(version) if !initial_events => version,
         _ => {
-            // Everything that is there now, then what changes.
+            // List the current objects, then watch for changes.
             let (items, revision) = stored::list_all(&state.objects.store, &prefix, Consistency::Linearizable).await?;
             if version.is_some_and(|version| version > revision) {
                 return Err(ApiError::FutureVersion { asked: version.map_or(0, |v| v.0), newest: revision.0 });
@@ -107,7 +107,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     };
     let watch = match state.objects.store.watch(&prefix, from).await {
         Ok(watch) => watch,
-        // What a watcher that fell behind expects, whether it learns so at once or later.
+        // Clients expect compaction as an event, even at the start of a watch.
         Err(error @ fluvial_raft::StoreError::Compacted { .. }) => {
             return Ok(stream_response(futures::stream::iter([Ok(error_line(&error.into()))])));
         }
@@ -124,7 +124,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         watch,
         seen: from,
         next_bookmark: now + BOOKMARK_EVERY,
-        // A token that ends ends what it opened.
+        // The watch ends when its token expires.
         lasts_until: parts.extensions.get::<Bearer>().map(|bearer| bearer.until),
         deadline: now + options.timeout()?.map_or(LONGEST, |timeout| timeout.min(LONGEST)),
         rights_changed: caller(&parts.extensions).1.changed(),
@@ -191,7 +191,7 @@ async fn next(mut stage: Stage) -> Option<(Result<Bytes, Infallible>, Stage)> {
 }
 
 impl Stage {
-    /// Whether the caller is still who it was, and may still watch.
+    /// Checks that the caller is still authenticated and authorized.
     fn may_go_on(&self) -> Result<(), ApiError> {
         if let Some(bearer) = self.extensions.get::<Bearer>() {
             bearer.check(&caller(&self.extensions).1, self.state.clock.now())?;
@@ -216,7 +216,7 @@ impl Stage {
                     kv.as_ref().map(|kv| stored::decode(&self.state.objects, self.target.kind, kv, event.revision));
                 object.transpose().map(|object| object.map(|object| (self.selection.matches(&object), object)))
             };
-            // What left the selection was deleted as far as this watcher can tell, and what entered it was added.
+            // An object that leaves the selection is reported as deleted, one that enters it as added.
             let shown = match (decode(&event.previous)?, decode(&event.value)?) {
                 (Some((true, _)), Some((true, new))) => Some(("MODIFIED", new)),
                 (_, Some((true, new))) => Some(("ADDED", new)),

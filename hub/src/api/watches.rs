@@ -1,22 +1,22 @@
-//! ① How many watches there are, and whose.
+//! ① Per-user and total limits on open watches.
 //!
-//! Invariant: a watch is counted from before it reads the first object until its stream is dropped.
+//! Invariant: a watch is counted from before its first read until its stream is dropped.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::status::ApiError;
 
-/// The most watches of one user: a client has one for each kind and namespace, of which there are some 20 and some tens.
+/// Maximum watches per user: a client has one per kind (about 20) and namespace (some tens).
 const PER_USER: usize = 512;
-/// The most watches of all users. At some 10 KB each beside what their readers leave unread, 80 MB.
+/// Maximum watches in total: 80 MB at about 10 KB each, excluding unread events.
 const MAX: usize = 8192;
 
 /// The watches of a hub by user.
 #[derive(Debug, Clone, Default)]
 pub struct Watches(Arc<Mutex<HashMap<String, usize>>>);
 
-/// One of them; it is over when this is dropped.
+/// A slot for one watch, released on drop.
 #[derive(Debug)]
 pub struct Place {
     all: Watches,
@@ -28,10 +28,10 @@ impl Watches {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a watch of `user`.
+    /// Takes a watch slot for `user`.
     ///
     /// # Errors
-    /// 429 if there are too many.
+    /// 429 if a limit is reached.
     pub fn enter(&self, user: &str) -> Result<Place, ApiError> {
         let mut table = self.table();
         let own = table.get(user).copied().unwrap_or_default();
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_has_so_many_all_have_so_many_and_what_ends_is_free() {
+    fn watches_are_limited_per_user_and_in_total_and_released_on_drop() {
         let watches = Watches::default();
         let mut places: Vec<_> = (0..PER_USER).map(|_| watches.enter("ann").unwrap()).collect();
         assert_eq!(watches.enter("ann").unwrap_err().code().as_u16(), 429);

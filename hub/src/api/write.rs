@@ -1,12 +1,12 @@
 //! ① create, update and patch.
 //!
-//! A write is computed first from what this hub has, which costs no round among hubs: whatever it was computed from is
-//! compared when it is applied. Only what does not succeed so, and what writes nothing, is looked at again linearizably.
+//! A write is first computed from this replica's local state, which needs no quorum round trip. Only if that attempt
+//! fails or is a no-op is it recomputed from a linearizable read.
 //!
-//! Invariants: every write compares with what it was computed from; a conflict goes back to the caller only if the
-//! caller named a `resourceVersion`, else the write is computed again, a bounded number of times; nobody is refused for what
-//! this hub alone believes; status and the rest are written through different doors; what the hub owns of the metadata cannot
-//! be set from outside.
+//! Invariants: every write is conditional on the state it was computed from; a conflict is returned only if the caller
+//! gave a `resourceVersion`, and otherwise retried a bounded number of times; no request is rejected on stale state
+//! alone; status is written only through its subresource, which writes nothing else; clients cannot set server-managed
+//! metadata.
 
 use axum::response::Response;
 use fluvial_model::kinds::Namespace;
@@ -33,8 +33,7 @@ use crate::admission::{self, AdmissionError, Admitted};
 use crate::clock::fresh_uid;
 use crate::quota;
 
-/// How often a write is computed again before the caller hears of the conflict. Each round means that another write
-/// succeeded in between.
+/// Maximum attempts before a conflict is returned. Each retry means that another write succeeded.
 pub const ROUNDS: usize = 16;
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -106,7 +105,7 @@ pub(crate) fn refused(subject: Subject, error: AdmissionError) -> ApiError {
     }
 }
 
-/// Adds a `Warning` header for each thing that the caller should know.
+/// Adds a `Warning` header for each warning.
 pub(super) fn warn(response: &mut Response, warnings: &[String]) {
     for warning in warnings {
         let text = warning.replace('\\', "\\\\").replace('"', "\\\"");
@@ -138,7 +137,7 @@ fn incoming(
 /// `POST` to a collection.
 ///
 /// # Errors
-/// Every way in which an object can be refused.
+/// If the object fails decoding, validation or admission.
 pub async fn create(
     state: &ApiState,
     target: &Target,
@@ -192,7 +191,7 @@ pub async fn create(
                 TxnOutcome::Conflict { key: taken, .. } if taken == key && !generated => {
                     return Err(ApiError::AlreadyExists(subject));
                 }
-                // What the object refers to changed, or the random name was taken: look again.
+                // A referenced object changed, or the generated name was taken: retry.
                 TxnOutcome::Conflict { .. } => continue,
             }
         };
@@ -206,7 +205,7 @@ pub async fn create(
     Err(too_busy(subject))
 }
 
-/// Gives a new object its identity. Returns whether the name was made up.
+/// Sets a new object's server-managed metadata. Returns whether the name was generated.
 fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result<bool, ApiError> {
     match_url(target, object)?;
     if !stored::meta(object, "resourceVersion").is_empty() {
@@ -251,7 +250,7 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
     Ok(true)
 }
 
-/// Letters and digits that make no words.
+/// A random name suffix, from an alphabet that cannot spell words.
 fn suffix() -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut random = rand::rng();
@@ -267,8 +266,8 @@ pub(super) fn seconds(now: jiff::Timestamp) -> String {
     jiff::Timestamp::from_second(now.as_second()).unwrap_or(now).to_string()
 }
 
-/// That the namespace exists, stays, and is not about to go; as far as this hub knows, which is compared, unless the newest
-/// is asked for.
+/// Checks that the namespace exists and is not terminating, and returns a precondition on its revision. Uses the cache
+/// unless `newest` is set.
 async fn in_living_namespace(state: &ApiState, target: &Target, newest: bool) -> Result<Option<Compare>, ApiError> {
     let Some(namespace) = &target.namespace else { return Ok(None) };
     if !newest && let Some(revision) = state.namespaces.living(namespace) {
@@ -287,7 +286,7 @@ async fn in_living_namespace(state: &ApiState, target: &Target, newest: bool) ->
 /// `PUT` of one object, or of its status.
 ///
 /// # Errors
-/// 409 for a stale `resourceVersion`, and every way in which an object can be refused.
+/// 409 for a stale `resourceVersion`, or if the object fails decoding, validation or admission.
 pub async fn update(
     state: &ApiState,
     target: &Target,
@@ -342,17 +341,17 @@ pub async fn patch(
     .await
 }
 
-/// What a change comes to.
+/// A computed update.
 struct Computed {
     object: Value,
     warnings: Vec<String>,
-    /// What it was computed from.
+    /// The revision it was computed from.
     revision: Revision,
-    /// Nothing if nothing is to be written.
+    /// `None` if there is nothing to write.
     txn: Option<Txn>,
 }
 
-/// Reads, computes, writes; again if another write came between.
+/// Read-modify-write, retried on conflict.
 async fn change(
     state: &ApiState,
     target: &Target,
@@ -407,7 +406,7 @@ async fn change(
     Err(too_busy(subject))
 }
 
-/// What the caller says it saw must be what is there.
+/// Checks the caller's `resourceVersion` and `uid` against the stored object.
 fn preconditions(subject: &Subject, held: &Held, new: &Value) -> Result<(), ApiError> {
     let conflict = |message: &str| Err(ApiError::Conflict { subject: subject.clone(), message: message.to_owned() });
     let version = stored::meta(new, "resourceVersion");
@@ -428,7 +427,7 @@ fn preconditions(subject: &Subject, held: &Held, new: &Value) -> Result<(), ApiE
     Ok(())
 }
 
-/// What is stored when `new` replaces `old` through one of the two doors.
+/// The object to store when `new` replaces `old` through the main resource or the status subresource.
 fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Result<Value, ApiError> {
     if target.part == Part::Status {
         let mut object = old.clone();

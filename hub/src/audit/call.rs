@@ -1,4 +1,4 @@
-//! What the answer to a call says of it, and whether that is to be noted.
+//! Decides from a response whether and how its request is audited.
 
 use axum::body::Body;
 use axum::http::{Method, Response, Uri};
@@ -11,24 +11,24 @@ use tonic::Code;
 use super::{Act, Entry, Origin};
 use crate::api::path::segments;
 
-/// Methods that issue a certificate, and what they do: what they refuse is noted, whatever the reason. Joins are noted
-/// where the token's name is known.
+/// Methods that issue a certificate, with their audit verbs. All their failures are audited. Joins are audited
+/// separately, where the token's name is known.
 const ISSUING: &[(&str, &str)] = &[
     ("/fluvial.v1.AgentService/Renew", "renew"),
     ("/fluvial.v1.NodeService/RenewNode", "renew"),
     ("/fluvial.v1.HubService/Renew", "renew"),
 ];
 
-/// Where an answer of gRPC that has no body says how the call ended.
+/// The header with the status of a trailers-only gRPC response.
 const GRPC_STATUS: &str = "grpc-status";
 
-/// A call that was answered.
+/// A completed request.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) origin: Origin,
     pub(crate) act: Act,
     is_grpc: bool,
-    /// Whether it changes something, if it succeeds.
+    /// Whether the request is a mutation.
     changes: bool,
 }
 
@@ -47,8 +47,7 @@ impl Call {
         Self { origin, act, is_grpc, changes: !reads }
     }
 
-    /// Whether there may be something to note of this answer: most have nothing, and are not looked at closer. Secrets are of
-    /// the core group.
+    /// A cheap pre-filter, since most responses need no audit entry. Secrets are in the core group.
     pub(crate) fn may_matter(is_grpc: bool, uri: &Uri, response: &Response<Body>) -> bool {
         if is_grpc {
             return response.headers().contains_key(GRPC_STATUS);
@@ -56,7 +55,7 @@ impl Call {
         response.status().as_u16() >= 400 || uri.path().starts_with("/api/")
     }
 
-    /// What is to be noted of this answer: refusals, changes that failed, and readings of Secrets.
+    /// The audit entry for a denial, a failed mutation or a Secret read.
     pub(crate) fn note(&self, response: &Response<Body>, now: Timestamp) -> Option<Entry> {
         let code = if self.is_grpc { grpc_code(response)? } else { u32::from(response.status().as_u16()) };
         let refused = matches!(code, 401 | 403);
@@ -67,13 +66,13 @@ impl Call {
     }
 }
 
-/// The outcome of a gRPC call that failed before it said anything, as an HTTP status.
+/// The HTTP equivalent of a trailers-only gRPC status.
 fn grpc_code(response: &Response<Body>) -> Option<u32> {
     let code = response.headers().get(GRPC_STATUS)?.to_str().ok()?.parse::<i32>().ok()?;
     Some(http_code(Code::from_i32(code)))
 }
 
-/// The HTTP status that says about the same.
+/// The closest HTTP status to a gRPC code.
 pub(crate) fn http_code(code: Code) -> u32 {
     match code {
         Code::Ok => 200,
@@ -90,10 +89,10 @@ pub(crate) fn http_code(code: Code) -> u32 {
     }
 }
 
-/// What a REST call is about, by its method and path alone: it may have been refused before anybody looked closer.
+/// Derives verb and target from the method and path alone, since the request may have been rejected before routing.
 fn act(method: &Method, uri: &Uri) -> Act {
     let path = uri.path();
-    // As the API reads it, or it could be asked for something by letters that are not looked for here.
+    // Decode the path as the API does, or percent-encoding could evade the audit.
     let parts = segments(path).unwrap_or_else(|_| path.trim_matches('/').split('/').map(str::to_owned).collect());
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let (api_group, rest) = match parts.as_slice() {
@@ -149,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_says_what_a_call_is_about() {
+    fn audit_action_is_derived_from_method_and_path() {
         for (method, uri, expected) in [
             ("GET", "/api/v1/namespaces/a/secrets?watch=true", "watch .secrets a/"),
             ("GET", "/api/v1/namespaces/a", "get .namespaces /a"),
@@ -168,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_failed_changes_and_readings_of_secrets_are_noted() {
+    fn denials_failed_writes_and_secret_reads_are_audited() {
         let datasets = "/apis/data.fluid.io/v1alpha1/namespaces/a/datasets";
         for (method, uri, code, expected) in [
             ("GET", datasets, 200, false),
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_of_grpc_is_noted_if_it_is_refused_and_a_renewal_if_it_fails() {
+    fn denied_grpc_calls_and_failed_renewals_are_audited() {
         let noted = |path: &str, code: Code| {
             let response = tonic::Status::new(code, "no").into_http::<Body>();
             let call = Call::new(Origin::default(), true, &Method::POST, &path.parse().unwrap());

@@ -1,4 +1,4 @@
-//! Records of what changed nothing: gathered, counted, and appended a few at a time.
+//! Audit entries for requests that changed nothing: buffered, coalesced and appended at a limited rate.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -8,27 +8,27 @@ use fluvial_model::store::Txn;
 use fluvial_raft::Store;
 use tokio::time::Instant;
 
-/// How often what waits is looked at.
+/// Flush interval.
 const EVERY: Duration = Duration::from_secs(1);
-/// How long the last writing may take when the hub ends.
+/// Timeout of the final flush at shutdown.
 const LAST: Duration = Duration::from_secs(2);
 /// Callers with a certificate: a burst, then two records a second.
 const KNOWN: Rate = Rate { burst: 64, every: Duration::from_millis(500) };
-/// Callers without: a burst, then one in four seconds.
+/// Unauthenticated callers: a burst, then one entry every four seconds.
 const STRANGERS: Rate = Rate { burst: 16, every: Duration::from_secs(4) };
 
-/// How much may be written.
+/// A rate limit on audit entries.
 #[derive(Debug, Clone, Copy)]
 struct Rate {
     burst: u32,
     every: Duration,
 }
 
-/// What is left of a rate.
+/// A token bucket.
 #[derive(Debug)]
 struct Budget {
     rate: Rate,
-    /// When the whole burst will be there again.
+    /// When the bucket will be full again.
     full_at: Instant,
 }
 
@@ -56,7 +56,7 @@ struct State {
     strangers: Budget,
 }
 
-/// Where refusals, failures and readings of Secrets are noted; clones share it.
+/// The audit buffer for denials, failures and Secret reads, shared between clones.
 #[derive(Clone)]
 pub struct Notes {
     store: Arc<dyn Store>,
@@ -64,7 +64,7 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Notes for the trail of `store`. Nothing is written before [`Notes::run`].
+    /// Creates a buffer for the audit log of `store`. Nothing is written before [`Notes::run`].
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
         let state = State { waiting: Waiting::default(), known: Budget::new(KNOWN), strangers: Budget::new(STRANGERS) };
@@ -75,12 +75,12 @@ impl Notes {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes one call. It is written within seconds, unless this hub is killed before.
+    /// Buffers an entry. It is written within seconds unless the hub is killed first.
     pub fn put(&self, entry: Entry) {
         self.state().waiting.put(entry);
     }
 
-    /// Writes what waits, for ever.
+    /// Flushes periodically, forever.
     pub async fn run(self) {
         loop {
             tokio::time::sleep(EVERY).await;
@@ -89,7 +89,7 @@ impl Notes {
         }
     }
 
-    /// Writes what waits, all of it: the hub ends.
+    /// Flushes everything at shutdown.
     pub async fn finish(&self) {
         let rest = self.state().waiting.take(usize::MAX, usize::MAX);
         if tokio::time::timeout(LAST, self.write(rest)).await.is_err() {
@@ -116,7 +116,7 @@ impl Notes {
         let txn = Txn { audit: entries.clone(), ..Txn::default() };
         if let Err(error) = self.store.txn(txn).await {
             tracing::debug!(error = &error as &dyn std::error::Error, "notes for the audit trail wait");
-            // One whose outcome is unknown may then stand there twice, which is better than not at all.
+            // Retrying after an unknown outcome may duplicate entries, which is better than losing them.
             let mut state = self.state();
             entries.into_iter().for_each(|entry| state.waiting.put(entry));
         }
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_passes_and_then_so_many_in_their_time() {
+    async fn budget_allows_a_burst_then_a_steady_rate() {
         let mut budget = Budget::new(STRANGERS);
         let start = Instant::now();
         assert_eq!(budget.left(start), 16);
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(budget.left(start), 0);
         assert_eq!(budget.left(start + Duration::from_secs(4)), 1);
         assert_eq!(budget.left(start + Duration::from_secs(64)), 16);
-        // A flood for a day, taken as fast as it is let.
+        // A day-long flood at the maximum allowed rate.
         let (mut written, mut now) = (0, start);
         for _ in 0..24 * 3600 {
             now += EVERY;

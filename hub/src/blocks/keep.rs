@@ -1,12 +1,11 @@
-//! Keeps on this hub every block that a version needs, and removes the others after a while.
+//! Replicates all referenced manifest blocks to this hub and garbage-collects the rest.
 //!
-//! A version is needed while its root stands anywhere in the store: in a dataset, a home, a cache, a piece of work, a report.
-//! When a dataset changes, this hub fetches what it lacks of its version from the hub that has it, so that no version is lost
-//! with one hub. From time to time all roots are looked through, and blocks that none leads to go, when nobody has put or
-//! asked for them for [`KEEP`].
+//! A version is referenced while its root appears anywhere in the store: in a dataset, home, cache, assignment or
+//! report. When a dataset changes, this hub fetches its missing blocks, so losing one hub loses no version. A periodic
+//! sweep deletes unreachable blocks untouched for [`KEEP`].
 //!
-//! Invariants: a block that a root in the store leads to is not removed; one that an agent was told is here is not removed
-//! for days ([`Blocks::incomplete`] notes that it was asked for), while the report that names its root is on its way.
+//! Invariants: a block reachable from a stored root is never deleted; a block confirmed to an agent as present stays
+//! for days ([`Blocks::incomplete`] touches it), which covers the report of its root in flight.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -20,19 +19,19 @@ use thiserror::Error;
 use super::{BlockError, Blocks};
 use crate::objects::{Objects, visit_all};
 
-/// How long a block stays that nothing leads to: far longer than any listing of sources takes to be reported.
+/// Grace period for unreachable blocks: far longer than any source scan takes to be reported.
 pub const KEEP: Duration = Duration::from_secs(7 * 86_400);
-/// Between two looks through all roots, each of which reads every block; and before the first.
+/// Interval between sweeps, each of which reads every block, and the delay before the first.
 const LOOK_EVERY: Duration = Duration::from_secs(6 * 3600);
 const FIRST_LOOK: Duration = Duration::from_secs(600);
-/// Pause after something failed.
+/// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(5);
-/// What stands before a root in a stored value: the end of a field's name.
+/// The bytes that precede a root in a stored value: the end of the field name.
 const BEFORE: &[u8] = b"oot\":\"";
-/// The digits of a root.
+/// Length of a root in hex digits.
 const DIGITS: usize = 64;
 
-/// Why blocks were not looked through.
+/// Why a sweep failed.
 #[derive(Debug, Error)]
 enum KeepError {
     #[error("reading the store")]
@@ -48,7 +47,7 @@ fn roots_in(value: &[u8]) -> Vec<Root> {
     texts.filter_map(|text| std::str::from_utf8(text).ok()?.parse().ok()).collect()
 }
 
-/// Keeps what is needed, for ever.
+/// Runs replication and garbage collection forever.
 pub async fn keep(blocks: Blocks, objects: Objects) {
     let mut next_look = tokio::time::Instant::now() + FIRST_LOOK;
     loop {
@@ -69,7 +68,7 @@ pub async fn keep(blocks: Blocks, objects: Objects) {
     }
 }
 
-/// Fetches what this hub lacks of versions that come up, for ever.
+/// Watches datasets and fetches the missing blocks of new versions.
 async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), KeepError> {
     let mut watch = objects.store.watch(&Dataset::INFO.prefix(), objects.store.revision()).await?;
     loop {
@@ -85,11 +84,11 @@ async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), KeepError> {
     }
 }
 
-/// Fetches what this hub lacks of any version, and removes what none leads to and nobody has asked for in `keep`; how many
-/// blocks those were.
+/// Fetches the missing blocks of all versions and deletes unreachable blocks untouched for `keep`. Returns the number
+/// deleted.
 async fn look_through(blocks: &Blocks, objects: &Objects, keep: Duration) -> Result<usize, KeepError> {
     let mut roots = HashSet::new();
-    // Of one moment: what moves from a later page to an earlier one is not missed.
+    // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {
         roots.extend(page.iter().flat_map(|kv| roots_in(&kv.value)).map(|root| root.block()));
     })
@@ -97,7 +96,7 @@ async fn look_through(blocks: &Blocks, objects: &Objects, keep: Duration) -> Res
     Ok(blocks.remove_all_but(roots.into_iter().collect(), keep).await?)
 }
 
-/// The blocks that a block names.
+/// A block's children.
 pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
     decode(data).map(|node| node.below()).unwrap_or_else(|error| {
         tracing::warn!(%error, "what is below a block of a manifest cannot be read");
@@ -160,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_no_root_leads_to_goes_when_nobody_has_asked_for_it_for_long() {
+    async fn unreachable_blocks_are_deleted_after_the_grace_period() {
         let directory = tempfile::tempdir().unwrap();
         let blocks = Blocks::open(directory.path()).unwrap();
         let (wanted, needed) = version(&blocks, 20, 100).await;
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_version_of_which_a_block_is_missing_is_not_complete() {
+    async fn version_with_a_missing_block_is_incomplete() {
         let directory = tempfile::tempdir().unwrap();
         let blocks = Blocks::open(directory.path()).unwrap();
         let (root, all) = version(&blocks, 20, 100).await;

@@ -1,6 +1,6 @@
-//! ② A connection that can read the contract's tables and do nothing else, within SQLite's limits.
+//! ② A sandboxed SQLite connection that can only read the public tables, within SQLite's limits.
 //!
-//! Invariant: what the authorizer does not know is denied.
+//! Invariant: the authorizer denies by default.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,14 +16,14 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 use super::sight::{Shown, Window};
 use super::{Limits, QueryError};
 
-/// The virtual machine's steps between two looks at the clock: some tens of microseconds.
+/// SQLite VM steps between deadline checks: tens of microseconds.
 const STEPS: i32 = 1_000;
 /// The page cache of a connection, KiB. It also bounds how much is sorted in memory.
 const CACHE_KIB: i32 = 4096;
 /// How long a statement waits for a lock of the writer.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// SQLite's own limits. Each is far above what a question by hand or by a program needs.
+/// SQLite's limits, each far above what a legitimate query needs.
 const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_SQL_LENGTH, 64 * 1024),
     (Limit::SQLITE_LIMIT_COLUMN, 256),
@@ -41,7 +41,7 @@ const LIMITS: &[(Limit, i32)] = &[
 /// Table-valued functions that read only their arguments; `labels` are JSON text.
 pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
 
-/// SQLite's functions that compute and do nothing else.
+/// The allowed SQLite functions, all free of side effects.
 const FUNCTIONS: &[&str] = &[
     "->",
     "->>",
@@ -180,7 +180,7 @@ impl Guarded {
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
     }
 
-    /// Opens a catalog for reading the rows that `tables` say. Tables that are not among them cannot be read.
+    /// Opens a catalog restricted to the rows that `tables` allow. Other tables cannot be read.
     ///
     /// # Errors
     /// See [`Self::open`].
@@ -227,7 +227,7 @@ impl Guarded {
         Ok(Self { connection, denied, deadline })
     }
 
-    /// Begins a new question, to be over by `deadline`.
+    /// Resets the connection for a query that must finish by `deadline`.
     pub fn begin(&self, deadline: Instant) {
         set(&self.denied, None);
         set(&self.deadline, deadline);
@@ -241,7 +241,7 @@ impl Guarded {
         self.connection.prepare(sql)
     }
 
-    /// SQLite's error in terms of what was refused or exceeded.
+    /// Translates an SQLite error into the denial or limit that caused it.
     #[must_use]
     pub fn explain(&self, error: rusqlite::Error, limits: &Limits) -> QueryError {
         let limit = |limit: String| QueryError::Limit { limit };
@@ -271,7 +271,7 @@ impl Guarded {
     }
 }
 
-/// How SQLite words that a statement is too big, which has no code of its own.
+/// Recognizes SQLite's messages for oversized statements, which have no error code of their own.
 fn is_limit(message: &str) -> bool {
     let lower = message.to_ascii_lowercase();
     lower.starts_with("too many")
@@ -303,7 +303,7 @@ fn problem(context: &AuthContext<'_>, window: Option<&Window>) -> Option<String>
         AuthAction::Update { table_name, .. } => Some(format!("UPDATE of {table_name}")),
         AuthAction::Delete { table_name } => Some(format!("DELETE from {table_name}")),
         AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => Some("a transaction".into()),
-        // Definitions, maintenance, and whatever SQLite learns later.
+        // DDL, maintenance, and any action that SQLite adds in future.
         _ => Some("it changes the database or its definitions".into()),
     }
 }
@@ -325,5 +325,5 @@ fn may_read(accessor: Option<&str>, table: &str, column: &str) -> bool {
     contract.columns.iter().any(|known| known.name == column)
 }
 
-/// How the names of tables begin that are not the contract's.
+/// Name prefixes of internal tables.
 pub(super) const RESERVED: &[&str] = &["fv_", "sqlite_", "pragma_", "dbstat"];

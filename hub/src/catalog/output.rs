@@ -1,4 +1,4 @@
-//! ② Answers as JSON, CSV, Arrow or a table, written row by row.
+//! ② Encodes query results row by row as JSON, CSV, Arrow or a table.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::{Format, QueryError};
 
-/// A column of an answer.
+/// A result column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
-    /// Unique within the answer.
+    /// Unique within the result.
     pub name: String,
     /// The declared type, if it is a table's column.
     pub declared: Option<DataType>,
@@ -43,7 +43,7 @@ pub fn columns(statement: &Statement<'_>) -> Vec<Column> {
     columns
 }
 
-/// Takes rows and makes an answer of them.
+/// Encodes rows into a result.
 pub trait Sink {
     fn row(&mut self, cells: &[ValueRef<'_>]) -> Result<(), QueryError>;
     /// Bytes held so far.
@@ -51,10 +51,10 @@ pub trait Sink {
     fn finish(self: Box<Self>) -> Result<(Vec<u8>, &'static str), QueryError>;
 }
 
-/// The sink of a format.
+/// Creates the sink for a format.
 ///
 /// # Errors
-/// If even the head of the answer cannot be written.
+/// If the header cannot be written.
 pub fn sink(format: Format, columns: Vec<Column>) -> Result<Box<dyn Sink>, QueryError> {
     Ok(match format {
         Format::Json => Box::new(JsonSink { keys: keys(&columns), out: b"[".to_vec() }),
@@ -213,7 +213,7 @@ enum Cell {
     Text(String),
 }
 
-/// SQLite types values, Arrow types columns: rows are kept until the end.
+/// Buffers all rows, because SQLite has a type per value while Arrow needs one per column.
 struct ArrowSink {
     columns: Vec<Column>,
     cells: Vec<Vec<Cell>>,

@@ -1,10 +1,10 @@
-//! ② What one caller sees of the catalog: the rows of objects that he may list.
+//! ② Row-level filtering: a caller sees only the rows of objects that they may list.
 //!
-//! A connection for such a caller has a view of its own for each table, under the table's name, which comes before the
-//! catalog's. It reads the rows through a second view, whose name nobody can guess: SQLite tells the authorizer through which
-//! view something is read, but a part of a statement may have any name, too, and would be told alike.
+//! The caller's connection shadows each table with a temporary view of the same name, which reads through a second view
+//! with an unguessable name. The name must be secret because SQLite tells the authorizer only the accessing view's
+//! name, and a CTE could take any name.
 //!
-//! Invariant: the catalog's tables are read through these views alone.
+//! Invariant: catalog tables are read only through these views.
 
 use std::collections::BTreeSet;
 
@@ -17,25 +17,25 @@ use super::guard::{RESERVED, TABLE_FUNCTIONS};
 use crate::api::{Caller, Verb};
 use crate::rights::Rights;
 
-/// What somebody sees.
+/// A caller's row-level filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sight {
     /// Everything.
     All,
-    /// Of each table, some rows.
+    /// A subset of each table's rows.
     Some(Vec<Shown>),
 }
 
-/// The rows of one table that are shown.
+/// The visible rows of one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
     pub table: &'static Table,
-    /// For each kind of object in it, by the value of the column `kind`, or of any kind: where such objects are seen.
+    /// The visible namespaces for each value of the `kind` column; `None` matches any kind.
     pub of: Vec<(Option<&'static str>, Reach)>,
 }
 
 impl Sight {
-    /// What a caller sees.
+    /// Computes the filter for a caller.
     #[must_use]
     pub fn of(rights: &Rights, caller: &Caller) -> Self {
         let Some(who) = caller.who() else { return Self::Some(Vec::new()) };
@@ -47,7 +47,7 @@ impl Sight {
         let shown = |table: &'static Table| {
             let of = match table.rows {
                 Rows::Namespaced(group, plural) => vec![(None, reach(group, plural))],
-                // What belongs to no namespace is seen by those who see it everywhere.
+                // Cluster-scoped rows require cluster-wide permission.
                 Rows::Fleet(group, plural) => match reach(group, plural) {
                     Reach::Everywhere => vec![(None, Reach::Everywhere)],
                     Reach::Namespaces(_) => Vec::new(),
@@ -62,15 +62,15 @@ impl Sight {
     }
 }
 
-/// The views of one connection.
+/// The filtering views of one connection.
 #[derive(Debug)]
 pub(super) struct Window {
-    /// What its hidden names begin with.
+    /// The random prefix of the hidden names.
     secret: String,
 }
 
 impl Window {
-    /// Makes the views.
+    /// Creates the views.
     pub(super) fn put(connection: &Connection, tables: &[Shown]) -> rusqlite::Result<Self> {
         let window = Self { secret: format!("fv_{}_", hex(rand::random())) };
         let seen = window.seen();
@@ -100,8 +100,8 @@ impl Window {
                 conditions.push(format!("({first} IS NULL AND {first} IS NOT NULL)"));
             }
             let condition = conditions.join(" OR ");
-            // Each condition reads a column, and none is a constant that would be left out: a count reads no column of its
-            // own, and then the authorizer would be told of the table alone, not through which view.
+            // Every condition reads a column and cannot be constant-folded. Otherwise a count would read no column, and
+            // the authorizer would see only the table, not the accessing view.
             connection.execute_batch(&format!(
                 "CREATE TEMP VIEW {hidden} AS SELECT {columns} FROM main.fv_row_{name} \
                  WHERE {condition}; \
@@ -134,12 +134,12 @@ impl Window {
         format!("{}{table}", self.secret)
     }
 
-    /// Whether a column may be read, by the way on which it is.
+    /// Whether a column may be read through the accessing view.
     pub(super) fn may_read(&self, context: &AuthContext<'_>, table: &str, column: &str) -> bool {
         let contract = |name: &str| TABLES.iter().find(|contract| contract.name == name);
         let hidden = context.accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(contract);
         if let Some(hidden) = hidden {
-            // The body of a hidden view: its own table, and where its rows are seen.
+            // A hidden view may read its own table and the table of visible namespaces.
             return table == self.seen() || table.strip_prefix("fv_row_") == Some(hidden.name);
         }
         if table.starts_with(&self.secret) {
@@ -155,7 +155,7 @@ impl Window {
             Some(known) if context.database_name != Some("main") => {
                 column.is_empty() || known.columns.iter().any(|one| one.name == column)
             }
-            // A count over a part of the statement itself reads no column of it.
+            // A count over a subquery or CTE reads no column.
             None => column.is_empty(),
             Some(_) => false,
         }

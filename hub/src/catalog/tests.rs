@@ -1,4 +1,4 @@
-//! What a question may and may not do, on a catalog of the store's own layout.
+//! Query restrictions and limits, tested on a catalog with the store's layout.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -99,7 +99,7 @@ async fn every_format_shows_the_same_rows() {
 }
 
 #[tokio::test]
-async fn an_empty_answer_is_an_answer() {
+async fn empty_result_is_encoded_correctly() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, _) = engine_with(dir.path(), quick());
     assert_eq!(text(&engine, "SELECT * FROM homes", Format::Json).await, "[\n]\n");
@@ -132,7 +132,7 @@ async fn ordinary_sql_works() {
 }
 
 #[tokio::test]
-async fn whatever_does_not_only_read_the_contract_is_refused_by_name() {
+async fn anything_but_reading_public_tables_is_denied_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, file) = engine_with(dir.path(), quick());
     for (sql, named) in [
@@ -176,7 +176,7 @@ async fn whatever_does_not_only_read_the_contract_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn wrong_sql_says_what_is_wrong() {
+async fn invalid_sql_error_names_the_problem() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, _) = engine_with(dir.path(), quick());
     for (sql, named) in [
@@ -195,7 +195,7 @@ async fn wrong_sql_says_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn what_needs_too_much_ends_with_the_limit_that_it_hit() {
+async fn expensive_query_fails_naming_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, _) = engine_with(dir.path(), quick());
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
@@ -237,13 +237,13 @@ async fn what_needs_too_much_ends_with_the_limit_that_it_hit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_waits_for_its_turn_only_so_long() {
+async fn waiting_for_a_query_permit_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let limits = Limits { connections: 1, wait: Duration::from_millis(50), time: Duration::from_secs(2), ..quick() };
     let (engine, _) = engine_with(dir.path(), limits);
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
     let (first, second) = tokio::join!(engine.query(endless, Format::Json, &Sight::All), async {
-        // The other one has the only turn once no turn is left.
+        // Wait until the first query holds the only permit.
         while engine.turns.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
@@ -254,7 +254,7 @@ async fn a_statement_waits_for_its_turn_only_so_long() {
 }
 
 #[tokio::test]
-async fn a_replaced_file_is_opened_anew() {
+async fn replaced_catalog_file_is_reopened() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, file) = engine_with(dir.path(), quick());
     let sql = "SELECT count(*) AS n FROM clusters";

@@ -1,4 +1,4 @@
-//! Makes certificates for those who were let in.
+//! Issues certificates to enrolled identities.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::keys::Keys;
 use crate::objects::Objects;
 use crate::peers::split_address;
 
-/// Why no certificate was made.
+/// Why a certificate was not issued.
 #[derive(Debug, Error)]
 pub enum IssueError {
     #[error("the certificate signing request is not one")]
@@ -57,38 +57,38 @@ impl From<IssueError> for Status {
     }
 }
 
-/// Makes certificates with the fleet's authority.
+/// Issues certificates from the fleet's CA.
 #[derive(Clone)]
 pub struct Issuer {
     pub keys: Arc<Keys>,
     pub objects: Objects,
     pub clock: SharedClock,
-    /// How long what it makes is good for.
+    /// Lifetime of issued certificates.
     pub lifetime: Duration,
 }
 
 impl Issuer {
-    /// One whose certificates are good for so long.
+    /// A copy that issues certificates with this lifetime.
     #[must_use]
     pub fn living(&self, lifetime: Duration) -> Self {
         Self { lifetime, ..self.clone() }
     }
 
-    /// Reads a signing request.
+    /// Parses a certificate signing request.
     ///
     /// # Errors
-    /// If it is none, or not signed by its own key.
+    /// If it is malformed or not signed by its own key.
     pub fn read(&self, request: &str) -> Result<Csr, IssueError> {
         Csr::from_pem(request).map_err(IssueError::Request)
     }
 
-    /// A certificate for `identity`, in PEM; `address` is where a hub listens, `origin` who asked for it.
+    /// Issues a PEM certificate for `identity`. `address` is a hub's listen address and `origin` the requester.
     ///
-    /// It is dated after whatever was revoked of the same identity, so that a hub with a slow clock does not issue
-    /// what is denied already.
+    /// The certificate is dated after any revocation of the identity, so a hub with a slow clock cannot issue one that
+    /// is already revoked.
     ///
     /// # Errors
-    /// If the authority refuses or the store does not answer.
+    /// If signing fails or the store is unavailable.
     pub async fn issue(
         &self,
         csr: &Csr,
@@ -106,7 +106,7 @@ impl Issuer {
         let names = address.map(server_names).unwrap_or_default();
         let leaf = self.keys.trust().issuing.issue(csr, identity, &names, now, self.lifetime);
         let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
-        // Recorded before it is handed out; a certificate that nobody got does no harm.
+        // Audit before returning; an undelivered certificate is harmless.
         let mut entry = origin.entry(&Act::of_fleet("issue", "certificates", &name()), 201, self.clock.now());
         entry.add(&format!("serial {}, until {}", leaf.serial, leaf.not_after));
         let recorded = self.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
@@ -129,7 +129,7 @@ impl Issuer {
         Ok(certificate)
     }
 
-    /// The certificates of the authorities that everyone trusts, in PEM.
+    /// The trusted CA certificates, in PEM.
     #[must_use]
     pub fn roots(&self) -> String {
         self.keys.trust().certificates.to_string()
@@ -143,7 +143,7 @@ fn dated_after(now: Timestamp, revoked: Option<Timestamp>) -> Timestamp {
     }
 }
 
-/// The names under which a hub at `address` is reached: its own, and those of the machine itself.
+/// Subject alternative names for a hub at `address`: its host and the loopback names.
 #[must_use]
 pub fn server_names(address: &str) -> Vec<SubjectAltName> {
     let own = split_address(address).map(|(host, _)| host);
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_dated_after_what_was_revoked() {
+    fn certificate_is_dated_after_the_revocation() {
         let at = |s| Timestamp::from_second(s).unwrap();
         assert_eq!(dated_after(at(100), None), at(100));
         assert_eq!(dated_after(at(100), Some(at(50))), at(100));

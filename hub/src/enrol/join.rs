@@ -1,10 +1,10 @@
-//! JoinService: lets a newcomer in for a token, once.
+//! JoinService: redeems a single-use join token.
 //!
-//! The token's use, and what it brings about, are one transaction: for a cluster its Cluster object, for a hub its
-//! number. Whoever loses the reply may ask again with the same key for ten minutes and gets the same.
+//! One transaction consumes the token and creates the Cluster object or allocates the hub id. A client that loses the
+//! reply can retry with the same key for ten minutes and gets the same identity.
 //!
-//! Invariants: every refusal comes after the same work (the request's signature is checked, the store is read, the
-//! secret is compared), so that its time tells nothing; a hub's number is never given twice.
+//! Invariants: every rejection does the same work (CSR signature check, store read, secret comparison), so timing
+//! reveals nothing; hub ids are never reused.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -32,23 +32,23 @@ use crate::objects::{ObjectError, Objects, Stored};
 use crate::peers::{Membership, split_address};
 use crate::server::Peer;
 
-/// How often a join is tried again that lost a race: a token has one honest bearer, so one would do.
+/// Attempts for a join that loses a race. A token has one legitimate holder, so one retry would do.
 const TRIES: usize = 5;
-/// Where the number of the next hub is kept, as decimal text.
+/// Store key of the next hub id, as decimal text.
 pub const NEXT_HUB_KEY: &str = "/system/next-hub-id";
-/// The start of the keys of the hubs that were let in: number → JSON of [`AdmittedHub`].
+/// Key prefix of admitted hubs: id → JSON of [`AdmittedHub`].
 pub const HUBS: &str = "/system/hubs/";
 
-/// A hub that was let in, and shall be a member of the store's group.
+/// An admitted hub, which should be a member of the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AdmittedHub {
     pub id: u64,
     pub address: String,
-    /// The token that it came with: a repeated request gets the same number.
+    /// The token it joined with, so that a retry gets the same id.
     #[serde(default)]
     pub token: String,
-    /// It shall be a member no more.
+    /// Whether it should be removed from the group.
     #[serde(default)]
     pub leaving: bool,
     /// A removal that has not begun by this time is cancelled.
@@ -72,14 +72,14 @@ pub struct Joins {
     notes: Notes,
 }
 
-/// What a good token brought about.
+/// The identity admitted by a valid token.
 enum Admitted {
     Cluster { name: String },
     Node { cluster: String, name: String },
     Hub { id: u64, address: String },
 }
 
-/// A good token that is to be used.
+/// A valid token about to be consumed.
 struct Consumption<'a> {
     token: Stored<kinds::JoinToken>,
     csr: &'a Csr,
@@ -88,7 +88,7 @@ struct Consumption<'a> {
 }
 
 impl Admitted {
-    /// Who the newcomer becomes.
+    /// The identity to issue a certificate for.
     fn identity(&self) -> Identity {
         match self {
             Self::Cluster { name } => Identity::Cluster { name: name.clone() },
@@ -98,15 +98,15 @@ impl Admitted {
     }
 }
 
-/// The use of a token, for the audit trail.
+/// The audit action for consuming a token.
 fn act(token: &str) -> Act {
     Act::of_fleet("consume", "jointokens", token)
 }
 
-/// What a transaction came to.
+/// The outcome of one join attempt.
 enum Step {
     Done(Admitted),
-    /// Somebody else was faster, or the outcome is unknown: look again.
+    /// A conflict or unknown outcome: retry.
     Again,
 }
 
@@ -142,7 +142,7 @@ impl Joins {
         let found = self.objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
         let stored = found.map_err(unavailable)?;
         let now = self.issuer.clock.now();
-        // An unknown token is judged like a known one with another secret, for the same time and with the same answer.
+        // Treat an unknown token like a wrong secret, with the same timing and response.
         let record = stored.as_ref().map_or_else(unknown, |stored| record(&stored.object));
         let purpose = asked.cloned().unwrap_or_else(|| named_by(&record));
         let judged = verdict(&record, token, &csr.key_hash(), &purpose, now).map_err(refused)?;
@@ -169,7 +169,7 @@ impl Joins {
         }
     }
 
-    /// Marks the token used and makes the writes, or neither.
+    /// Atomically marks the token as used and applies `writes`.
     async fn consume(&self, with: Consumption<'_>, admitted: Admitted, mut writes: Txn) -> Result<Step, Status> {
         let Consumption { token, csr, now, origin } = with;
         let mut entry = origin.entry(&act(&token.object.metadata.name), 200, now);
@@ -183,14 +183,14 @@ impl Joins {
         writes.ops.push(Op::Put { key, value });
         match self.objects.txn(writes).await {
             Ok(TxnOutcome::Committed { .. }) => Ok(Step::Done(admitted)),
-            // If it was written after all, the next look finds our own key and reissues.
+            // If the write did commit, the retry finds the caller's key and reissues.
             Ok(TxnOutcome::Conflict { .. })
             | Err(ObjectError::Store { source: StoreError::UnknownOutcome { .. }, .. }) => Ok(Step::Again),
             Err(error) => Err(unavailable(error)),
         }
     }
 
-    /// The writes that make the Cluster object if there is none, and let it be removed only after it was left.
+    /// The writes that create the Cluster object if absent and add its finalizer.
     async fn cluster_writes(&self, name: &str, now: Timestamp) -> Result<Txn, Status> {
         let stored = self.objects.get::<Cluster>("", name, Consistency::Linearizable).await.map_err(unavailable)?;
         let (mut cluster, known) = match stored {
@@ -223,7 +223,7 @@ impl Joins {
         Ok(Txn { compares: vec![compare], ops: vec![Op::Put { key, value }], ..Txn::default() })
     }
 
-    /// A node joins a cluster that has an agent, and changes nothing of it.
+    /// A node's join writes nothing, but requires that its cluster has joined.
     async fn node_writes(&self, cluster: &str) -> Result<Txn, Status> {
         let stored = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await.map_err(unavailable)?;
         match stored {
@@ -238,7 +238,7 @@ impl Joins {
         }
     }
 
-    /// The next hub's number, and the writes that take it.
+    /// The next hub id and the writes that allocate it.
     async fn hub_writes(&self, token: &str, address: &str) -> Result<(u64, Txn), Status> {
         let found = self.objects.store.get(NEXT_HUB_KEY, Consistency::Linearizable).await.map_err(unavailable)?;
         let counter = found.ok_or_else(|| Status::unavailable("this fleet is not set up yet: try again"))?;
@@ -260,7 +260,7 @@ impl Joins {
         Ok((id, writes))
     }
 
-    /// The hub that was let in with this token.
+    /// The hub previously admitted with this token.
     async fn same_hub(&self, token: &str) -> Result<Step, Status> {
         let hubs = admitted_hubs(&self.objects, Consistency::Linearizable).await.map_err(unavailable)?;
         let hub = hubs.into_iter().find(|hub| hub.token == token && !hub.leaving);
@@ -269,7 +269,7 @@ impl Joins {
         Ok(Step::Done(Admitted::Hub { id: hub.id, address: hub.address }))
     }
 
-    /// Notes that a token was refused.
+    /// Audits a rejected token.
     fn note(&self, origin: &Origin, token: &str, status: &Status) {
         let code = http_code(status.code());
         let mut entry = origin.entry(&act(token), code, self.issuer.clock.now());
@@ -285,7 +285,7 @@ impl Joins {
             hubs,
             ..v1::JoinResponse::default()
         };
-        // What trusts the certificate, and the key that goes with both, are of one moment.
+        // Take one snapshot, so that the trust bundle and the CA key are consistent.
         let trust = self.issuer.keys.trust();
         match admitted {
             Admitted::Cluster { name } => {
@@ -337,10 +337,10 @@ impl JoinService for Joins {
     }
 }
 
-/// The hubs that were let in.
+/// Lists the admitted hubs.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn admitted_hubs(objects: &Objects, consistency: Consistency) -> Result<Vec<AdmittedHub>, StoreError> {
     let request = fluvial_raft::ListRequest { prefix: HUBS.to_owned(), consistency, ..Default::default() };
     let listing = objects.store.list(request).await?;
@@ -355,7 +355,7 @@ fn node(cluster: &str, request: &v1::JoinRequest) -> Admitted {
     Admitted::Node { cluster: cluster.to_owned(), name: request.node.clone() }
 }
 
-/// What the caller wants to become; nothing for the cluster that the token names, or a node of it.
+/// The purpose requested by the caller; `None` means the token's own cluster or one of its nodes.
 fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
     if !request.node.is_empty() {
         let named = Identity::Node { cluster: "any".to_owned(), name: request.node.clone() };
@@ -378,7 +378,7 @@ fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
     }
 }
 
-/// The cluster that a token names; one that it cannot be used for if it is a hub's.
+/// The token's cluster. For a hub token, returns a purpose that cannot match.
 fn named_by(record: &TokenRecord) -> Purpose {
     match &record.purpose {
         Purpose::Cluster(name) => Purpose::Cluster(name.clone()),
@@ -392,13 +392,13 @@ fn record(token: &kinds::JoinToken) -> TokenRecord {
     TokenRecord {
         secret_hash: token.spec.secret_hash.clone(),
         purpose,
-        // A record without an end is not one that we made.
+        // The hub always sets an expiry, so treat a record without one as expired.
         expires_at: token.spec.expires_at.unwrap_or(Timestamp::MIN),
         used,
     }
 }
 
-/// A record that no token fits.
+/// A record that matches no token.
 fn unknown() -> TokenRecord {
     let secret_hash = "0".repeat(64);
     TokenRecord { secret_hash, purpose: Purpose::Hub, expires_at: Timestamp::MIN, used: None }

@@ -1,6 +1,6 @@
-//! What the nodes of clusters may ask of a hub: a new certificate, and where the agent is that tells them what to do.
+//! NodeService: lets cluster nodes renew their certificate and find their cluster's agent.
 //!
-//! Invariant: whose node it is, is what its certificate says; a node of a cluster that was removed gets nothing.
+//! Invariant: a node's cluster is taken from its certificate; nodes of a removed cluster are denied.
 
 use fluvial_certs::Identity;
 use fluvial_model::kinds::Cluster;

@@ -1,26 +1,26 @@
-//! How often one address may try to join.
+//! Per-address rate limit on join attempts.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// One try a second in the long run: a guesser of 256 random bits gets nowhere, an honest newcomer never waits.
+/// One attempt a second sustained: useless for guessing 256 random bits, and no delay for legitimate joins.
 const EVERY: Duration = Duration::from_secs(1);
-/// So many at once: a rack of members behind one address that are set up together.
+/// Burst size: enough for a rack of members set up together behind one address.
 const BURST: u32 = 20;
-/// The most addresses that are remembered: at about 64 bytes each, 640 KB. Beyond it, unknown addresses share one entry.
+/// Maximum tracked addresses: 640 KB at about 64 bytes each. Further addresses share one bucket.
 const MAX_ADDRESSES: usize = 10_000;
 
 /// A token bucket per address.
 #[derive(Debug, Default)]
 pub(super) struct JoinRate {
-    /// When each address will have its whole burst again.
+    /// When each address's bucket will be full again.
     full_at: Mutex<HashMap<IpAddr, Instant>>,
 }
 
 impl JoinRate {
-    /// Takes one try from the address, if it has any left; else says how long to wait.
+    /// Takes a token from the address's bucket, or returns how long to wait.
     pub(super) fn take(&self, address: IpAddr, now: Instant) -> Result<(), Duration> {
         let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
         if full_at.len() >= MAX_ADDRESSES {

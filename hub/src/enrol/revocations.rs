@@ -21,13 +21,13 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// The start of every revocation's key.
+/// Key prefix of all revocations.
 pub const REVOCATIONS: &str = "/revocations/";
-/// Where it is kept which hubs a restore replaced.
+/// Store key that revokes the hubs replaced by a restore.
 pub const HUBS_BELOW: &str = "/revocations/hubs";
-/// The start of the keys of authorities that were replaced.
+/// Key prefix of retired CAs.
 const AUTHORITIES: &str = "/revocations/authority/";
-/// Pause after the store did not answer.
+/// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Why a stored revocation cannot be used.
@@ -82,21 +82,21 @@ pub fn revocation_key(identity: &Identity) -> String {
     format!("{REVOCATIONS}{}", identity.path())
 }
 
-/// Key and value that deny what was issued to a cluster up to `before`.
+/// Key and value that revoke a cluster's certificates issued up to `before`.
 #[must_use]
 pub fn revocation(cluster: &str, before: Timestamp) -> (String, Vec<u8>) {
     let identity = Identity::Cluster { name: cluster.to_owned() };
     (revocation_key(&identity), Revocation { before }.to_bytes())
 }
 
-/// Key and value that deny what was issued to a user up to `before`.
+/// Key and value that revoke a user's certificates issued up to `before`.
 #[must_use]
 pub fn user_revocation(user: &str, before: Timestamp) -> (String, Vec<u8>) {
     let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
     (revocation_key(&identity), Revocation { before }.to_bytes())
 }
 
-/// Key and value that deny what an authority issued, by its pin's digits.
+/// Key and value that revoke every certificate of the CA with this hex pin.
 #[must_use]
 pub fn authority_revocation(pin: &str, at: Timestamp) -> (String, Vec<u8>) {
     (format!("{AUTHORITIES}{pin}"), Revocation { before: at }.to_bytes())
@@ -165,14 +165,14 @@ pub struct RevocationWatcher {
 }
 
 impl RevocationWatcher {
-    /// A watcher that fills `denied`, and what tells of its changes.
+    /// Returns a watcher that fills `denied`, and a receiver notified on each change.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, denied: Arc<DenyList>) -> (Self, watch::Receiver<u64>) {
         let (changed, receiver) = watch::channel(0);
         (Self { store, denied, changed }, receiver)
     }
 
-    /// Puts in force what this replica's store holds now. Called once before anything is served.
+    /// Loads the deny list from the local replica. Called once before serving.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -185,7 +185,7 @@ impl RevocationWatcher {
         Ok(listing.revision)
     }
 
-    /// Follows the store for ever.
+    /// Watches the store forever.
     pub async fn run(self) {
         loop {
             if let Err(error) = self.follow().await {
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revocation_survives_the_store() {
+    fn revocation_encoding_round_trips() {
         let before = Timestamp::from_second(1_800_000_000).unwrap();
         let (key, value) = revocation("a", before);
         assert_eq!(key, "/revocations/cluster/a");
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_names_nobody_is_an_error() {
+    fn revocation_key_without_an_identity_is_an_error() {
         for key in ["/revocations/", "/revocations/user/ann/x", "/revocations/hub/x"] {
             assert!(identity_of(key).is_err(), "{key}");
         }

@@ -31,26 +31,26 @@ pub enum TokenError {
     Collision,
 }
 
-/// What a token is asked for.
+/// A request for a join token.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct TokenRequest {
     /// The cluster that may join with it.
     pub cluster: String,
-    /// It is for a hub.
+    /// Whether the token is for a hub.
     pub hub: bool,
-    /// How long it is good for; a quarter of an hour if not said.
+    /// Lifetime in seconds; 15 minutes by default.
     pub ttl_seconds: Option<u64>,
 }
 
-/// A token for its bearer. It is shown once and kept nowhere.
+/// A new token. It is shown once and never stored.
 #[derive(Debug)]
 pub struct MintedToken {
     pub text: SecretString,
     pub expires_at: Timestamp,
 }
 
-/// What was asked for, checked: the record to store, without its secret, and its life.
+/// Validates the request and returns the token's lifetime.
 fn checked(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
     match (request.cluster.as_str(), request.hub) {
         ("", true) => {}

@@ -1,7 +1,7 @@
-//! ① Where other systems tell that something has happened: `POST …/sourcehooks/NAME/events`, as CloudEvents.
+//! ① Webhook for CloudEvents from other systems: `POST …/sourcehooks/NAME/events`.
 //!
-//! Operations begin on them (`policy: OnEvent`). Invariant: an event is answered after it is counted, and sent again it is not
-//! counted again.
+//! Events trigger operations with `policy: OnEvent`. Invariant: an event is acknowledged only once counted, and a
+//! redelivery is not counted again.
 
 use axum::body::Body;
 use axum::extract::{Path, State};

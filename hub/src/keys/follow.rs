@@ -1,4 +1,4 @@
-//! Each hub: gets the keys that a rotation needs, puts in force what it says, and says so.
+//! Each hub's part in a rotation: fetches the keys, activates the right one, and reports that.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,12 +18,12 @@ use crate::run::OwnCertificate;
 use crate::run::home::read_data_key;
 use crate::vault::DataKey;
 
-/// How long until it is looked again, also if nothing changed.
+/// Resync interval.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Pause after something failed.
+/// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What one hub follows rotations with.
+/// Applies key rotations on one hub.
 pub struct Follower {
     pub own: u64,
     pub keys: Arc<Keys>,
@@ -71,14 +71,14 @@ impl Follower {
             }
         }
         if !holdings.is_empty() {
-            // What is said to be in use is: the certificate too.
+            // Renew the hub's certificate first, so that the report is true for it too.
             self.certificate.refresh().map_err(|error| KeyError::Certificate(Box::new(error)))?;
             self.say(&holdings).await?;
         }
         Ok(())
     }
 
-    /// No rotation is under way: only what is in use is trusted, and kept.
+    /// With no rotation in progress, trusts and keeps only the active key.
     fn settle(&self, key: SharedKey) -> Result<(), KeyError> {
         let home = &self.keys.home;
         match key {
@@ -96,7 +96,7 @@ impl Follower {
         Ok(home.forget_keys(key, &[])?)
     }
 
-    /// Does what a rotation says, and tells what this hub has.
+    /// Applies a rotation and returns which keys this hub holds.
     async fn keep_to(&self, key: SharedKey, rotation: &Rotation) -> Result<Holding, KeyError> {
         let mut held = Vec::new();
         for id in [&rotation.next, &rotation.former] {
@@ -107,7 +107,7 @@ impl Follower {
         if !held.iter().any(|id| id == rotation.in_use()) {
             return Err(KeyError::Nowhere { key, id: rotation.in_use().to_owned() });
         }
-        // What is in use has a file of its own too: it may be the other's turn again.
+        // The active key also has a separate file, since the rotation may switch back to the other key.
         match key {
             SharedKey::Authority => self.trust(rotation)?,
             SharedKey::Secrets => self.seal(rotation)?,
@@ -120,7 +120,7 @@ impl Follower {
         })
     }
 
-    /// Has a key kept here, if any hub has it.
+    /// Saves a key locally, fetching it from a peer if needed. Returns whether it is available.
     async fn get(&self, key: SharedKey, id: &str) -> Result<bool, KeyError> {
         let home = &self.keys.home;
         if home.kept_key(key, id)?.is_some() {
@@ -172,7 +172,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Writes what this hub has, if that is news.
+    /// Reports the keys that this hub holds, if they changed.
     async fn say(&self, holdings: &BTreeMap<SharedKey, Holding>) -> Result<(), KeyError> {
         let key = holding_key(self.own);
         let value = serde_json::to_vec(holdings).map_err(KeyError::Json)?;

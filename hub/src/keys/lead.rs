@@ -1,4 +1,4 @@
-//! The leader: lets rotations go on when every hub has come so far, and seals Secrets anew.
+//! The leader's part in a rotation: advances it once every hub has caught up, and re-encrypts Secrets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,30 +17,30 @@ use crate::enrol::join::admitted_hubs;
 use crate::enrol::revocations::authority_revocation;
 use crate::objects::Objects;
 
-/// How often the leader looks while a rotation is under way, and while none is.
+/// Poll intervals during a rotation and when idle.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const IDLE_EVERY: Duration = Duration::from_secs(2);
-/// Secrets that are looked at at a time.
+/// Page size for listing Secrets.
 const PAGE: usize = 256;
 
-/// A rotation, and what it comes to.
+/// A rotation and its next step.
 #[derive(Debug, Clone)]
 pub struct Survey {
     pub rotation: Rotation,
     pub step: Step,
-    /// Where it is written.
+    /// The revision of the rotation record.
     revision: Revision,
-    /// What is to be sealed anew, as far as one look goes.
+    /// The next batch of Secrets to re-encrypt.
     unsealed: Vec<Unsealed>,
 }
 
-/// A Secret that is not sealed with the key in use: its key, its revision, and what is to be stored.
+/// A Secret not encrypted with the active key: its store key, revision and re-encrypted value.
 type Unsealed = (String, Revision, Vec<u8>);
 
-/// Where the rotation of a key stands; nothing if none is under way.
+/// The status of a key's rotation, or `None` if none is in progress.
 ///
 /// # Errors
-/// If the store does not answer or holds something else.
+/// If the store is unavailable or its data is corrupt.
 pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result<Option<Survey>, StoreError> {
     let Some((rotation, revision)) = stored(objects, key).await? else { return Ok(None) };
     let consistency = Consistency::Linearizable;
@@ -63,7 +63,7 @@ pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result
     Ok(Some(Survey { rotation, step, revision, unsealed }))
 }
 
-/// The Secrets that are not sealed with the key in use, as far as one look goes, and what they would be.
+/// One batch of Secrets not encrypted with the active key, with their re-encrypted values.
 async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
     let mut found = Vec::new();
     let mut after = None;
@@ -87,7 +87,7 @@ async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
     }
 }
 
-/// Lets rotations go on while this hub leads, for ever.
+/// Advances rotations whenever this hub is the leader.
 pub async fn lead(objects: Objects, clock: SharedClock) {
     let mut leadership = objects.store.leadership();
     loop {
@@ -107,7 +107,7 @@ pub async fn lead(objects: Objects, clock: SharedClock) {
     }
 }
 
-/// Whether a rotation of this key is under way.
+/// Advances the key's rotation by one step. Returns whether one is in progress.
 async fn once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<bool, KeyError> {
     let now = clock.now();
     let Some(survey) = survey(objects, key, now).await? else { return Ok(false) };
@@ -126,17 +126,17 @@ async fn once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<
     Ok(true)
 }
 
-/// Writes a rotation in place of the one at `revision`; whether it was still there.
+/// Replaces the rotation record if it is still at `revision`. Returns whether it did.
 ///
 /// # Errors
-/// If the store does not answer.
+/// If the store is unavailable.
 pub async fn change(objects: &Objects, key: SharedKey, revision: Revision, next: &Rotation) -> Result<bool, KeyError> {
     let value = serde_json::to_vec(next).map_err(KeyError::Json)?;
     let outcome = objects.store.txn(Txn::replace(rotation_key(key), revision, value)).await?;
     Ok(matches!(outcome, TxnOutcome::Committed { .. }))
 }
 
-/// Seals anew what is not sealed with the key in use. One that changes meanwhile is looked at in the next round.
+/// Stores re-encrypted Secrets. One that changed concurrently is left to the next round.
 async fn reseal(objects: &Objects, unsealed: Vec<Unsealed>) -> Result<(), KeyError> {
     for (key, revision, value) in unsealed {
         objects.store.txn(Txn::replace(key, revision, value)).await?;
@@ -144,7 +144,7 @@ async fn reseal(objects: &Objects, unsealed: Vec<Unsealed>) -> Result<(), KeyErr
     Ok(())
 }
 
-/// Ends a rotation: the former key goes.
+/// Finishes a rotation and retires the former key.
 async fn finish(
     objects: &Objects,
     key: SharedKey,
@@ -158,7 +158,7 @@ async fn finish(
         ..Txn::default()
     };
     if key == SharedKey::Authority {
-        // Also for connections that were made with it and last.
+        // Revoke the former CA so that existing connections are denied too.
         let (key, value) = authority_revocation(&rotation.former, now);
         txn.ops.push(Op::Put { key, value });
     }
@@ -171,10 +171,10 @@ async fn finish(
     Ok(())
 }
 
-/// Says when the former authority may go.
+/// Sets when the former CA may be retired. Returns false if no rotation is in progress.
 ///
 /// # Errors
-/// If the store does not answer. False if there is no rotation any more.
+/// If the store is unavailable.
 pub async fn ask_to_finish(objects: &Objects, key: SharedKey, when: Finish) -> Result<bool, KeyError> {
     while let Some((rotation, revision)) = stored(objects, key).await? {
         if change(objects, key, revision, &Rotation { finish: Some(when), ..rotation }).await? {

@@ -1,7 +1,7 @@
-//! ① Operations that the API servers of clusters have: the hub does each, and says how it stands.
+//! ① Operations registered from member clusters' API servers: the hub runs them and returns their status.
 //!
-//! Invariants: an operation that was not made from a cluster's offer is neither changed nor told of, whatever it is called; a
-//! cluster has nothing written but copies of its own datasets, to places that are open to it.
+//! Invariants: a cluster can neither change nor see an operation it did not register, whatever its name; it can copy
+//! only its own datasets, and only to targets it owns or that are shared with it.
 
 use fluvial_model::kinds::{
     BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, OperationKind, OperationPhase, Storage,
@@ -24,10 +24,10 @@ use crate::objects::Stored;
 use crate::quota;
 
 impl Offers<'_> {
-    /// Makes the hub's operation of an offer, or has it do what the cluster has changed of it, and says how it stands.
+    /// Creates or updates the hub's operation for an offer and returns its status.
     ///
     /// # Errors
-    /// Every way in which such an object can be refused; its name is taken; the cluster may not have it done.
+    /// If the object is rejected, its name is taken, or the cluster is not authorized.
     pub(crate) async fn take_operation(&self, offer: &OperationOffer) -> Result<Value, ApiError> {
         match offer.kind {
             OperationKind::DataLoad => Box::pin(self.operate::<DataLoad>(offer)).await,
@@ -75,7 +75,7 @@ impl Offers<'_> {
         Err(ApiError::Conflict { subject: Subject::new(&O::INFO, &offer.name), message })
     }
 
-    /// Refuses what a cluster may not have done: with datasets that are not its own, and to places that are not open to it.
+    /// Denies writing operations on datasets that are not the cluster's own, or to targets not shared with it.
     async fn permit<O: Offered>(&self, wanted: &O) -> Result<(), ApiError> {
         let refused = |message: String| {
             let subject = Some(Subject::new(&O::INFO, &wanted.meta().name));
@@ -104,7 +104,7 @@ impl Offers<'_> {
         if open == Some(true) {
             return Ok(());
         }
-        // Whether there is one is nobody else's business.
+        // Do not reveal whether the target exists.
         Err(refused(format!(
             "the hub has no {kind} \"{name}\" that is open to this cluster: its annotation {SHARED_WITH} names those that it is"
         )))
@@ -114,7 +114,7 @@ impl Offers<'_> {
         of == self.cluster || is_shared_with(place.meta(), self.cluster)
     }
 
-    /// Makes it, unless somebody else was faster.
+    /// Creates the operation. A conflict is left to the caller's retry.
     async fn make_operation<O: Offered>(&self, key: &str, mut operation: O, offered: &str) -> Result<(), ApiError> {
         begin(operation.meta_mut(), self.clock.now());
         let ObjectMeta { namespace, name, uid, .. } = &operation.meta().clone();
@@ -139,7 +139,7 @@ impl Offers<'_> {
         Ok(())
     }
 
-    /// Deletes the operation that was made of an offer, which ends it.
+    /// Deletes a registered operation, which stops it.
     pub(super) async fn end_operation(&self, namespace: &str, taken: &TakenOperation) -> Result<(), ApiError> {
         match taken.kind {
             OperationKind::DataLoad => self.end::<DataLoad>(namespace, &taken.taken).await,
@@ -166,7 +166,7 @@ fn status_of<O: Offered>(operation: &O) -> Result<Value, ApiError> {
     Ok(operation.to_value().map_err(no_json)?["status"].take())
 }
 
-/// What is there, as it is wanted now.
+/// The stored operation with the desired spec.
 fn with_spec_of<O: Offered>(there: &O, wanted: &O) -> Result<O, ApiError> {
     let mut next = there.to_value().map_err(no_json)?;
     next["spec"] = wanted.to_value().map_err(no_json)?["spec"].take();
@@ -175,7 +175,7 @@ fn with_spec_of<O: Offered>(there: &O, wanted: &O) -> Result<O, ApiError> {
     Ok(next)
 }
 
-/// Of an operation that somebody has deleted on the hub.
+/// The status reported for an operation that was deleted on the hub.
 fn deleted() -> Value {
     let (phase, message) = (OperationPhase::Cancelled, "it was deleted on the hub");
     serde_json::json!({ "phase": phase, "reason": "Deleted", "message": message })

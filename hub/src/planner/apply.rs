@@ -1,4 +1,4 @@
-//! Builds the planner's transactions: every write compares with the revision that its decision was made from.
+//! Builds the planner's transactions: every write is conditional on the revision its decision was based on.
 
 use std::collections::HashSet;
 
@@ -14,11 +14,11 @@ use super::mirror::{self, At, Mirror};
 use crate::audit::{Act, Origin};
 use crate::objects::ObjectError;
 
-/// A transaction in the making.
+/// A transaction builder.
 #[derive(Default)]
 pub(super) struct Change {
     pub(super) txn: Txn,
-    /// The keys that are compared: a dataset in ten thousand clusters has as many.
+    /// The keys that already have a precondition: ten thousand for a dataset in as many clusters.
     compared: HashSet<String>,
 }
 
@@ -27,12 +27,12 @@ impl Change {
         self.txn.ops.is_empty()
     }
 
-    /// What the audit trail is to say of it, as an act of the planner.
+    /// Adds an audit entry attributed to the planner.
     pub(super) fn record(&mut self, context: &PlannerContext, act: &Act) {
         self.txn.audit.push(Origin::system("planner").entry(act, 200, context.clock.now()));
     }
 
-    /// The decision rests on `key` at `revision` (absent: not there).
+    /// Adds the precondition that `key` is at `revision`, or absent if `None`.
     pub(super) fn rests_on(&mut self, key: String, revision: Option<Revision>) {
         if !self.compared.insert(key.clone()) {
             return;
@@ -77,7 +77,7 @@ impl Change {
         Ok(())
     }
 
-    /// The assignment becomes `work`, unless it is that.
+    /// Writes the assignment unless it already equals `work`.
     pub(super) fn assign(&mut self, cluster: &str, work: &Work, known: Option<&At<Work>>) -> Result<(), ObjectError> {
         if known.is_some_and(|at| at.value == *work) {
             return Ok(());
@@ -117,18 +117,18 @@ impl Change {
         Ok(())
     }
 
-    /// The assignment goes, and with it what was reported of it.
+    /// Deletes an assignment and its report.
     pub(super) fn withdraw(&mut self, mirror: &Mirror, cluster: &str, id: &str) {
         if let Some(revision) = mirror.assigned_at(cluster, id) {
             self.delete(assignment_key(cluster, id), revision);
         }
         if mirror.has_report(cluster, id) {
-            // No comparison: a report that arrives meanwhile speaks of work that is over.
+            // No precondition: a concurrent report is for work that has ended.
             self.txn.ops.push(Op::Delete { key: report_key(cluster, id) });
         }
     }
 
-    /// Writes; the key of what was changed by others if it does not stand for that.
+    /// Commits, and returns the conflicting key if there was a conflict.
     pub(super) async fn commit_or_tell(self, context: &PlannerContext) -> Result<Option<String>, ObjectError> {
         if self.is_empty() {
             return Ok(None);
@@ -141,7 +141,7 @@ impl Change {
         }
     }
 
-    /// Writes, if there is anything to write. True if it stands; a lost race is planned again by the watch.
+    /// Commits unless empty. Returns true on success; after a conflict, the watch triggers a new plan.
     pub(super) async fn commit(self, context: &PlannerContext) -> Result<bool, ObjectError> {
         if self.is_empty() {
             return Ok(true);
@@ -150,7 +150,7 @@ impl Change {
     }
 }
 
-/// The revision at which a transaction stands; nothing if it does not, or if nobody knows.
+/// Commits and returns the revision, or `None` on a conflict or unknown outcome.
 pub(super) async fn committed(context: &PlannerContext, txn: Txn) -> Result<Option<Revision>, ObjectError> {
     match context.objects.txn(txn).await {
         Ok(TxnOutcome::Committed { revision }) => Ok(Some(revision)),
@@ -158,7 +158,7 @@ pub(super) async fn committed(context: &PlannerContext, txn: Txn) -> Result<Opti
             debug!(key, "the plan was overtaken");
             Ok(None)
         }
-        // If it stands, the watch says so; if not, the next tick plans it again.
+        // If it committed, the watch delivers it; otherwise the next tick plans it again.
         Err(ObjectError::Store { source: StoreError::UnknownOutcome { reason }, key }) => {
             debug!(key, reason, "the plan's fate is unknown");
             Ok(None)

@@ -1,8 +1,8 @@
-//! ⑧ Reconciles a cluster: judges its silence, and sees it off when it is removed.
+//! ⑧ Reconciles a cluster's liveness state and its removal.
 //!
-//! Removal is bounded: the cluster's work is withdrawn first, so that its agent cleans up while it may still speak;
-//! then, when nothing is cached there any more or the time is up, the object goes, and in the same transaction its
-//! certificates are revoked.
+//! Removal has a deadline. The cluster's work is unassigned first, so its agent can clean up while still authorized.
+//! Once nothing is cached there or the deadline passes, one transaction deletes the object and revokes its
+//! certificates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,20 +29,20 @@ use crate::offers::Offers;
 
 /// How long a cluster that is being removed may take to clean up before it is cut off.
 const LEAVE_WITHIN: Duration = Duration::from_secs(30);
-/// After so long `lastSeen` is written again while nothing else changes, of a part of the clusters in each second: it is
-/// never more than a minute old.
+/// Age at which an otherwise unchanged `lastSeen` is refreshed. A fraction of the clusters is written each second, so
+/// it is never over a minute old.
 const LAST_SEEN_EVERY: Duration = Duration::from_secs(45);
 const LAST_SEEN_SPREAD: usize = 15;
-/// What agents call their platform that have an API server to look after.
+/// The platform name reported by agents that manage an API server.
 const KUBERNETES: &str = "kubernetes";
-/// Clusters judged in one transaction: objects of about 1 KiB.
+/// Cluster statuses written per transaction, at about 1 KiB each.
 const JUDGE_BATCH: usize = 100;
-/// Tries of one such transaction, each without one more cluster.
+/// Attempts per batch; each retry drops the cluster that conflicted.
 const JUDGE_TRIES: usize = 5;
-/// Assignments and reports withdrawn in one transaction when a cluster goes.
+/// Assignments and reports deleted per transaction when a cluster is removed.
 const WITHDRAW_BATCH: usize = 100;
 
-/// Judges the silence of every cluster, as a hub that has led for `leading`.
+/// Updates every cluster's liveness state. `leading` is how long this hub has been the leader.
 pub(super) async fn judge(context: &PlannerContext, mirror: &Mirror, leading: Duration) -> Result<(), ObjectError> {
     let now = context.clock.now();
     let mut changed: Vec<Judged<'_>> = Vec::new();
@@ -69,7 +69,8 @@ pub(super) async fn judge(context: &PlannerContext, mirror: &Mirror, leading: Du
     for batch in changed.chunks(JUDGE_BATCH) {
         let mut batch: Vec<&Judged<'_>> = batch.iter().collect();
         for _ in 0..JUDGE_TRIES {
-            // One that was changed by its agent at the same time is judged at the next tick; the others need not wait.
+            // A cluster that its agent updated concurrently is left to the next tick, so that it does not delay the
+            // others.
             let Some(overtaken) = write(context, &batch, now).await? else { break };
             batch.retain(|judged| judged.cluster.key() != overtaken);
         }
@@ -77,7 +78,7 @@ pub(super) async fn judge(context: &PlannerContext, mirror: &Mirror, leading: Du
     Ok(())
 }
 
-/// What is to be written of a cluster.
+/// A pending liveness update for one cluster.
 struct Judged<'a> {
     cluster: &'a Cluster,
     revision: Revision,
@@ -85,7 +86,7 @@ struct Judged<'a> {
     silence: Option<Duration>,
 }
 
-/// Writes the states of these, or of none: then the key of one that was overtaken.
+/// Writes all the states atomically, or returns the conflicting key.
 async fn write(
     context: &PlannerContext,
     judged: &[&Judged<'_>],
@@ -108,7 +109,7 @@ async fn write(
     change.commit_or_tell(context).await
 }
 
-/// Sees a cluster off when it is being removed.
+/// Finalizes a cluster that is being deleted.
 pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, name: &str) -> Result<(), ObjectError> {
     let (Some(cluster), Some(revision)) = (mirror.clusters.get(name), mirror.cluster_revisions.get(name)) else {
         return Ok(());
@@ -117,7 +118,7 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
         return revoke_nodes(context, cluster, *revision).await;
     };
     let waited = context.clock.now().duration_since(since).unsigned_abs();
-    // Told at once: an agent whose caches are still read goes on with it when it is cut off.
+    // Request cleanup immediately: an agent whose caches are still in use finishes it after being cut off.
     let has_left = has_left(context, mirror, cluster).await?;
     if waited < LEAVE_WITHIN && (may_still_clean(mirror, name, cluster) || !has_left) {
         return Ok(());
@@ -144,7 +145,7 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
     context.still_leading().await.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
     let offers = Offers { objects: &context.objects, clock: &context.clock, cluster: name };
     if let Err(error) = offers.keep(&BTreeSet::new(), &BTreeSet::new()).await {
-        // The next round begins here again.
+        // Retried in the next round.
         warn!(cluster = name, %error, "what the cluster has brought is still there");
         return Ok(());
     }
@@ -167,7 +168,7 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
     Ok(())
 }
 
-/// Puts in force which nodes are revoked.
+/// Writes revocations for the cluster's revoked nodes.
 async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Revision) -> Result<(), ObjectError> {
     for (node, until) in &cluster.spec.revoked_nodes {
         let identity = Identity::Node { cluster: cluster.metadata.name.clone(), name: node.clone() };
@@ -190,7 +191,7 @@ async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Rev
     Ok(())
 }
 
-/// Whether nothing of ours is left in the API server of a cluster that has one; its agent is told to see to that.
+/// Asks a Kubernetes cluster's agent to remove Fluvial's objects from its API server. Returns whether none remain.
 async fn has_left(context: &PlannerContext, mirror: &Mirror, cluster: &Cluster) -> Result<bool, ObjectError> {
     let status = cluster.status.clone().unwrap_or_default();
     if status.platform != KUBERNETES || status.last_seen.is_none() {
@@ -205,13 +206,13 @@ async fn has_left(context: &PlannerContext, mirror: &Mirror, cluster: &Cluster) 
     Ok(matches!(mirror.reports.get(&key).map(|stored| &stored.report), Some(Report::Leave(leave)) if leave.left))
 }
 
-/// Whether the agent is there and has something left to take away.
+/// Whether the agent has connected and still has something to clean up.
 fn may_still_clean(mirror: &Mirror, name: &str, cluster: &Cluster) -> bool {
     let status = cluster.status.clone().unwrap_or_default();
     if status.last_seen.is_none() {
         return false;
     }
-    // Caches are withdrawn by their datasets' upkeep as soon as the cluster is Leaving; migrations end by themselves.
+    // The dataset controller unassigns caches once the cluster is Leaving; migrations end on their own.
     let assigned = |id: &str| mirror.upkeep.get(name, id).is_some_and(|piece| piece.assigned.is_some());
     let has_work = |((at, _), work): (&Named, &At<Work>)| at == name && !matches!(work.value, Work::Leave(_));
     let busy = mirror.assignments.iter().any(has_work)

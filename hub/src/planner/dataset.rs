@@ -17,14 +17,13 @@ use super::mirror::{At, DatasetName, Mirror, Named};
 use crate::clock::fresh_uid;
 use crate::objects::{ObjectError, Stored};
 
-/// Locations that are written before it is looked whether something else has changed.
+/// Maximum CacheLocations written before yielding to other changes.
 const LOCATIONS_AT_ONCE: usize = 1000;
-/// Datasets that are planned and written at a time: they share the store's group commits. One may have ten thousand
+/// Datasets planned and written concurrently, sharing the store's group commits. Each may have ten thousand
 /// assignments.
 const AT_ONCE: usize = 8;
 
-/// Looks at these datasets, which have nothing to do with each other. Returns those of which there is more to tell, once the
-/// mirror has heard of what was written.
+/// Reconciles independent datasets. Returns those with more locations to write once the informer cache has caught up.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     mirror: &Mirror,
@@ -39,7 +38,7 @@ pub(super) async fn reconcile(
     Ok(untold.into_iter().flatten().collect())
 }
 
-/// Looks at one; its name if there is more to tell.
+/// Reconciles one dataset. Returns its name if it must be requeued.
 async fn look(
     context: &PlannerContext,
     mirror: &Mirror,
@@ -48,14 +47,14 @@ async fn look(
 ) -> Result<Option<DatasetName>, ObjectError> {
     let is_told = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
         Some(Ok(dataset)) => plan(context, mirror, &name, dataset).await?,
-        // It is left as it is: the mirror has said so.
+        // Skip it: the informer cache has already logged the decode error.
         Some(Err(_)) => true,
         None => forget(context, mirror, &name).await?,
     };
     Ok((!is_told).then_some(name))
 }
 
-/// Takes away what a dataset has left behind that is gone.
+/// Cleans up after a deleted dataset.
 async fn forget(context: &PlannerContext, mirror: &Mirror, name: &DatasetName) -> Result<bool, ObjectError> {
     let mut change = Change::default();
     for (cluster, id, _) in mirror.upkeep.of(name.as_str()) {
@@ -72,7 +71,7 @@ async fn forget(context: &PlannerContext, mirror: &Mirror, name: &DatasetName) -
     Ok(true)
 }
 
-/// Writes what a dataset needs, and what is told of it; false if there is more to tell.
+/// Writes a dataset's assignments, status and locations. Returns false if more locations remain.
 async fn plan(
     context: &PlannerContext,
     mirror: &Mirror,
@@ -110,10 +109,10 @@ async fn plan(
     tell(context, mirror, name, next.cache_locations).await
 }
 
-/// Writes where the dataset is cached; false if there is more to write.
+/// Writes the dataset's CacheLocations. Returns false if more remain.
 ///
-/// What is to be done comes before what is told of it, and what is told comes in turns: a dataset in thousands of clusters has
-/// as many locations, and a newer wish must not wait behind them.
+/// They are written after the assignments and in batches: a dataset in thousands of clusters has as many locations, and
+/// newer requests must not wait behind them.
 async fn tell(
     context: &PlannerContext,
     mirror: &Mirror,
@@ -187,7 +186,7 @@ fn mounts_of<'a>(mirror: &'a Mirror, name: &'a DatasetName) -> impl Iterator<Ite
     there.filter(|at| at.value.spec.dataset == name.name())
 }
 
-/// Writes how a mount stands unless that is what is written already.
+/// Writes a mount's status if it changed.
 fn put_mount(
     context: &PlannerContext,
     change: &mut Change,
@@ -201,7 +200,7 @@ fn put_mount(
     change.put(context, &object, Some(at.revision))
 }
 
-/// Deletes the locations of a dataset that are not among these.
+/// Deletes the dataset's locations that are not in `keep`.
 fn retire_locations(change: &mut Change, mirror: &Mirror, dataset: &DatasetName, keep: &BTreeSet<String>) {
     for (name, located) in mirror.locations.of(dataset).filter(|(name, _)| !keep.contains(*name)) {
         change.delete(CacheLocation::INFO.key(dataset.namespace(), name), located.revision);

@@ -1,7 +1,6 @@
-//! ③ Reads what the mirror does not keep: datasets and what is told of them, as this replica has them.
+//! ③ Reads from the local replica what the informer cache does not hold: full datasets and their locations.
 //!
-//! That is never older than the mirror, and may be newer: then the event that says so is still to come, and has it looked
-//! at again.
+//! The result is never older than the cache. If it is newer, the pending watch event will trigger another reconcile.
 
 use std::collections::HashMap;
 
@@ -10,7 +9,7 @@ use fluvial_raft::{Consistency, ListRequest, StoreError};
 
 use crate::objects::{ObjectError, Objects};
 
-/// What is stored at these keys, which are in order, and have this beginning in common. Neighbours are read together.
+/// Reads `keys`, which must be sorted and start with `prefix`. Adjacent keys are read in one list call.
 pub(super) async fn read(
     objects: &Objects,
     prefix: &str,

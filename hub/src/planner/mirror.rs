@@ -1,10 +1,10 @@
-//! What the planner knows of the store, kept current by its events, and what they make dirty.
+//! The planner's informer cache: a view of the store kept current by watch events, which also feed the work queue.
 //!
-//! Reading order: [`names`], [`datasets`], [`work`] and [`locations`], of which there may be a million each, and which are kept
-//! as small as what they are asked for; this file, which takes in what is stored, all other objects as they are; [`marks`],
-//! who is to be looked at when something changes; [`dirty`], where they wait.
+//! Reading order: [`names`], [`datasets`], [`work`] and [`locations`] are compact indexes of up to a million entries
+//! each; this file applies events and caches all other objects whole; [`marks`] decides what to enqueue; [`dirty`] is
+//! the work queue.
 //!
-//! Deliberately absent: decisions. An object that cannot be read is left out and logged: it must not stop the others.
+//! Deliberately absent: decisions. An undecodable object is logged and skipped so that it does not block the others.
 
 mod datasets;
 mod dirty;
@@ -38,7 +38,7 @@ pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Depend
 pub(super) use self::work::UpkeepWork;
 use crate::objects::{ObjectError, Objects, Stored};
 
-/// Keys that are read at once.
+/// Page size of the initial list.
 const PAGE: usize = 5_000;
 
 /// Work that a cluster has, and its latest report.
@@ -91,7 +91,7 @@ pub(super) struct Mirror {
     pub(super) clusters: BTreeMap<String, Cluster>,
     pub(super) links: BTreeMap<String, Link>,
     pub(super) cluster_revisions: BTreeMap<String, Revision>,
-    /// Scans, caches, removals and mounts: what datasets need.
+    /// The dataset controller's work: scans, caches, removals and mounts.
     pub(super) upkeep: UpkeepWork,
     /// The work of operations, by cluster and id, …
     pub(super) assignments: BTreeMap<Named, At<Work>>,
@@ -105,7 +105,7 @@ pub(super) struct Mirror {
 }
 
 impl Mirror {
-    /// Everything there is, no older than any acknowledged write, and what happens from then on.
+    /// Lists the whole store, including every acknowledged write, and starts a watch.
     pub(super) async fn follow(objects: &Objects, decoders: Vec<Decoder>) -> Result<(Self, Watch), ObjectError> {
         let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
         let mut request = ListRequest { prefix: "/".to_owned(), limit: Some(PAGE), ..ListRequest::default() };
@@ -114,18 +114,18 @@ impl Mirror {
         let mut mirror = Self { revision: page.revision, operations: Operations::new(decoders), ..Self::default() };
         loop {
             request.after = page.items.last().map(|kv| kv.key.clone());
-            // The next page is read while this one is taken in.
+            // Prefetch the next page while applying this one.
             let (next, ()) =
                 tokio::join!(next_page(objects, &request, page.more), mirror.take_in(objects, &page.items));
-            // They are all marked at the end.
+            // Everything is enqueued after the list anyway.
             mirror.dirty = Dirty::default();
             match next.map_err(failed)? {
                 Some(next) => page = next,
                 None => break,
             }
         }
-        // Pages are of different moments, each the newest, because an older one costs more the more has happened since. What is
-        // here is of one moment again as soon as all events since the first page were followed.
+        // Each page is read at the newest revision, because historical reads get costlier as writes accumulate.
+        // Replaying all events since the first page makes the cache consistent.
         let mut watch = objects.store.watch("/", mirror.revision).await.map_err(failed)?;
         while watch.revision() < page.revision {
             for event in watch.next().await.map_err(failed)? {
@@ -142,7 +142,7 @@ impl Mirror {
         }
     }
 
-    /// Follows one event.
+    /// Applies one watch event.
     pub(super) fn apply(&mut self, objects: &Objects, event: &Event) {
         self.revision = event.revision;
         match &event.value {
@@ -157,7 +157,7 @@ impl Mirror {
         upkeep.or_else(|| Some(self.assignments.get(&(cluster.to_owned(), id.to_owned()))?.revision))
     }
 
-    /// Whether something was reported of an assignment.
+    /// Whether an assignment has a report.
     pub(super) fn has_report(&self, cluster: &str, id: &str) -> bool {
         self.upkeep.get(cluster, id).is_some_and(|piece| piece.report.is_some())
             || self.reports.contains_key(&(cluster.to_owned(), id.to_owned()))

@@ -1,10 +1,10 @@
-//! A change that is too large for one transaction, in several.
+//! Splits a change that is too large for one transaction.
 //!
-//! A dataset in ten thousand clusters has as many assignments. Whoever plans looks at all of them again whenever one of
-//! them changed, so it does no harm when only some parts stand: the next plan finds what is missing.
+//! A dataset in ten thousand clusters has as many assignments. A partial commit is harmless: a change to any of them
+//! reconciles them all, and the next plan writes what is missing.
 //!
-//! Invariants: every part rests on what the decision was made from; the owner's own write is in the first part, and the
-//! others rest on it, so that a newer decision of anybody ends what is left of this one.
+//! Invariants: every part carries the decision's preconditions. The first part writes the owner and the others are
+//! conditional on that write, so any newer decision aborts the remaining parts.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,14 +15,14 @@ use super::apply::{Change, committed};
 use super::context::PlannerContext;
 use crate::objects::ObjectError;
 
-/// Writes of one part: under the store's 512, with room for what they rest on.
+/// Maximum writes per part: below the store's 512, leaving headroom for preconditions.
 const PART_OPS: usize = 250;
-/// Bytes of one part: a transaction may have 2 MiB, and four parts of half of it are under way.
+/// Maximum bytes per part: a transaction may have 2 MiB, and four parts are in flight.
 const PART_BYTES: usize = 512 * 1024;
-/// Parts under way at a time: they share the store's group commits.
+/// Parts committed concurrently, sharing the store's group commits.
 const AT_ONCE: usize = 4;
 
-/// The parts of `txn`; the first one writes `owner`, if any does. The rest comes without what stands for the owner.
+/// Splits `txn` into the write of `owner` (if any), the other parts, and their shared preconditions except the owner's.
 fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
     let written: HashSet<String> = txn.ops.iter().map(|op| op.key().to_owned()).collect();
     let (own, mut base): (Vec<_>, Vec<_>) =
@@ -56,8 +56,8 @@ fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
 }
 
 impl Change {
-    /// Writes, in as many transactions as it takes, what was decided for `owner`, which was read at `revision`. True if
-    /// all of it stands; what does not is planned again.
+    /// Commits the plan for `owner`, read at `revision`, in as many transactions as needed. Returns true if all
+    /// committed; otherwise the rest is planned again.
     ///
     /// # Errors
     /// As [`Change::commit`].
@@ -70,7 +70,7 @@ impl Change {
         self.commit_in_parts(context, Some((owner, revision))).await
     }
 
-    /// The same for what rests on nothing but itself.
+    /// Commits in parts, without an owner's revision as a precondition.
     ///
     /// # Errors
     /// As [`Change::commit`].
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_write_is_in_one_part_with_its_comparison_and_the_owners_is_first() {
+    fn split_keeps_writes_with_their_preconditions_and_owner_first() {
         let mut txn = Txn::default();
         txn.compares.push(Compare::UnchangedSince { key: "basis".into(), revision: Revision(3) });
         for n in 0..1000 {
@@ -129,7 +129,7 @@ mod tests {
         }
         txn.compares.push(Compare::UnchangedSince { key: "owner".into(), revision: Revision(4) });
         txn.ops.push(Op::Put { key: "owner".into(), value: Vec::new() });
-        // Reports are deleted without a comparison.
+        // Reports are deleted unconditionally.
         txn.ops.push(Op::Delete { key: "report".into() });
         let (first, parts, base) = split(txn, "owner");
         assert_eq!(first.ops.iter().map(Op::key).collect::<Vec<_>>(), ["owner"]);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_ends_before_it_is_too_large() {
+    fn split_respects_the_byte_limit() {
         let mut txn = Txn::default();
         for n in 0..4 {
             let (compare, op) = put(format!("k{n}"), PART_BYTES / 2);

@@ -8,7 +8,7 @@ use super::context::PlannerContext;
 use super::mirror::{Mirror, Named};
 use crate::objects::ObjectError;
 
-/// Reasons that are written down: at some 80 bytes each, 20 KB in an object that is written with every change.
+/// Maximum reasons in the status: at about 80 bytes each, 20 KB in an object rewritten on every change.
 const REASONS: usize = 256;
 
 pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, key: &Named) -> Result<(), ObjectError> {

@@ -1,4 +1,4 @@
-//! Another hub joins: first contact by the token's pin, then a data directory like the others'.
+//! Joins a new hub to a fleet: trusts the server by the token's CA pin, then writes a data directory.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,10 +23,10 @@ use super::store::EtcdOptions;
 use crate::peers::{dial, split_address};
 use crate::vault::KEY_BYTES;
 
-/// How long the hub may take to answer: an election and some.
+/// Timeout of the join call: longer than an election.
 const ANSWER: Duration = Duration::from_secs(30);
 
-/// How another hub joins.
+/// Options for joining a hub to a fleet.
 #[derive(Debug)]
 pub struct JoinOptions {
     /// A hub of the fleet: `https://host:port`, or `host:port`.
@@ -35,17 +35,17 @@ pub struct JoinOptions {
     pub token: SecretString,
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
-    /// Where others reach it, `host:port`; the address that it listens on if not said.
+    /// The advertised `host:port`; defaults to the listen address.
     pub advertise: Option<String>,
     /// The fleet's etcd, if it has one.
     pub etcd: Option<EtcdOptions>,
 }
 
-/// Joins a fleet as another hub: writes a data directory that [`super::Hub::start`] runs. The leader takes the hub in
-/// when it answers. Doing it again within ten minutes, after a lost reply, comes to the same.
+/// Joins a fleet and writes a data directory for [`super::Hub::start`]. The leader adds the hub once it responds. After
+/// a lost reply, a retry within ten minutes gives the same result.
 ///
 /// # Errors
-/// A token that is refused, a hub that is not the token's, a reply that does not fit, and what disk and network say.
+/// A rejected token, a server that does not match its pin, an invalid reply, or a disk or network error.
 pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunError>> {
     async move {
         let token: JoinToken = options.token.expose_secret().parse().map_err(RunError::Token)?;
@@ -53,7 +53,7 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
         let hub = hub_address(&options.hub_url)?;
         let home = Home::new(&options.data_dir);
         home.prepare()?;
-        // The key is kept before it is used: with it, and only with it, the token can be used again.
+        // Persist the key first: a retry can reuse the token only with the same key.
         let key = match home.key() {
             Ok(key) => key,
             Err(_) => {
@@ -95,7 +95,7 @@ async fn ask(
     config: Arc<ClientConfig>,
     request: v1::JoinRequest,
 ) -> Result<v1::JoinResponse, RunError> {
-    // Made here so that an untrusted hub is an error that says so; the channel would hide it.
+    // Dial first to get a clear error for an untrusted hub; the channel would hide it.
     dial(&address, config.clone()).await.map_err(RunError::Dial)?;
     let answer = tokio::time::timeout(ANSWER, async {
         let mut client = JoinServiceClient::new(channel(address, config)?);
@@ -113,7 +113,7 @@ fn channel(address: String, config: Arc<ClientConfig>) -> Result<Channel, RunErr
     })))
 }
 
-/// What a reply gives, if it fits the token and the key.
+/// Validates the reply against the token and key, and extracts its contents.
 fn checked(
     token: &JoinToken,
     key: &KeyPair,

@@ -2,18 +2,18 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `hub.json` | who the hub is ([`HubRecord`]); written last, so a directory with it is whole |
-//! | `ca.pem` | the fleet's authority and, while one replaces another, both and what one says of the other |
-//! | `ca-key.pem` | the key of the authority in use: says which of them that is |
-//! | `data.key` | the key of Secrets that is in use, base64 |
-//! | `keys/` | keys that are not in use: the former and the next while one replaces another ([`crate::keys`]) |
+//! | `hub.json` | the hub's identity ([`HubRecord`]); written last, so it marks a complete directory |
+//! | `ca.pem` | the fleet's CA; during a rotation, both CAs and the cross-signed certificate |
+//! | `ca-key.pem` | the active CA's key, which also identifies the active CA |
+//! | `data.key` | the active Secret encryption key, base64 |
+//! | `keys/` | the former and next keys during a rotation ([`crate::keys`]) |
 //! | `cert.pem`, `key.pem` | the hub's own certificate |
 //! | `store/` | its replica of the store |
-//! | `store.made` | there was a `store/` once: it is not made a second time |
-//! | `replica/` | over etcd, in place of `store/`: the catalog, which follows etcd |
+//! | `store.made` | marks that `store/` existed, so that it is never recreated |
+//! | `replica/` | with etcd, replaces `store/`: the catalog replicated from etcd |
 //! | `blocks/` | manifest blocks |
 //!
-//! Invariant: what is secret is readable by its owner alone.
+//! Invariant: secret files are readable only by their owner.
 
 use std::fs;
 use std::io;
@@ -32,7 +32,7 @@ use zeroize::Zeroizing;
 use super::store::EtcdOptions;
 use crate::vault::{DataKey, KEY_BYTES};
 
-/// The format of a data directory, in `hub.json`. Directories from before it was kept are alike.
+/// The data directory's format version, in `hub.json`. Directories without one have the same layout.
 pub const FORMAT: u32 = 1;
 
 /// Why a data directory cannot be used.
@@ -79,22 +79,22 @@ pub enum HomeError {
     Key(#[source] keys::Error),
 }
 
-/// A key of Secrets as its file has it.
+/// Encodes a Secret encryption key for its file.
 pub(crate) fn data_key_text(key: &DataKey) -> SecretString {
     STANDARD.encode(key.as_slice()).into()
 }
 
-/// The key of Secrets in its file's text.
+/// Decodes a Secret encryption key from its file.
 pub(crate) fn read_data_key(text: &SecretString) -> Option<DataKey> {
     let bytes = STANDARD.decode(text.expose_secret().trim()).map(Zeroizing::new).ok()?;
     <[u8; KEY_BYTES]>::try_from(bytes.as_slice()).ok().map(Zeroizing::new)
 }
 
-/// Who a hub is.
+/// A hub's persistent identity and addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HubRecord {
-    /// Its number, never given to another.
+    /// The hub id, never reused.
     pub node_id: u64,
     /// The fleet's id.
     pub cluster_id: String,
@@ -102,14 +102,14 @@ pub struct HubRecord {
     pub listen: SocketAddr,
     /// Where others reach it, `host:port`.
     pub advertise: String,
-    /// It began the fleet.
+    /// Whether this hub bootstrapped the fleet.
     pub first: bool,
     /// The etcd that keeps the fleet's state, if the hubs do not do so themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd: Option<EtcdOptions>,
 }
 
-/// What is read of `hub.json` before anything else, and written into it beside the record.
+/// `hub.json`: the record and its format version, which is read first.
 #[derive(Serialize, Deserialize)]
 struct Formatted<T> {
     #[serde(default = "first_format")]
@@ -122,7 +122,7 @@ fn first_format() -> u32 {
     1
 }
 
-/// The files of one hub.
+/// A hub's data directory.
 #[derive(Debug, Clone)]
 pub struct Home {
     directory: PathBuf,
@@ -144,7 +144,7 @@ impl Home {
         self.file("store")
     }
 
-    /// Where the catalog is kept that follows etcd.
+    /// The directory of the catalog replicated from etcd.
     #[must_use]
     pub fn replica(&self) -> PathBuf {
         self.file("replica")
@@ -156,10 +156,10 @@ impl Home {
         self.file("blocks")
     }
 
-    /// Checks that the store is not about to be made a second time.
+    /// Prevents recreating a lost store.
     ///
     /// # Errors
-    /// If there was one, and it is gone.
+    /// If a store existed and is missing.
     pub fn check_store(&self) -> Result<(), HomeError> {
         let path = self.store();
         if self.file("store.made").exists() && !path.join("node.json").exists() {
@@ -168,10 +168,10 @@ impl Home {
         Ok(())
     }
 
-    /// Keeps in mind that there is a store.
+    /// Records that the store was created.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// If the write fails.
     pub fn note_store(&self) -> Result<(), HomeError> {
         let path = self.file("store.made");
         if path.exists() {
@@ -180,7 +180,7 @@ impl Home {
         Ok(files::write_public(&path, "")?)
     }
 
-    /// Whether a hub lives here.
+    /// Whether the directory holds a hub.
     #[must_use]
     pub fn exists(&self) -> bool {
         self.file("hub.json").exists()
@@ -198,10 +198,10 @@ impl Home {
         fs::create_dir_all(&self.directory).map_err(failed)
     }
 
-    /// Who the hub is.
+    /// Reads the hub's record.
     ///
     /// # Errors
-    /// If there is none or the file is damaged.
+    /// If it is missing or corrupt.
     pub fn record(&self) -> Result<HubRecord, HomeError> {
         let path = self.file("hub.json");
         if !self.exists() {
@@ -217,10 +217,10 @@ impl Home {
         serde_json::from_str::<Formatted<HubRecord>>(&text).map(|formatted| formatted.record).map_err(failed)
     }
 
-    /// Writes who the hub is, after everything else.
+    /// Writes the hub's record. Call it after writing all other files.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// If the write fails.
     pub fn write_record(&self, record: &HubRecord) -> Result<(), HomeError> {
         let path = self.file("hub.json");
         let text = serde_json::to_string_pretty(&Formatted { format: FORMAT, record })
@@ -228,30 +228,30 @@ impl Home {
         Ok(files::write_public(&path, &text)?)
     }
 
-    /// The fleet's authority.
+    /// Reads the fleet's CA.
     ///
     /// # Errors
-    /// If it is not here or damaged.
+    /// If it is missing or corrupt.
     pub fn authority(&self) -> Result<Authority, HomeError> {
         let certificate = files::read_public(&self.file("ca.pem"))?;
         let key = files::read_secret(&self.file("ca-key.pem"))?;
         Authority::from_pem(&certificate, &key).map_err(HomeError::Authority)
     }
 
-    /// The certificates of every authority that is trusted, in PEM.
+    /// Reads all trusted CA certificates, in PEM.
     ///
     /// # Errors
-    /// If they are not here.
+    /// If they are missing.
     pub fn certificates(&self) -> Result<String, HomeError> {
         Ok(files::read_public(&self.file("ca.pem"))?)
     }
 
-    /// Keeps the fleet's authority, and the certificates of all that are trusted, it among them.
+    /// Writes the active CA's key and the trust bundle, which must include that CA.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// If a write fails.
     pub fn write_authority(&self, authority: &Authority, certificates: &str) -> Result<(), HomeError> {
-        // While one replaces another, all certificates are here before the key changes: either key finds its own.
+        // Write the bundle first, so that during a rotation it contains the certificate for either key.
         if self.certificates().ok().as_deref() != Some(certificates) {
             files::write_public(&self.file("ca.pem"), certificates)?;
         }
@@ -262,7 +262,7 @@ impl Home {
         self.file("keys").join(format!("{key}-{id}"))
     }
 
-    /// A key that is not in use, if it is here: an authority's in PEM, that of Secrets in base64.
+    /// Reads a key from `keys/`, if present: PEM for a CA, base64 for a Secret encryption key.
     ///
     /// # Errors
     /// If it cannot be read.
@@ -271,20 +271,20 @@ impl Home {
         if path.exists() { Ok(Some(files::read_secret(&path)?)) } else { Ok(None) }
     }
 
-    /// Keeps a key that is not in use.
+    /// Writes a key to `keys/`.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// If the write fails.
     pub fn keep_key(&self, key: SharedKey, id: &str, secret: &SecretString) -> Result<(), HomeError> {
         let path = self.file("keys");
         fs::create_dir_all(&path).map_err(|source| HomeError::Create { path, source })?;
         Ok(files::write_secret(&self.kept(key, id), secret)?)
     }
 
-    /// Removes the keys that are not in use but for those of `ids`.
+    /// Deletes the keys of this type from `keys/`, except `ids`.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// On an I/O error.
     pub fn forget_keys(&self, key: SharedKey, ids: &[&str]) -> Result<(), HomeError> {
         let path = self.file("keys");
         let failed = |source| HomeError::Forget { path: path.clone(), source };
@@ -304,52 +304,52 @@ impl Home {
         Ok(())
     }
 
-    /// The key of Secrets.
+    /// Reads the Secret encryption key.
     ///
     /// # Errors
-    /// If it is not here or damaged.
+    /// If it is missing or corrupt.
     pub fn data_key(&self) -> Result<DataKey, HomeError> {
         let path = self.file("data.key");
         let text = files::read_secret(&path)?;
         read_data_key(&text).ok_or(HomeError::DataKey { path })
     }
 
-    /// Keeps the key of Secrets.
+    /// Writes the Secret encryption key.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// If the write fails.
     pub fn write_data_key(&self, key: &DataKey) -> Result<(), HomeError> {
         Ok(files::write_secret(&self.file("data.key"), &data_key_text(key))?)
     }
 
-    /// The hub's own certificate and key.
+    /// Reads the hub's certificate and key.
     ///
     /// # Errors
-    /// If they are not here or damaged.
+    /// If they are missing or corrupt.
     pub fn leaf(&self) -> Result<(String, KeyPair), HomeError> {
         Ok((files::read_public(&self.file("cert.pem"))?, self.key()?))
     }
 
-    /// The hub's own key.
+    /// Reads the hub's private key.
     ///
     /// # Errors
-    /// If it is not here or damaged.
+    /// If it is missing or corrupt.
     pub fn key(&self) -> Result<KeyPair, HomeError> {
         KeyPair::from_pem(&files::read_secret(&self.file("key.pem"))?).map_err(HomeError::Key)
     }
 
-    /// Keeps the hub's own key.
+    /// Writes the hub's private key.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// If the write fails.
     pub fn write_key(&self, key: &KeyPair) -> Result<(), HomeError> {
         Ok(files::write_secret(&self.file("key.pem"), &key.to_pem())?)
     }
 
-    /// Keeps the hub's own certificate.
+    /// Writes the hub's certificate.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// If the write fails.
     pub fn write_certificate(&self, pem: &str) -> Result<(), HomeError> {
         Ok(files::write_public(&self.file("cert.pem"), pem)?)
     }

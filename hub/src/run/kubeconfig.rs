@@ -13,11 +13,11 @@ use super::RunError;
 use super::home::Home;
 use crate::clock::{Clock as _, SystemClock};
 
-/// A year: it is made on a hub's own machine and renewed by making another.
+/// One year. The admin certificate is issued on a hub's machine and renewed by issuing another.
 const ADMIN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// A kubeconfig, in YAML, with a new certificate for the user `admin` of the group `system:masters`, for the fleet of
-/// the hub in `data_dir`, reached at `url`. It holds a private key: keep it as one.
+/// Builds a YAML kubeconfig for the fleet at `url`, with a new certificate for `admin` in `system:masters` from the CA
+/// in `data_dir`. It contains a private key, so keep it secret.
 ///
 /// # Errors
 /// If the directory holds no hub.
@@ -31,7 +31,7 @@ pub fn admin_kubeconfig(data_dir: &Path, url: &str) -> Result<String, RunError> 
     kubeconfig(url, home.certificates()?.as_bytes(), ("admin", &by_certificate(&leaf.cert_pem, &key)), "default")
 }
 
-/// What a kubeconfig says of a user with this certificate and key.
+/// The kubeconfig `user` entry for a certificate and key.
 #[must_use]
 pub fn by_certificate(cert_pem: &str, key: &KeyPair) -> Value {
     json!({
@@ -40,10 +40,10 @@ pub fn by_certificate(cert_pem: &str, key: &KeyPair) -> Value {
     })
 }
 
-/// A kubeconfig, in YAML, for the fleet at `url` whose authority is `ca` (PEM): of a user by his name and what he is known by.
+/// Builds a YAML kubeconfig from the fleet's `url` and `ca` (PEM) and a user's name and credentials.
 ///
 /// # Errors
-/// If it is no YAML.
+/// If serialization fails.
 pub fn kubeconfig(url: &str, ca: &[u8], (name, user): (&str, &Value), namespace: &str) -> Result<String, RunError> {
     let config = json!({
         "apiVersion": "v1",

@@ -25,12 +25,12 @@ use crate::enrol::revocations::{Revocation, revocation_key};
 use crate::objects::Objects;
 use crate::peers::{DialError, Dialler};
 
-/// How often the leader compares who should be a member with who is.
+/// Reconcile interval.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long another hub may take to lead; it is tried again.
+/// Timeout for one leadership transfer attempt.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
-/// Why a hub is not, or still, a member.
+/// Why a membership change failed.
 #[derive(Debug, Error)]
 enum MemberError {
     #[error("reading who should be a member")]
@@ -51,7 +51,7 @@ enum MemberError {
     },
 }
 
-/// Takes hubs in and sees them off while this hub leads, for ever.
+/// Reconciles membership whenever this hub is the leader.
 pub(super) async fn keep(own: u64, store: HubStore, objects: Objects, dialler: Dialler, clock: SharedClock) {
     let mut leadership = store.leadership();
     loop {
@@ -95,13 +95,13 @@ async fn once(
             }
             (true, member) => remove(store, objects, clock, &hub, member.is_some()).await,
         };
-        // One hub that is away does not keep out the next.
+        // One unreachable hub must not block the others.
         if let Err(error) = change {
             first_error.get_or_insert(error);
         }
     }
     if leaves {
-        // Last: who joins must have a vote before this one can go. Without another voter it is tried again.
+        // Last, because joining hubs must become voters before this one leaves. Retried while there is no other voter.
         store.hand_over(HAND_OVER).await;
     }
     first_error.map_or(Ok(()), Err)
@@ -161,7 +161,7 @@ async fn remove(
     member: bool,
 ) -> Result<(), MemberError> {
     let id = hub.id;
-    // Over etcd a hub that is not up is no member, and must not become one again.
+    // With etcd, a hub that is down is not listed as a member but must still be kept from rejoining.
     if member || store.admits_itself() {
         store.remove_member(id).await.map_err(|source| MemberError::Change { id, source })?;
     }
@@ -175,7 +175,7 @@ async fn remove(
         let act = Act::of_fleet(verb, resource, &name);
         txn.audit.push(Origin::system("members").entry(&act, 200, clock.now()));
     }
-    // A conflict is looked at again in the next round.
+    // A conflict is retried in the next round.
     objects.store.txn(txn).await?;
     tracing::info!(id, "a hub left");
     Ok(())

@@ -1,5 +1,5 @@
-//! This hub's own certificate: made by the authority that every hub holds, and renewed at half its life, or when another
-//! authority comes into force.
+//! The hub's own certificate: issued locally from the shared CA, and renewed at half its lifetime or when the CA
+//! changes.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,10 +18,10 @@ use crate::keys::{Keys, Trust};
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Pause after a renewal that failed, for example because the disk is full.
 const RETRY: Duration = Duration::from_secs(60);
-/// Where in its span around half the life a certificate is renewed at a start.
+/// The fixed jitter used at startup: the middle of the renewal window.
 const AT_START: f64 = 0.5;
 
-/// Makes a key and a certificate for the hub, and keeps both.
+/// Generates and saves a key and certificate for the hub.
 pub(crate) fn issue(
     home: &Home,
     authority: &Authority,
@@ -34,7 +34,7 @@ pub(crate) fn issue(
     let identity = Identity::Hub { id: record.node_id };
     let names = server_names(&record.advertise);
     let leaf = authority.issue_for_key(&key, &identity, &names, now, lifetime).map_err(RunError::Issue)?;
-    // A crash between the two leaves a pair that does not fit, and the next start makes a new one.
+    // A crash between the writes leaves a mismatched pair, which the next start replaces.
     home.write_key(&key)?;
     home.write_certificate(&leaf.cert_pem)?;
     Bundle::new(&leaf.cert_pem, &key, certificates)
@@ -60,10 +60,10 @@ impl fmt::Debug for OwnCertificate {
 }
 
 impl OwnCertificate {
-    /// The kept certificate, or a new one if that is due.
+    /// Loads the saved certificate, or issues a new one if renewal is due.
     ///
     /// # Errors
-    /// If none can be made or kept.
+    /// If issuing or saving fails.
     pub fn open(
         home: Home,
         keys: Arc<Keys>,
@@ -76,22 +76,22 @@ impl OwnCertificate {
         Ok(Self { home, keys, record, clock, lifetime, credentials, turn: Mutex::default() })
     }
 
-    /// What connections use.
+    /// The TLS credentials for connections.
     #[must_use]
     pub fn credentials(&self) -> Arc<Reloadable> {
         self.credentials.clone()
     }
 
-    /// How long certificates are good for that this hub makes.
+    /// The lifetime of certificates issued by this hub.
     #[must_use]
     pub fn lifetime(&self) -> Duration {
         self.lifetime
     }
 
-    /// Brings certificate and roots up to what is in force now.
+    /// Updates the certificate and roots to match the active CA.
     ///
     /// # Errors
-    /// If a new certificate is due and cannot be made or kept; the old one stays.
+    /// If a due certificate cannot be issued or saved; the old one stays.
     pub fn refresh(&self) -> Result<(), RunError> {
         self.renewed_by(AT_START)
     }

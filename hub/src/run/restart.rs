@@ -1,10 +1,9 @@
-//! Runs a hub until it is told to stop, and past what a disk does that gets well again.
+//! Runs a hub until it is stopped, restarting it after transient disk failures.
 //!
-//! A hub whose disk is full or does not answer stops: it sends its agents elsewhere, answers nothing, and says why on `/readyz`.
-//! When there is room again, or the disk has answered, it starts anew from what the disk holds. After anything else its process
-//! ends, and says what is to be done.
+//! A hub whose disk is full or stalled disconnects its agents, stops serving, and reports why on `/readyz`. Once the
+//! disk recovers, it restarts from the on-disk state. Any other failure ends the process with advice for the operator.
 //!
-//! Invariants: nothing that was in memory when the disk failed is used afterwards.
+//! Invariant: no in-memory state is reused after a disk failure.
 
 use std::error::Error as _;
 use std::future::Future;
@@ -20,22 +19,22 @@ use tokio::time::Instant;
 
 use super::{Hub, HubConfig, RunError, RunningHub};
 
-/// Room that a hub needs to start anew after its disk was full: what the larger of its write-ahead logs grows to.
+/// Free space needed to restart after a full disk: the maximum size of the larger write-ahead log.
 const ROOM: u64 = 16 << 20;
-/// How often is looked whether the disk is well again.
+/// Poll interval for disk recovery.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long a hub that has stopped waits at least: doubled each time, so that a disk that stays small is not written full
-/// again and again.
+/// Minimum and maximum restart backoff. It doubles each time, so that an undersized disk is not refilled in a tight
+/// loop.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// A hub that has run for so long begins with the shortest pause.
+/// Uptime after which the backoff resets.
 const SETTLED: Duration = Duration::from_secs(300);
-/// How long a hub that must end may take to end in order.
+/// Timeout for a graceful shutdown after a fatal failure.
 const ENDING: Duration = Duration::from_secs(10);
 
-/// Runs the hub of `config` until `stop`; calls `started` each time it serves.
+/// Runs the hub of `config` until `stop`, calling `started` after each start.
 ///
 /// # Errors
-/// Why it cannot start, or had to end.
+/// If it cannot start or fails fatally.
 pub async fn run(
     config: impl Fn() -> HubConfig,
     stop: impl Future<Output = ()>,
@@ -88,7 +87,7 @@ pub async fn run(
     }
 }
 
-/// Waits until a stopped hub may start anew.
+/// Waits until a failed hub can restart.
 async fn well_again(hub: &RunningHub, data_dir: &Path, kind: FailureKind, pause: Duration) {
     tokio::time::sleep(pause).await;
     loop {
@@ -113,7 +112,7 @@ impl RunningHub {
                     return failure;
                 }
                 if failures.changed().await.is_err() {
-                    // The store was shut down: it does not fail any more.
+                    // The store was shut down and can no longer fail.
                     std::future::pending::<()>().await;
                 }
             }

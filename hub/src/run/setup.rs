@@ -1,4 +1,4 @@
-//! The first hub of a fleet, and what the fleet's store holds from the beginning.
+//! Bootstraps a fleet: its first hub and the initial store contents.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ use crate::vault::KEY_BYTES;
 
 /// The number of the first hub.
 const FIRST_HUB: u64 = 1;
-/// Pause before what failed is tried again: about an election.
+/// Retry delay: about one election.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// How to set up the first hub.
@@ -33,7 +33,7 @@ const RETRY: Duration = Duration::from_millis(200);
 pub struct InitOptions {
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
-    /// Where others reach it, `host:port`; the address that it listens on if not said.
+    /// The advertised `host:port`; defaults to the listen address.
     pub advertise: Option<String>,
     pub trust_domain: TrustDomain,
     /// The etcd that keeps the fleet's state, if the hubs shall not do so themselves.
@@ -44,14 +44,14 @@ pub struct InitOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitReport {
     pub record: HubRecord,
-    /// What join tokens pin.
+    /// The CA pin embedded in join tokens.
     pub pin: SpkiPin,
 }
 
-/// Sets up the first hub of a new fleet: authority, data key, identity.
+/// Sets up the first hub of a new fleet: CA, data key and identity.
 ///
 /// # Errors
-/// A directory that holds a hub already, an address that is none, and what the disk says.
+/// If the directory already holds a hub, the address is invalid, or the disk fails.
 pub fn init(options: InitOptions) -> Result<InitReport, RunError> {
     let advertise = advertised(options.advertise, options.listen)?;
     let now = SystemClock.now();
@@ -73,7 +73,7 @@ pub fn init(options: InitOptions) -> Result<InitReport, RunError> {
     Ok(InitReport { record, pin: authority.spki_pin() })
 }
 
-/// Where a hub is reached. "Everywhere" is no such place.
+/// Resolves the advertised address. Wildcard addresses and port 0 are rejected.
 pub(crate) fn advertised(advertise: Option<String>, listen: SocketAddr) -> Result<String, RunError> {
     let address = advertise.unwrap_or_else(|| listen.to_string());
     let usable = split_address(&address).is_some_and(|(host, port)| {
@@ -82,7 +82,7 @@ pub(crate) fn advertised(advertise: Option<String>, listen: SocketAddr) -> Resul
     if usable { Ok(address) } else { Err(RunError::Address { address }) }
 }
 
-/// Why the store does not hold yet what it should.
+/// Why bootstrapping the store failed.
 #[derive(Debug, Error)]
 enum FillError {
     #[error("writing the first keys")]
@@ -93,7 +93,7 @@ enum FillError {
     Encode(#[source] serde_json::Error),
 }
 
-/// Puts into the store what every fleet has, once it answers. Doing it again changes nothing.
+/// Writes the initial store contents, retrying until it succeeds. Idempotent.
 pub(super) async fn fill_store(objects: Objects, record: HubRecord, clock: SharedClock) {
     while let Err(error) = try_fill(&objects, &record, &clock).await {
         tracing::debug!(error = &error as &dyn std::error::Error, "the store is not set up yet");
@@ -112,16 +112,16 @@ async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) ->
     let own = serde_json::to_vec(&own).map_err(FillError::Encode)?;
     ensure_defaults(objects, &**clock).await.map_err(FillError::Defaults)?;
     ensure_roles(objects, &**clock).await.map_err(FillError::Defaults)?;
-    // One transaction: a fleet whose counter exists has had its first hub, which may have left since.
+    // One transaction: if the counter exists, the first hub was already registered and may have left since.
     let mut first = Txn::create(NEXT_HUB_KEY, (FIRST_HUB + 1).to_string().into_bytes());
     first.ops.extend(Txn::create(hub_key(record.node_id), own).ops);
     objects.store.txn(first).await.map_err(FillError::Store)?;
-    // Last: whoever finds the epoch finds the rest.
+    // Written last: the epoch marks the bootstrap as complete.
     objects.store.txn(Txn::create(EPOCH_KEY, b"1".to_vec())).await.map_err(FillError::Store)?;
     Ok(())
 }
 
-/// Puts into the store the roles that every fleet has, once it answers. The first hub does so with the rest.
+/// Writes the default roles, retrying until it succeeds. The first hub does this during bootstrap.
 pub(super) async fn keep_roles(objects: Objects, clock: SharedClock) {
     while let Err(error) = ensure_roles(&objects, &*clock).await {
         tracing::debug!(error = &error as &dyn std::error::Error, "the roles are not there yet");
@@ -129,7 +129,7 @@ pub(super) async fn keep_roles(objects: Objects, clock: SharedClock) {
     }
 }
 
-/// Whether the store is set up, if it answers.
+/// Whether the store is bootstrapped; `None` if it is unavailable.
 pub(super) async fn is_filled(objects: &Objects) -> Option<bool> {
     let found = objects.store.get(EPOCH_KEY, Consistency::Linearizable).await;
     found.ok().map(|epoch| epoch.is_some())

@@ -1,7 +1,7 @@
-//! Which store a hub has: its own, replicated by Raft among the hubs, or an etcd that is already there.
+//! The hub's store backend: built-in Raft or an existing etcd (cargo feature `etcd`).
 //!
-//! The rest of the hub sees the `Store` trait. What differs is here: who is in the fleet, who may be added or removed,
-//! and where the catalog's file is. The etcd store is there only with the cargo feature `etcd`.
+//! The rest of the hub sees only the `Store` trait. This module covers what differs: membership and the location of the
+//! catalog file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,13 +25,13 @@ use super::{LogLimits, RunError};
 use crate::catalog::CatalogSource;
 use crate::peers::{Dialler, Hub as HubMember, Membership};
 
-/// Which etcd a hub keeps its state in, as whom. The password is never among it.
+/// etcd connection settings. Never contains the password.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EtcdOptions {
     /// `https://HOST:PORT` of some or all members.
     pub endpoints: Vec<String>,
-    /// Who vouches for the members: PEM.
+    /// The CA of the etcd members, in PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// This hub's certificate and key: PEM. Both or none.
@@ -39,13 +39,13 @@ pub struct EtcdOptions {
     pub certificate: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
-    /// Who the hub is to an etcd that asks for users.
+    /// The user name, if etcd requires authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Where the password is, if it is not given at the start.
+    /// The password file, used if no password is given at startup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_file: Option<PathBuf>,
-    /// What all keys of the fleet begin with.
+    /// The prefix of all the fleet's keys.
     pub prefix: String,
 }
 
@@ -58,7 +58,7 @@ pub enum HubStore {
 }
 
 impl HubStore {
-    /// Opens what the record says, with `etcd` in place of what it says of etcd.
+    /// Opens the store named in `record`; `etcd` overrides its etcd settings.
     pub(super) async fn open(
         home: &Home,
         record: &HubRecord,
@@ -93,25 +93,25 @@ impl HubStore {
         }
     }
 
-    /// Whether a hub that was let in takes its place by itself, when it starts.
+    /// Whether an admitted hub registers itself as a member at startup.
     pub(super) fn admits_itself(&self) -> bool {
         !matches!(self, Self::Raft(_))
     }
 
-    /// Ends a change of members that a former leader left half done. Whether there was one.
+    /// Completes a membership change that a former leader left unfinished. Returns whether there was one.
     ///
     /// # Errors
     /// See [`MembershipError`].
     pub async fn settle_members(&self) -> Result<bool, MembershipError> {
         match self {
             Self::Raft(store) => store.settle_members().await,
-            // One transaction makes each change.
+            // With etcd, each change is a single transaction.
             #[cfg(feature = "etcd")]
             Self::Etcd(_) => Ok(false),
         }
     }
 
-    /// Takes a hub in.
+    /// Adds a member.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -123,7 +123,7 @@ impl HubStore {
         }
     }
 
-    /// Sees a hub off, for good.
+    /// Removes a member permanently.
     ///
     /// # Errors
     /// See [`MembershipError`].
@@ -138,7 +138,7 @@ impl HubStore {
         }
     }
 
-    /// Lets another hub lead, if this one does and there is another. Whether that is so within `within`.
+    /// Transfers leadership if this hub leads and another can. Returns false if that takes longer than `within`.
     pub async fn hand_over(&self, within: Duration) -> bool {
         match self {
             Self::Raft(store) => store.hand_over(within).await,
@@ -147,7 +147,7 @@ impl HubStore {
         }
     }
 
-    /// Why the store stops, to wait for.
+    /// Subscribes to failures that stop the store.
     #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         match self {
@@ -157,7 +157,7 @@ impl HubStore {
         }
     }
 
-    /// Whether the disk has answered everything that was asked of it.
+    /// Whether no disk operation is outstanding.
     #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         match self {

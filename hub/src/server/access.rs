@@ -1,8 +1,8 @@
-//! Who may call what: one table from method to rule, and no way around it.
+//! The access table that maps every method to its allowed callers.
 //!
-//! Invariants: a gRPC method that is not in the table is denied to all, and one of our own protocol that is not in it
-//! fails the build; everything that is not gRPC is REST, and REST is for users, probes and the notifications of stores
-//! excepted. The rules look at who the caller was proved to be, never at what a request says of itself.
+//! Invariants: a gRPC method missing from the table is denied, and fails the build if it is in our protocol; all other
+//! requests are REST, which is for users only, except for probes and webhooks. Rules rely on the authenticated
+//! identity, never on what a request claims.
 
 use axum::http::{HeaderMap, header};
 use fluvial_certs::Identity;
@@ -21,20 +21,20 @@ enum Rule {
     Anyone,
     /// The member agents, each for its own cluster.
     Clusters,
-    /// The nodes of clusters beside their agents.
+    /// Cluster nodes other than the member agent.
     Nodes,
     /// The hubs.
     Hubs,
-    /// The hubs, and each only under its own number.
+    /// Hubs, each only with its own id as the sender.
     HubsAsThemselves,
     /// Nobody: it is not served here.
     Nobody,
 }
 
-/// The rule of every method.
+/// The rule for every method.
 ///
-/// That a hub is still a member is not asked here: a hub that was away may not know yet who joined, and would refuse
-/// the very leader that could tell it. A hub that was removed is refused by the deny list.
+/// Hub membership is not checked here: a hub that was offline may not know who joined, and would reject the very leader
+/// that could tell it. Removed hubs are rejected by the deny list.
 const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.JoinService/Join", Rule::Anyone),
     ("/fluvial.v1.AgentService/Session", Rule::Clusters),
@@ -69,7 +69,7 @@ const RULES: &[(&str, Rule)] = &[
     ("/fluvial.v1.ShareService/ReadShared", Rule::Nobody),
 ];
 
-/// Fails the build for a method of the protocol without a rule, and for a rule that is of no method.
+/// Fails the build if a protocol method has no rule, or a rule has no method.
 const _: () = {
     let mut at = 0;
     while at < METHODS.len() {
@@ -105,17 +105,17 @@ const fn is_same(one: &[u8], other: &[u8]) -> bool {
     true
 }
 
-/// What a load balancer may ask without a certificate; these say nothing but "here".
+/// Paths that a load balancer may call unauthenticated; they only show that the hub is up.
 const PROBES: &[&str] = &["/healthz", "/livez", "/readyz", "/version"];
 
-/// Where an allowed request goes.
+/// The protocol that a request is routed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
     Grpc,
     Rest,
 }
 
-/// Why a request goes nowhere.
+/// Why a request was denied.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Denial {
     #[error("a client certificate or a user's token is needed to call {target}")]
@@ -124,10 +124,10 @@ pub enum Denial {
     Forbidden { family: Family, identity: String, target: String },
 }
 
-/// Decides where a request goes.
+/// Authorizes a request and selects its router.
 ///
 /// # Errors
-/// Why it may not.
+/// If the request is denied.
 pub fn decide(path: &str, headers: &HeaderMap, identity: Option<&Identity>) -> Result<Family, Denial> {
     let (family, allowed) = if is_grpc(path, headers) {
         let rule = RULES.iter().find(|(method, _)| *method == path).map(|(_, rule)| *rule);
@@ -144,20 +144,19 @@ pub fn decide(path: &str, headers: &HeaderMap, identity: Option<&Identity>) -> R
     }
 }
 
-/// Whether a request may carry the token of a user: where it carries another credential, or none is asked for, a token is
-/// not looked at.
+/// Whether user tokens apply to a request. They are ignored where another credential, or none, is expected.
 pub(super) fn takes_token(path: &str, headers: &HeaderMap) -> bool {
     !is_grpc(path, headers) && !PROBES.contains(&path) && !is_hook(path)
 }
 
-/// Whether a request is answered before it is known who is denied: hubs need each other to find that out, and probes
-/// say nothing.
+/// Whether a request is served before the deny list is loaded: hubs need Raft traffic to load it, and probes reveal
+/// nothing.
 pub(super) fn precedes_deny_list(path: &str) -> bool {
     PROBES.contains(&path) || first_segment(path) == PEER
 }
 
-/// Whether a request is gRPC. One of the two signs is enough, so that leaving the other out does not turn one family
-/// into the other.
+/// Whether a request is gRPC. Either the content type or the path suffices, so omitting one cannot switch to the REST
+/// rules.
 pub(super) fn is_grpc(path: &str, headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE).map_or(&b""[..], |value| value.as_bytes());
     content_type.starts_with(b"application/grpc") || first_segment(path).starts_with("fluvial.v1.")
@@ -199,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn every_method_is_open_to_its_own_callers_alone() {
+    fn every_method_admits_only_its_own_caller_type() {
         let cluster = Identity::Cluster { name: "a".into() };
         let hub = Identity::Hub { id: 1 };
         let user = Identity::User { name: "ann".into(), groups: vec![] };
@@ -253,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hub_cannot_speak_for_another_hub() {
+    fn hub_cannot_claim_another_hubs_id() {
         let hub = Identity::Hub { id: 2 };
         let call = |from| decide("/fluvial.v1.PeerService/Vote", &grpc(from), Some(&hub)).is_ok();
         assert_eq!([call(Some("2")), call(Some("1")), call(None)], [true, false, false]);

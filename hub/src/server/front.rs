@@ -1,4 +1,4 @@
-//! What stands before the hub's services: identity, deny list, rules.
+//! The request handler in front of all services: authentication, deny list and access rules.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,10 +26,10 @@ use crate::clock::SharedClock;
 use crate::oidc::{Known, Providers};
 use crate::rights::Rights;
 
-/// What a peer may send unread: 256 KiB a stream (a quarter of the largest block), 1 MiB a connection.
+/// HTTP/2 flow control windows: 256 KiB per stream (a quarter of the largest block), 1 MiB per connection.
 const STREAM_WINDOW: u32 = 256 * 1024;
 const CONNECTION_WINDOW: u32 = 1024 * 1024;
-/// The same for a hub, whose log entries and snapshots must not wait for window updates; there are few of them.
+/// Larger windows for the few hubs, whose log entries and snapshots must not wait for window updates.
 const HUB_STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 const HUB_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 /// An agent needs one stream for its session and a few for blocks; hubs and users watch many things at a time.
@@ -84,7 +84,8 @@ impl listen::Front for Front {
 }
 
 impl Front {
-    /// The services that the request may go to, or what to answer instead; `origin` becomes who it is from.
+    /// Authenticates and authorizes a request. Returns its router or an error response, and records the caller in
+    /// `origin`.
     async fn admit(
         &self,
         peer: &Peer,
@@ -100,7 +101,7 @@ impl Front {
         if let Some(Err(error)) = verified.map(|v| self.guard.denied.check(v)) {
             return Err(refusal(family, StatusCode::FORBIDDEN, &error.to_string()).into());
         }
-        // Everyone else waits until the store could be read for the first time.
+        // Most requests are unavailable until the caches have synced once.
         let known = *self.guard.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
         if !known && !precedes_deny_list(request.uri().path()) {
             return Err(starting(family));
@@ -145,7 +146,7 @@ impl Front {
         Ok(Peer { verified: Some(leaf.clone()), ..peer.clone() })
     }
 
-    /// The user's token that a request carries, if it carries one, and whose it is.
+    /// Authenticates the request's bearer token, if any.
     async fn bearer(&self, request: &Request<Incoming>) -> Result<Option<(Bearer, Identity)>, Box<Response<Body>>> {
         let text = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         let token = text.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
@@ -177,12 +178,12 @@ fn denied(denial: &Denial) -> Box<Response<Body>> {
     refusal(family, code, &denial.to_string()).into()
 }
 
-/// This hub has not read yet who may do what.
+/// The response while the access rules are not loaded yet.
 fn starting(family: Family) -> Box<Response<Body>> {
     refusal(family, StatusCode::SERVICE_UNAVAILABLE, "this hub is starting: try again").into()
 }
 
-/// A refusal in the words of the family: a gRPC status, or a Kubernetes Status.
+/// An error response for the protocol: a gRPC status or a Kubernetes Status.
 fn refusal(family: Family, code: StatusCode, message: &str) -> Response<Body> {
     let (grpc, reason) = match code {
         StatusCode::UNAUTHORIZED => (tonic::Code::Unauthenticated, "Unauthorized"),

@@ -1,7 +1,7 @@
-//! Whether an agent may speak for its cluster, and what it says of itself.
+//! The agent identity check, and the agent's self-report in the Cluster status.
 //!
-//! Invariant: the Cluster object names one installation of the agent. Another one takes over only when the first was
-//! not heard from for a while, by any hub, so that two machines that hold the same certificate never work at once.
+//! Invariant: the Cluster object names one agent instance. Another can take over only after no hub has seen the first
+//! for a while, so two machines with the same certificate never work concurrently.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ use crate::objects::ObjectError;
 
 /// After this much silence another installation may take over: three heartbeats.
 pub(super) const TAKEOVER: Duration = Duration::from_secs(15);
-/// How long a process that lives may take to say so.
+/// How long a live agent process has to answer a probe.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// The planner writes the same object: a race is lost seldom, and not often in a row.
+/// Attempts on conflict. The planner writes the same object, but repeated conflicts are rare.
 const TRIES: usize = 10;
-/// The longest name of an installation; agents use a UUID.
+/// Maximum length of an instance id; agents use a UUID.
 const MAX_INSTANCE: usize = 128;
 
-/// Lets `report`'s installation speak for `cluster`, and writes down what it says of itself.
+/// Makes the instance in `report` the active agent of `cluster` and stores its self-report.
 pub(super) async fn claim(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
     if report.instance.is_empty() || report.instance.len() > MAX_INSTANCE {
         return Err(Status::invalid_argument(format!("the agent's instance must be 1 to {MAX_INSTANCE} bytes long")));
@@ -34,7 +34,7 @@ pub(super) async fn claim(context: &SessionContext, cluster: &str, report: &Agen
     write(context, cluster, report, true).await
 }
 
-/// Writes down what the installation that speaks for `cluster` says of itself.
+/// Stores the self-report of the cluster's active agent.
 pub(super) async fn update(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
     write(context, cluster, report, false).await
 }
@@ -69,9 +69,10 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
     Err(Status::aborted(format!("cluster \"{name}\" is being changed by others: try again")))
 }
 
-/// Refuses a second process of one installation, such as one on a copied data directory, for as long as the first answers.
+/// Rejects a second process of the same instance, for example on a copied data directory, while the first still
+/// answers.
 ///
-/// A process that was killed does not answer: the next one need not wait until its silence is noticed.
+/// A killed process does not answer, so its successor need not wait for the liveness timeout.
 pub(super) async fn alone(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
     let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::WhichProcess(v1::WhichProcess {})) };
     let asked = tokio::time::timeout(ANSWER_WITHIN, context.registry.ask(cluster, ask.clone())).await;
@@ -98,7 +99,7 @@ async fn is_alive(context: &SessionContext, cluster: &str, instance: &str) -> bo
         || context.peers.session_elsewhere(cluster).await
 }
 
-/// The status with what the agent says of itself in it; the rest is the planner's.
+/// Merges the agent's self-report into the status. The planner owns the other fields.
 fn described(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatus {
     let sum = |of: fn(&MediumUsage) -> u64| {
         report.nodes.iter().flat_map(|node| &node.media).map(of).fold(0, u64::saturating_add)
@@ -122,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_agent_says_of_itself_leaves_the_state_alone() {
+    fn agent_report_does_not_change_the_cluster_state() {
         let medium = |cached_bytes, capacity_bytes| MediumUsage { medium: "SSD".into(), cached_bytes, capacity_bytes };
         let node = |media| NodeUsage { node: "n".into(), media, ..NodeUsage::default() };
         let report = AgentReport {

@@ -1,4 +1,4 @@
-//! One session from hello to its end.
+//! The event loop of one session.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -24,43 +24,43 @@ use super::reports::{Inbox, Writer};
 use super::{Outgoing, SessionContext, claim, epoch, object_status, store_status};
 use crate::recovery;
 
-/// An agent says hello first, and soon.
+/// Timeout for the agent's first message, `Hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most questions that one agent has before it at a time.
+/// Maximum outstanding requests per agent.
 const MAX_ASKED: usize = 64;
-/// A session lasts about an hour, so that agents spread anew over the hubs; the spread keeps them from moving together.
+/// Sessions last about an hour so that agents rebalance across hubs; jitter keeps them from moving together.
 const LIFE: Duration = Duration::from_secs(3600);
 const LIFE_SPREAD: f64 = 0.25;
-/// Agents that are sent elsewhere come back within this time, not all at once.
+/// Maximum random reconnect delay for redirected agents.
 const MOVE_WITHIN_MS: u64 = 2000;
 /// Denied identities in one message, each of some 100 bytes.
 const DENIED_AT_ONCE: usize = 1000;
-/// How long a hub has for each renewal when all agents are to renew.
+/// Time allowed per agent when spreading out a fleet-wide renewal.
 const RENEWAL_MS: u64 = 20;
-/// How long the last message may take to leave.
+/// Timeout for sending the final message.
 const GOODBYE: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
     context: SessionContext,
     cluster: String,
-    /// That issued the certificate of its agent.
+    /// The CA that issued the agent's certificate.
     authority: Option<SpkiPin>,
     outbound: mpsc::Sender<Outgoing>,
     ending: CancellationToken,
 }
 
-/// What is to be said beside the assignments.
+/// Pending outgoing messages other than assignments.
 #[derive(Default)]
 struct Talk {
     heartbeat: Option<u64>,
-    /// Questions not yet sent; at most [`MAX_ASKED`] with those in `asked`.
+    /// Unsent requests; at most [`MAX_ASKED`] including those in `asked`.
     questions: Vec<v1::Ask>,
     asked: HashMap<u64, oneshot::Sender<v1::AskReply>>,
     last_ask: u64,
-    /// Whom not to believe any more.
+    /// Unsent deny list updates.
     denied: Vec<v1::Denied>,
     rates: Telling,
-    /// It shall ask for another certificate, after so many milliseconds.
+    /// Asks the agent to renew its certificate after this many milliseconds.
     renew_after_ms: Option<u64>,
 }
 
@@ -68,7 +68,7 @@ struct Talk {
 enum End {
     /// The agent ended it, or its connection broke.
     Left,
-    /// It should come back here or elsewhere.
+    /// The agent should reconnect, to any hub.
     Move,
     Refused(Status),
 }
@@ -101,7 +101,7 @@ impl Session {
                 Err(status)
             }
         };
-        // If it does not leave in time, the end of the stream says enough.
+        // If the send times out, closing the stream is enough.
         let _ = self.outbound.send_timeout(Box::new(last), GOODBYE).await;
     }
 
@@ -124,7 +124,7 @@ impl Session {
         let recovering = recovering.is_some();
         Box::pin(claim::claim(&self.context, &self.cluster, &report)).await?;
         Box::pin(claim::alone(&self.context, &self.cluster, &report)).await?;
-        // Before the first reading: a change in between is then seen twice rather than never.
+        // Subscribe before reading, so that a concurrent change is seen twice rather than missed.
         let secrets = self.context.secrets.subscribe();
         let place = self.context.registry.enter(&self.cluster, &report.instance);
         self.context.liveness.heard(&self.cluster, Duration::ZERO);
@@ -201,7 +201,7 @@ impl Session {
                     }
                 }
                 question = place.questions.recv(), if talk.asked.len() < MAX_ASKED => {
-                    // The registry holds the other end for as long as the place is ours.
+                    // The registry drops the sender only when this session is replaced.
                     let Some(question) = question else { return Err(taken_over()) };
                     talk.ask(question.ask, question.answer);
                 }
@@ -222,14 +222,14 @@ impl Session {
                 Ok(()) = rates.changed() => talk.rates.note(&rates.borrow_and_update(), &self.cluster),
                 () = place.replaced.cancelled() => return Err(taken_over()),
                 () = life.as_mut() => return Ok(End::Move),
-                // It comes back and hears what holds from now on.
+                // The recovery is over: make the agent reconnect and resync.
                 () = caught_up.as_mut() => return Ok(End::Move),
                 () = self.ending.cancelled() => return Ok(End::Move),
             }
         }
     }
 
-    /// Agents that are to renew do so one after the other, as far as one hub can tell.
+    /// A random delay that spreads the renewals of this hub's agents.
     fn renewal_wait(&self) -> u64 {
         let sessions = u64::try_from(self.context.registry.sessions()).unwrap_or(u64::MAX);
         rand::random_range(0..=sessions.saturating_mul(RENEWAL_MS))
@@ -262,16 +262,16 @@ impl Session {
             Some(FromAgent::Ack(ack)) => fluvial_seams::acknowledged(&self.cluster, &ack.id, ack.generation),
             Some(FromAgent::Reply(reply)) => talk.answer(reply),
             Some(FromAgent::Hello(_)) => return Err(Status::invalid_argument("a second hello")),
-            // A newer agent may say more than this hub understands.
+            // Ignore unknown messages from newer agents.
             None => {}
         }
         Ok(())
     }
 }
 
-/// Waits until an agent that was welcomed to a recovering hub is to be welcomed anew; for ever if it was not.
+/// Waits for the recovery to end if the session began during it; otherwise never returns.
 async fn caught_up(mut recovering: watch::Receiver<bool>, welcomed_so: bool) {
-    // The sender is gone when the hub ends, which ends the session by itself.
+    // The sender is dropped at shutdown, which ends the session anyway.
     if !welcomed_so || recovering.wait_for(|recovering| !recovering).await.is_err() {
         std::future::pending().await
     }
@@ -309,7 +309,7 @@ impl Talk {
         heartbeat.or_else(denied).or_else(renew).or_else(rates).or_else(|| self.questions.pop().map(ToAgent::Ask))
     }
 
-    /// Puts together what the agent does not know yet of whose certificates are not accepted.
+    /// Queues the deny list entries that the agent has not received yet.
     fn deny(&mut self, now: &BTreeMap<String, Timestamp>, known: &BTreeMap<String, Timestamp>) {
         let news = now.iter().filter(|(identity, before)| known.get(*identity) != Some(*before));
         let identities: Vec<v1::DeniedIdentity> = news
@@ -321,7 +321,7 @@ impl Talk {
         self.denied.extend(identities.chunks(DENIED_AT_ONCE).map(|some| v1::Denied { identities: some.to_vec() }));
     }
 
-    /// Numbers are the session's own: whoever asked gets its own number back.
+    /// Queues a request under a session-local id, which routes the reply back to the requester.
     fn ask(&mut self, mut ask: v1::Ask, answer: oneshot::Sender<v1::AskReply>) {
         self.last_ask += 1;
         ask.id = self.last_ask;
@@ -330,7 +330,7 @@ impl Talk {
     }
 
     fn answer(&mut self, reply: v1::AskReply) {
-        // Whoever asked may have stopped waiting.
+        // The requester may have stopped waiting.
         if let Some(answer) = self.asked.remove(&reply.id) {
             let _ = answer.send(reply);
         }

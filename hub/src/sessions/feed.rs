@@ -1,9 +1,8 @@
-//! ④ What an agent has yet to be told.
+//! ④ The queue of assignment changes to send to an agent.
 //!
-//! Invariants: what waits is ids, and a message is made from the newest state when there is room for it, so that an
-//! agent that was slow gets the last word and not the history; `Synced` names a revision only after everything up to
-//! it was sent; an assignment's generation is the newest revision among its own and its Secrets', so that a changed
-//! Secret reaches the agents that use it.
+//! Invariants: the queue holds ids and messages are built at send time, so a slow agent gets the latest state instead
+//! of the history; `Synced` names a revision only after everything up to it was sent; an assignment's generation is the
+//! highest of its own and its Secrets' revisions, so a changed Secret reaches the agents that use it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -20,11 +19,11 @@ use fluvial_seams::known_bug;
 
 use crate::objects::{ObjectError, Objects, Stored};
 
-/// The start of a feed: what to watch, what waits, and whether it is everything.
+/// A newly opened feed: its watch, initial queue and sync mode.
 pub(super) struct Feed {
     pub(super) watch: Watch,
     pub(super) queue: Queue,
-    /// All assignments follow, because the agent's cursor was of no use.
+    /// Whether this is a full sync, because the agent's cursor was unusable.
     pub(super) full: bool,
 }
 
@@ -36,13 +35,13 @@ pub(super) struct Queue {
     pending: BTreeMap<String, Revision>,
     /// Id → keys of the Secrets that it names.
     secrets: HashMap<String, BTreeSet<String>>,
-    /// What `Synced` said last.
+    /// The revision of the last `Synced` sent.
     synced: Option<Revision>,
     sync_owed: bool,
 }
 
 impl Feed {
-    /// Begins where the agent is, if its cursor is in this history; else with everything.
+    /// Resumes from the agent's cursor if it is valid in this epoch; otherwise starts a full sync.
     pub(super) async fn open(
         objects: &Objects,
         cluster: &str,
@@ -66,7 +65,7 @@ impl Feed {
                 Err(error) => return Err(failed(error)),
             }
         }
-        // The agent drops whatever is not listed: only the newest list will do.
+        // The agent drops whatever is not listed, so the list must be linearizable.
         let listing = list(objects, &prefix, Consistency::Linearizable).await?;
         let watch = objects.store.watch(&prefix, listing.revision).await.map_err(failed)?;
         let mut queue = Queue::new(objects, cluster);
@@ -82,7 +81,7 @@ async fn list(objects: &Objects, prefix: &str, consistency: Consistency) -> Resu
     objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix.to_owned(), source })
 }
 
-/// An assignment with everything it takes to act on it.
+/// An assignment's generation and resolved Secrets.
 struct Resolved {
     generation: Revision,
     values: HashMap<String, String>,
@@ -101,8 +100,8 @@ impl Queue {
         }
     }
 
-    /// Takes up an assignment that the agent may know. One whose generation comes from a Secret is sent again: the
-    /// agent's cursor says nothing about Secrets.
+    /// Tracks an assignment that the agent may already have. Resends it if its generation comes from a Secret, since
+    /// the cursor does not cover Secrets.
     async fn resume(&mut self, kv: &KeyValue) -> Result<(), ObjectError> {
         let Some((_, id)) = split_assignment_key(&kv.key) else { return Ok(()) };
         let Some(resolved) = resolve(&self.objects, kv).await? else { return Ok(()) };
@@ -128,14 +127,14 @@ impl Queue {
         }
     }
 
-    /// Notes changed assignments.
+    /// Enqueues changed assignments.
     pub(super) fn note(&mut self, events: &[std::sync::Arc<Event>]) {
         for event in events {
             self.mark(&event.key, event.revision);
         }
     }
 
-    /// Notes a changed Secret, or, without a key, that any may have changed.
+    /// Enqueues the assignments that use this Secret, or any Secret if `key` is `None`.
     pub(super) fn note_secret(&mut self, key: Option<&str>) {
         let names = |keys: &BTreeSet<String>| key.is_none_or(|key| keys.contains(key));
         for id in self.secrets.iter().filter(|(_, keys)| names(keys)).map(|(id, _)| id) {
@@ -143,7 +142,7 @@ impl Queue {
         }
     }
 
-    /// `Synced` is due again if the store went on since the last one.
+    /// Schedules another `Synced` if the revision has advanced.
     pub(super) fn owe_sync(&mut self) {
         self.sync_owed = true;
     }
@@ -153,7 +152,7 @@ impl Queue {
         !self.pending.is_empty() || (self.sync_owed && self.synced.is_none_or(|synced| synced < at))
     }
 
-    /// The next message; `at` is how far the watch is.
+    /// The next message; `at` is the watch's revision.
     pub(super) async fn next(&mut self, at: Revision) -> Result<Option<Message>, ObjectError> {
         let Some((id, revision)) = self.pending.pop_first() else {
             self.sync_owed = false;
@@ -176,10 +175,10 @@ impl Queue {
     }
 }
 
-/// An assignment with its secrets as of one moment; nothing if it is gone.
+/// Reads an assignment and its Secrets consistently; `None` if it was deleted.
 ///
-/// With a Secret that is newer than its removal it would have a generation to which the removal is old news, and the agent
-/// would keep it.
+/// Otherwise a Secret newer than the deletion would give it a higher generation, and the agent would ignore the
+/// deletion as stale.
 async fn read(objects: &Objects, key: &str) -> Result<Option<(KeyValue, Option<Resolved>)>, ObjectError> {
     let get = async || {
         let found = objects.store.get(key, Consistency::Stale).await;
@@ -212,7 +211,7 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
             let secret = objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await?;
             read.insert(key.clone(), secret);
         }
-        // A Secret that does not exist yet counts as named, so that its creation is noticed.
+        // Track missing Secrets too, so that their creation is noticed.
         if let Some(Some(secret)) = read.get(&key) {
             resolved.generation = resolved.generation.max(secret.revision);
             if let Some(value) = plain(&secret.object, &reference.key) {
@@ -224,7 +223,7 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     Ok(Some(resolved))
 }
 
-/// Values come from the same reading as the revision: one generation never carries two contents.
+/// Values come from the same read as the revision, so a generation always has the same content.
 fn plain(secret: &Secret, key: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(secret.data.get(key)?).ok()?).ok()
 }
@@ -288,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_removed_is_not_sent_with_a_newer_secret() {
+    async fn deleted_assignment_is_not_sent_with_a_newer_secret() {
         let vault = Arc::new(Vault::new(&DataKey::new([7; _])));
         let reference =
             SecretKeySelector { name: "s".into(), key: "k".into(), namespace: "n".into(), ..Default::default() };

@@ -1,4 +1,4 @@
-//! HubService: what the other hubs ask of this one.
+//! HubService: RPCs from other hubs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +23,9 @@ use crate::liveness::Liveness;
 use crate::peers::Peers;
 use crate::server::Peer;
 
-/// How often a hub tells the leader whom it has heard from: a fifth of the time after which silence is suspect.
+/// Interval for forwarding heartbeats to the leader: a fifth of the time until a cluster is Suspect.
 const BEAT_EVERY: Duration = Duration::from_secs(2);
-/// Silence beyond this is told no more; the leader has judged it long before.
+/// Older heartbeats are not forwarded; the leader has long since acted on them.
 const BEAT_WITHIN: Duration = Duration::from_secs(120);
 
 /// The service.
@@ -59,7 +59,7 @@ impl From<AskError> for Status {
 
 #[tonic::async_trait]
 impl HubService for HubCalls {
-    /// From this hub's disk alone: a hub that asked its peers in turn would ask the caller.
+    /// Reads only the local disk: asking peers would loop back to the caller.
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         let hash = block_hash(&request.get_ref().hash).map_err(|error| block_status(&error))?;
         let found = self.context.blocks.get_local(hash).await.map_err(|error| block_status(&error))?;
@@ -128,7 +128,7 @@ impl HubService for HubCalls {
     }
 }
 
-/// Tells the leader whom this hub has heard from, for ever.
+/// Forwards cluster heartbeats to the leader, forever.
 pub async fn tell_beats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
     let mut tick = tokio::time::interval(BEAT_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

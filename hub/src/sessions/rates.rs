@@ -1,11 +1,10 @@
-//! ④ What each running transfer may take of the Links on its way: leases, which agents are told by their sessions.
+//! ④ Allocates Link bandwidth to running transfers, as leases sent over agent sessions.
 //!
-//! Every hub has the whole store, so each reckons the shares for the agents that it serves by the same function
-//! (`model::bandwidth`) and asks nobody. A lease runs from the moment at which a hub knew that nothing newer was decided
-//! than what it reckoned with, by a read that a majority confirmed: an agent of a hub that is cut off holds no lease for
-//! longer than [`LEASE`].
+//! Every hub has the whole store and computes its agents' allocations independently with the same function
+//! (`model::bandwidth`). A lease starts at the hub's last quorum-confirmed read, so the agents of a partitioned hub
+//! hold theirs for at most [`LEASE`].
 //!
-//! Invariants: nothing of this is stored, and no assignment changes by it: a share that grows or shrinks restarts nothing.
+//! Invariants: allocations are never stored and change no assignment, so a rate change restarts nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,32 +24,32 @@ use super::EPOCH_KEY;
 use crate::clock::{Clock, SharedClock};
 use crate::objects::{ObjectError, Objects};
 
-/// How long a share is good for.
+/// How long a rate allocation is valid.
 const LEASE: Duration = Duration::from_secs(30);
 /// How often leases are renewed: two renewals may be lost.
 const RENEW: Duration = Duration::from_secs(10);
-/// Pause after the store did not answer.
+/// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Operation → bytes per second; `None` without a cap.
 type Shares = BTreeMap<String, Option<u64>>;
 
-/// Everybody's shares, as they were last reckoned.
+/// The most recently computed rate allocations.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Reckoned {
     /// By the cluster whose agent moves the bytes.
     shares: Arc<BTreeMap<String, Shares>>,
-    /// Since when the leases run; `None` before the first reckoning.
+    /// The start of the leases; `None` before the first computation.
     confirmed: Option<Instant>,
 }
 
-/// The shares, for every session of this hub; clones share them.
+/// Publishes rate allocations to this hub's sessions. Shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct Rates {
     reckoned: watch::Sender<Reckoned>,
 }
 
-/// What one session has told, and has yet to tell.
+/// One session's latest allocations, and whether they are still unsent.
 #[derive(Debug, Default)]
 pub(super) struct Telling {
     told: (Shares, Option<Instant>),
@@ -58,8 +57,8 @@ pub(super) struct Telling {
 }
 
 impl Telling {
-    /// Looks at what was reckoned: news, and leases that were renewed, are to be told. An agent without transfers is left
-    /// in peace.
+    /// Schedules a message if the cluster's allocations changed or were renewed. An agent without transfers gets no
+    /// renewals.
     pub(super) fn note(&mut self, reckoned: &Reckoned, cluster: &str) {
         let own = reckoned.shares.get(cluster).cloned().unwrap_or_default();
         let news = own != self.told.0 || (!own.is_empty() && reckoned.confirmed != self.told.1);
@@ -71,7 +70,7 @@ impl Telling {
         self.waiting
     }
 
-    /// The newest word, if it was not told.
+    /// The latest allocations, if unsent.
     pub(super) fn take(&mut self) -> Option<v1::Rates> {
         let (shares, confirmed) = &self.told;
         let left = confirmed.map_or(Duration::ZERO, |since| LEASE.saturating_sub(since.elapsed()));
@@ -90,7 +89,7 @@ impl Rates {
         self.reckoned.subscribe()
     }
 
-    /// Follows the store, and the hours of Links, for ever.
+    /// Recomputes allocations as the store and the Links' time windows change, forever.
     pub async fn run(self, objects: Objects, clock: SharedClock) {
         loop {
             if let Err(error) = self.follow(&objects, clock.as_ref()).await {
@@ -101,7 +100,7 @@ impl Rates {
     }
 
     async fn follow(&self, objects: &Objects, clock: &dyn Clock) -> Result<(), ObjectError> {
-        // Before the first reading: a change in between is then seen twice rather than never.
+        // Take the revision before listing, so that a concurrent change is seen twice rather than missed.
         let since = objects.store.revision();
         let asked = Instant::now();
         let mut known = Known::load(objects).await?;
@@ -139,7 +138,7 @@ impl Rates {
     }
 }
 
-/// What the shares depend on.
+/// The inputs to rate allocation.
 #[derive(Default)]
 struct Known {
     links: BTreeMap<String, Link>,
@@ -183,7 +182,7 @@ impl Known {
         true
     }
 
-    /// Clusters change all the time; their labels do not.
+    /// Applies cluster events. They are frequent, so only label changes return true.
     fn clusters(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
         let mut changed = false;
         for event in events {
@@ -198,7 +197,7 @@ impl Known {
         changed
     }
 
-    /// Operations change with every report; their ways do not.
+    /// Applies migration events. Every report causes one, so only changes to the `Transfer` return true.
     fn migrates(&mut self, objects: &Objects, events: &[Arc<Event>]) -> bool {
         let mut changed = false;
         for event in events {
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_agent_is_told_its_own_news_and_renewals_with_what_is_left_of_the_lease() {
+    async fn agent_gets_its_own_rate_changes_and_renewals_with_remaining_lease() {
         let mut telling = Telling::default();
         let start = Instant::now();
         telling.note(&reckoned(&[("m", Some(7))], Some(start)), "b");

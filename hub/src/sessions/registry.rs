@@ -1,4 +1,4 @@
-//! The sessions of this hub, and how an agent is asked something.
+//! The registry of this hub's sessions, through which requests reach agents.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,10 +11,10 @@ use tokio_util::sync::CancellationToken;
 
 /// How long an agent may take to answer.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Questions that wait for a session to take them up. A channel has room for 32 from the start: boxes keep that small.
+/// Requests queued per session. They are boxed because a channel preallocates 32 slots.
 const QUESTIONS: usize = 16;
 
-/// Why there is no answer.
+/// Why a request to an agent failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AskError {
     #[error("cluster \"{cluster}\" has no session at this hub")]
@@ -25,7 +25,7 @@ pub enum AskError {
     Timeout { cluster: String },
 }
 
-/// A question on its way to an agent.
+/// A request to an agent, with its reply channel.
 pub(super) struct Question {
     pub(super) ask: v1::Ask,
     pub(super) answer: oneshot::Sender<v1::AskReply>,
@@ -50,13 +50,13 @@ pub struct Registry {
     table: Mutex<Table>,
 }
 
-/// A place in the registry; leaves it when dropped.
+/// A session's registry entry, removed on drop.
 pub(super) struct Place {
     registry: Arc<Registry>,
     cluster: String,
     number: u64,
     pub(super) questions: mpsc::Receiver<Box<Question>>,
-    /// Cancelled when a newer session of the same agent has taken the place.
+    /// Cancelled when a newer session of the same agent replaces this one.
     pub(super) replaced: CancellationToken,
 }
 
@@ -74,8 +74,8 @@ impl Registry {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the cluster's place, from an older session of the same agent if there is one: the agent knows that it
-    /// connected again before the hub knows that the old connection is dead.
+    /// Registers a session, replacing any older one: an agent may reconnect before the hub notices that its old
+    /// connection is dead.
     pub(super) fn enter(self: &Arc<Self>, cluster: &str, instance: &str) -> Place {
         let (sender, questions) = mpsc::channel(QUESTIONS);
         let replaced = CancellationToken::new();
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_newer_session_takes_the_place_of_the_older_and_keeps_it() {
+    async fn newer_session_replaces_the_older_and_survives_its_drop() {
         let registry = Arc::new(Registry::default());
         let old = registry.enter("a", "one");
         let mut new = registry.enter("a", "one");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_question_to_a_session_that_ends_fails_at_once() {
+    async fn request_fails_immediately_when_the_session_ends() {
         let registry = Arc::new(Registry::default());
         let place = registry.enter("a", "one");
         let ending = async move { drop(place) };

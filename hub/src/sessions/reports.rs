@@ -1,8 +1,8 @@
-//! ⑦ Writes down what an agent reports, and tells it when that is done.
+//! ⑦ Stores and acknowledges an agent's reports.
 //!
-//! Invariants: a change of state is written at once, mere progress about once a second; of several reports on one
-//! assignment the last one counts, also when a hub that does not know that the agent has moved on writes its own late; a
-//! report is written only while its assignment exists, compared in the same transaction, so that none outlives it.
+//! Invariants: state changes are written immediately, progress about once a second; the newest report of an assignment
+//! wins, even if the agent's previous hub writes an older one late; the write is conditional on the assignment, so no
+//! report outlives it.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -27,16 +27,16 @@ use super::{Outgoing, SessionContext, claim};
 
 /// How often progress alone is written.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-/// Writes under way at a time: they share the store's group commits.
+/// Concurrent writes, which share the store's group commits.
 const PARALLEL: usize = 16;
 /// The most assignments with an unwritten report; an agent with more work than this is told to slow down.
 const MAX_WAITING: usize = 10_000;
-/// Tries of one write before it waits for a second.
+/// Attempts per write before backing off for a second.
 const TRIES: usize = 3;
-/// Pause after the store did not answer.
+/// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What an agent has reported and nobody has written yet.
+/// An agent's reports that are not stored yet.
 #[derive(Default)]
 pub(super) struct Inbox {
     waiting: Mutex<Waiting>,
@@ -54,7 +54,7 @@ impl Inbox {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a report on one assignment, in place of an earlier one.
+    /// Buffers a report, replacing an earlier one for the same assignment.
     pub(super) fn put(&self, id: String, report: StoredReport) -> Result<(), Status> {
         let mut waiting = self.waiting();
         if waiting.reports.len() >= MAX_WAITING && !waiting.reports.contains_key(&id) {
@@ -66,7 +66,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// Takes what the agent says of itself.
+    /// Buffers the agent's self-report.
     pub(super) fn put_agent(&self, report: AgentReport) {
         self.waiting().agent = Some(report);
         self.wake.notify_one();
@@ -87,16 +87,16 @@ pub(super) struct Writer<'a> {
     pub(super) outbound: mpsc::Sender<Outgoing>,
 }
 
-/// What became of a report.
+/// The outcome of writing a report.
 enum Outcome {
     Stored,
-    /// Its assignment is gone, or a newer report is stored: nobody needs it.
+    /// Obsolete: the assignment is gone, or a newer report is stored.
     Needless,
     Later,
 }
 
 impl Writer<'_> {
-    /// Writes until the agent is gone, or must be.
+    /// Writes until the agent disconnects or must be rejected.
     pub(super) async fn run(self) -> Status {
         let mut written: HashMap<String, Written> = HashMap::new();
         let mut again_at: Option<Instant> = None;
@@ -121,7 +121,7 @@ impl Writer<'_> {
             if due.is_empty() {
                 continue;
             }
-            // On the heap for as long as it is needed: most sessions report nothing most of the time.
+            // Boxed to keep idle sessions small: most report nothing most of the time.
             match Box::pin(self.write_all(due, &mut written)).await {
                 Ok(retry) => again_at = again_at.into_iter().chain(retry).min(),
                 Err(status) => return status,
@@ -129,7 +129,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Writes these, and says when those are to be tried again that could not be written.
+    /// Writes the reports. Returns when to retry those that failed.
     async fn write_all(
         &self,
         due: Vec<(String, StoredReport)>,
@@ -165,7 +165,7 @@ impl Writer<'_> {
         Ok(again_at)
     }
 
-    /// Takes out what may be written now, and says when to look again for the rest.
+    /// Takes the reports that are due, and returns when the next one will be.
     fn due(&self, written: &HashMap<String, Written>) -> (Vec<(String, StoredReport)>, Option<Instant>) {
         let now = Instant::now();
         let mut next: Option<Instant> = None;
@@ -185,7 +185,7 @@ impl Writer<'_> {
     }
 
     async fn write(&self, id: &str, report: &StoredReport) -> Outcome {
-        // This replica may be behind the one that gave out the assignment: only the newest state can say it is gone.
+        // This replica may lag the one that sent the assignment, so only a linearizable read proves it is gone.
         let mut consistency = Consistency::Stale;
         for _ in 0..TRIES {
             match self.try_write(id, report, consistency).await {
@@ -201,7 +201,7 @@ impl Writer<'_> {
         Outcome::Later
     }
 
-    /// Nothing if it must be tried again with a fresher reading.
+    /// Returns `None` if it must be retried with a fresher read.
     async fn try_write(
         &self,
         id: &str,
@@ -241,7 +241,7 @@ async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-/// Whether the agent made `report` before `known`, as far as it counts.
+/// Whether `report` precedes `known`, by generation and then by sequence number if it has one.
 fn is_older(report: &StoredReport, known: &StoredReport) -> bool {
     match report.generation.cmp(&known.generation) {
         Ordering::Less => true,
@@ -250,7 +250,7 @@ fn is_older(report: &StoredReport, known: &StoredReport) -> bool {
     }
 }
 
-/// Whether a report says more than that the work goes on.
+/// Whether the reports differ in more than progress.
 fn is_news(old: &StoredReport, new: &StoredReport) -> bool {
     old.generation != new.generation || without_progress(&old.report) != without_progress(&new.report)
 }

@@ -1,4 +1,4 @@
-//! Tells every session which Secrets changed: one watch for the whole hub.
+//! Broadcasts Secret changes to all sessions from a single watch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Store, StoreError};
 use tokio::sync::broadcast;
 
-/// Changes that a session may lag behind; one that lags further looks at all its secrets again.
+/// Broadcast capacity. A session that lags further rereads all its Secrets.
 const LAG: usize = 256;
-/// Pause after the store did not answer.
+/// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The key of a Secret that changed; nothing if changes may have been missed.
+/// The key of a changed Secret, or `None` if changes may have been missed.
 pub(super) type Change = Option<Arc<str>>;
 
 /// A stream of changed Secrets; clones share it.
@@ -33,7 +33,7 @@ impl SecretChanges {
         self.sender.subscribe()
     }
 
-    /// Follows the store for ever.
+    /// Watches the store forever.
     pub async fn run(self, store: Arc<dyn Store>) {
         loop {
             if let Err(error) = self.follow(&*store).await {
@@ -45,7 +45,7 @@ impl SecretChanges {
 
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
         let mut watch = store.watch(&Secret::INFO.prefix(), store.revision()).await?;
-        // Whatever changed before the watch began was not told. That nobody listens is no error.
+        // Changes before the watch started were missed. Having no receivers is not an error.
         let _ = self.sender.send(None);
         loop {
             for event in watch.next().await? {

@@ -49,7 +49,7 @@ const MAX_RECORD: u64 = 4 << 20;
 /// A fast level: catalogs shrink to a tenth by it.
 const LEVEL: i32 = 3;
 
-/// What is said of a snapshot in front, for everybody to read.
+/// The plaintext header of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Header {
@@ -67,7 +67,7 @@ pub struct Header {
     pub nonce: String,
 }
 
-/// What is said of a snapshot at its end.
+/// The plaintext footer of a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Footer {
@@ -81,20 +81,20 @@ pub struct Footer {
     pub bytes: u64,
 }
 
-/// A snapshot that was read to its end and is whole.
+/// The metadata of a snapshot verified to be complete.
 #[derive(Debug, Clone)]
 pub struct Contents {
     pub format: u16,
     pub header: Header,
     pub footer: Footer,
-    /// Of the file.
+    /// The file size.
     pub bytes: u64,
     /// The BLAKE3 at its end.
     pub digest: blake3::Hash,
     footer_text: Vec<u8>,
 }
 
-/// Seals pieces, or opens them.
+/// Encrypts or decrypts the sequence of pieces.
 struct Seal {
     cipher: XChaCha20Poly1305,
     prefix: [u8; NONCE_PREFIX],
@@ -110,7 +110,7 @@ impl Seal {
         Ok(Self { cipher: XChaCha20Poly1305::new(&(**key).into()), prefix, head, next: 0 })
     }
 
-    /// The nonce of the next piece, and what is authenticated beside it; `footer` is there for the last.
+    /// The nonce and associated data of the next piece; `footer` is given for the last.
     fn turn(&mut self, footer: Option<&[u8]>) -> (XNonce, Vec<u8>) {
         let mut nonce = [0; 24];
         nonce[..NONCE_PREFIX].copy_from_slice(&self.prefix);
@@ -134,7 +134,7 @@ impl Seal {
     }
 }
 
-/// Writes and digests.
+/// A writer that hashes its output.
 struct Digesting<W> {
     to: W,
     digest: blake3::Hasher,
@@ -153,7 +153,7 @@ impl<W: Write> Digesting<W> {
     }
 }
 
-/// Gathers pieces and seals each when more follows.
+/// Buffers a piece and encrypts it once more data follows.
 struct Sealing<W> {
     to: Digesting<W>,
     seal: Seal,
@@ -187,7 +187,7 @@ impl<W: Write> Writer<W> {
     /// Writes the header.
     ///
     /// # Errors
-    /// What `to` says.
+    /// If writing to `to` fails.
     pub fn begin(to: W, header: &Header, key: &Zeroizing<[u8; KEY_BYTES]>) -> io::Result<Self> {
         let mut to = Digesting { to, digest: blake3::Hasher::new() };
         to.put(MAGIC)?;
@@ -201,18 +201,18 @@ impl<W: Write> Writer<W> {
     /// Adds a record.
     ///
     /// # Errors
-    /// What the other end says.
+    /// If the write fails.
     pub fn put(&mut self, record: Record) -> io::Result<()> {
-        // It may hold keys.
+        // Zeroized because the record may contain keys.
         let bytes = Zeroizing::new(v1::SnapshotRecord { record: Some(record) }.encode_length_delimited_to_vec());
         self.bytes += bytes.len() as u64;
         self.to.write_all(&bytes)
     }
 
-    /// Makes the snapshot whole. What `footer` says of bytes is filled in.
+    /// Completes the snapshot, filling in the byte count of `footer`.
     ///
     /// # Errors
-    /// What the other end says.
+    /// If the write fails.
     pub fn finish(self, footer: Footer) -> io::Result<W> {
         let footer = serde_json::to_vec(&Footer { bytes: self.bytes, ..footer })?;
         let Sealing { mut to, mut seal, piece } = self.to.finish()?;
@@ -248,7 +248,7 @@ pub fn header(
     }
 }
 
-/// Reads and digests.
+/// A reader that hashes its input.
 struct Taking<R> {
     from: R,
     digest: blake3::Hasher,
@@ -282,7 +282,7 @@ impl<R: Read> Taking<R> {
         self.take(length as usize)
     }
 
-    /// The next piece as it was sealed; none after the last.
+    /// The next encrypted piece; `None` after the last.
     fn piece(&mut self) -> io::Result<Option<Vec<u8>>> {
         match self.number()? as usize {
             0 => Ok(None),
@@ -321,10 +321,10 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> SnapshotError + '_ {
     |error| SnapshotError::from_io(error, |source| SnapshotError::Read { path: path.to_owned(), source })
 }
 
-/// Reads a snapshot to its end without opening it, and says what it is.
+/// Verifies a snapshot's checksum without decrypting it, and returns its metadata.
 ///
 /// # Errors
-/// A file that is no snapshot, of a newer format, cut off or damaged.
+/// If the file is not a snapshot, has a newer format, or is truncated or corrupt.
 pub fn inspect(path: &Path) -> Result<Contents, SnapshotError> {
     let file = File::open(path).map_err(|source| SnapshotError::Read { path: path.to_owned(), source })?;
     read_all(&mut Taking::new(BufReader::new(file))).map_err(failed(path))
@@ -347,12 +347,12 @@ fn read_all(file: &mut Taking<impl Read>) -> io::Result<Contents> {
     Ok(Contents { format, header, footer, bytes: file.bytes + DIGEST as u64, digest, footer_text })
 }
 
-/// Opens pieces and gives out what is in them.
+/// A reader that decrypts pieces.
 struct Opening<R> {
     from: Taking<R>,
     seal: Seal,
     footer: Vec<u8>,
-    /// The piece after the one in `open`, as it was sealed.
+    /// The piece after the one in `open`, still encrypted.
     next: Option<Vec<u8>>,
     open: Vec<u8>,
     read: usize,
@@ -364,7 +364,7 @@ impl<R: Read> Opening<R> {
         self.next = self.from.piece()?;
         let first = self.seal.next == 0;
         let footer = self.next.is_none().then_some(self.footer.as_slice());
-        // The checksum fits: what does not open at the first piece was sealed with another password.
+        // The checksum matched, so a failure on the first piece means a wrong password.
         let wrong = || if first { SnapshotError::Password } else { SnapshotError::damaged("a piece is not its own") };
         self.open = self.seal.open(&sealed, footer).ok_or_else(|| io::Error::other(wrong()))?;
         self.read = 0;
@@ -386,17 +386,17 @@ impl<R: Read> Read for Opening<R> {
     }
 }
 
-/// Reads the records of a snapshot that [`inspect`] found whole.
+/// Reads the records of a snapshot that [`inspect`] has verified.
 pub struct Reader {
     from: BufReader<zstd::Decoder<'static, BufReader<Opening<BufReader<File>>>>>,
     path: std::path::PathBuf,
 }
 
 impl Reader {
-    /// Opens the snapshot at `path`, of which `contents` was found.
+    /// Opens the snapshot at `path`, whose inspection returned `contents`.
     ///
     /// # Errors
-    /// A key that is not its own, and what the disk says.
+    /// A wrong key or an I/O error.
     pub fn open(path: &Path, contents: &Contents, key: &Zeroizing<[u8; KEY_BYTES]>) -> Result<Self, SnapshotError> {
         let open = || {
             let mut from = Taking::new(BufReader::new(File::open(path)?));
@@ -408,17 +408,17 @@ impl Reader {
             let next = from.piece()?;
             let footer = contents.footer_text.clone();
             let mut opening = Opening { from, seal, footer, next, open: Vec::new(), read: 0 };
-            // Now, so that a wrong password is found before anything is made.
+            // Decrypt eagerly, to detect a wrong password before anything is created.
             opening.advance()?;
             Ok(BufReader::new(zstd::Decoder::new(opening)?))
         };
         Ok(Self { from: open().map_err(failed(path))?, path: path.to_owned() })
     }
 
-    /// The next record; none at the end.
+    /// The next record; `None` at the end.
     ///
     /// # Errors
-    /// A record that a newer version wrote, damage, and what the disk says.
+    /// A record from a newer version, corruption, or an I/O error.
     pub fn record(&mut self) -> Result<Option<Record>, SnapshotError> {
         let Some(length) = self.length().map_err(failed(&self.path))? else { return Ok(None) };
         if length > MAX_RECORD {
@@ -432,7 +432,7 @@ impl Reader {
         record.record.map(Some).ok_or_else(unknown)
     }
 
-    /// A length as protobuf writes it; none at the end.
+    /// Reads a protobuf varint length; `None` at the end.
     fn length(&mut self) -> io::Result<Option<u64>> {
         let mut length = 0_u64;
         for shift in (0..64).step_by(7) {

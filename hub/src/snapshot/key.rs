@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::SnapshotError;
 
-/// The bytes of a key.
+/// Key length in bytes.
 pub const KEY_BYTES: usize = 32;
 const SALT_BYTES: usize = 16;
 const ALGORITHM: &str = "argon2id";
@@ -17,11 +17,11 @@ const ALGORITHM: &str = "argon2id";
 /// The second recommendation of RFC 9106, section 4, with one lane: 64 MiB, three times.
 const MEMORY_KIB: u32 = 64 * 1024;
 const ITERATIONS: u32 = 3;
-/// What a file may ask for at most: it must not exhaust the machine of whoever reads it.
+/// Upper bounds on a file's parameters, so that it cannot exhaust the reader's machine.
 const MAX_MEMORY_KIB: u32 = 1024 * 1024;
 const MAX_ITERATIONS: u32 = 64;
 
-/// How a password becomes a key; none of it is secret.
+/// Key derivation parameters; not secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Derivation {
@@ -33,7 +33,7 @@ pub struct Derivation {
 }
 
 impl Derivation {
-    /// One for a new snapshot, with a salt that no other has.
+    /// Parameters for a new snapshot, with a random salt.
     #[must_use]
     pub fn fresh() -> Self {
         Self {
@@ -44,10 +44,10 @@ impl Derivation {
         }
     }
 
-    /// The key that `password` gives.
+    /// Derives the key from `password`.
     ///
     /// # Errors
-    /// An empty password, and numbers that are not allowed.
+    /// An empty password or invalid parameters.
     pub fn derive(&self, password: &SecretString) -> Result<Zeroizing<[u8; KEY_BYTES]>, SnapshotError> {
         if password.expose_secret().is_empty() {
             return Err(SnapshotError::NoPassword);
@@ -62,10 +62,10 @@ impl Derivation {
         Ok(key)
     }
 
-    /// Whether a key may be derived so, and the salt.
+    /// Validates the parameters and returns the salt.
     ///
     /// # Errors
-    /// What is not allowed.
+    /// If a parameter is invalid.
     pub fn check(&self) -> Result<Vec<u8>, SnapshotError> {
         let wrong = |reason: &str| SnapshotError::Derive { reason: reason.to_owned() };
         if self.algorithm != ALGORITHM {
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_weak_or_would_exhaust_the_machine_is_refused() {
+    fn weak_or_excessive_kdf_parameters_are_rejected() {
         let refused = |derivation: Derivation| derivation.derive(&"password".into()).unwrap_err().to_string();
         assert!(refused(small("short")).contains("16 bytes"));
         assert!(refused(Derivation { memory_kib: u32::MAX, ..Derivation::fresh() }).contains("1 GiB"));

@@ -1,23 +1,22 @@
-//! Restoring: the data directory of a new cluster's first hub, from a snapshot of one that is lost.
+//! Builds the data directory of a new cluster's first hub from the snapshot of a lost cluster.
 //!
-//! | what | becomes |
+//! | item | after the restore |
 //! |---|---|
-//! | authority, data key | the snapshot's: agents, users and Secrets go on |
-//! | cluster | a new one: hubs of the lost one cannot take part |
-//! | the hub's number | the time in seconds, which no number that was ever given out reaches |
-//! | revision | the time in microseconds, and at least 10⁹ above the snapshot's; every object is at it |
-//! | epoch | the time in milliseconds, and above the snapshot's: agents turn away from hubs of an earlier one |
-//! | a rotation of keys | that of the authority goes on if the next one was used; others are as if they had not begun |
-//! | hubs, join tokens | are not taken over; hubs below the new number are denied |
-//! | datasets whose sources were listed | are listed again, for their sources may have changed since |
+//! | CA, data key | the snapshot's, so agents, users and Secrets keep working |
+//! | cluster id | new, so the lost cluster's hubs cannot participate |
+//! | hub id | the time in seconds, above every id ever allocated |
+//! | revision | the time in microseconds, at least 10⁹ above the snapshot's; every object gets it |
+//! | epoch | the time in milliseconds, above the snapshot's; agents reject hubs of an earlier epoch |
+//! | key rotations | a CA rotation continues if the next CA was active; others are discarded |
+//! | hubs, join tokens | dropped; hubs below the new id are denied |
+//! | scanned datasets | rescanned, since their sources may have changed |
 //!
-//! That times are above counters holds because no counter grows as fast as its clock: revisions count transactions, of
-//! which there are far fewer than a million a second; and it holds again when the same snapshot is restored twice.
+//! The timestamps exceed the old counters because no counter grows as fast as its clock: there are far fewer than a
+//! million transactions a second. This also holds when the same snapshot is restored twice.
 //!
-//! Invariants: a directory appears whole, by one rename, or not at all; the file is read to its end before anything is
-//! made.
+//! Invariants: the directory appears atomically, by one rename; the whole file is verified before anything is created.
 //!
-//! Deliberately absent: finding out whether the lost hubs are really lost.
+//! Deliberately absent: checking that the old hubs are really gone.
 
 use std::fs::File;
 use std::io;
@@ -53,7 +52,7 @@ use crate::run::home::{Home, HubRecord};
 use crate::run::{self, RunError};
 use crate::sessions::EPOCH_KEY;
 
-/// How far above the snapshot's revision the new one is at least, if the clock is wrong: a day of 10,000 writes a second.
+/// Minimum revision increase, in case the clock is wrong: a day of 10,000 writes a second.
 const LEAST_JUMP: u64 = 1_000_000_000;
 
 /// How to restore a hub.
@@ -64,9 +63,9 @@ pub struct RestoreOptions {
     /// A directory that does not exist, or is empty.
     pub data_dir: PathBuf,
     pub listen: SocketAddr,
-    /// Where others reach it, `host:port`; the address that it listens on if not said.
+    /// The advertised `host:port`; defaults to the listen address.
     pub advertise: Option<String>,
-    /// How long agents keep what this hub does not know, from its first start on.
+    /// Grace period from the hub's first start, during which agents keep data that it does not know.
     pub settle: Duration,
 }
 
@@ -79,11 +78,10 @@ pub struct RestoreReport {
     pub epoch: u64,
 }
 
-/// Makes the first hub of a new cluster from a snapshot.
+/// Creates the first hub of a new cluster from a snapshot.
 ///
 /// # Errors
-/// A file that is not whole or not readable with this password, a directory that holds something, and what the disk
-/// says. Then nothing was made.
+/// An incomplete file, a wrong password, a non-empty directory or an I/O error. Nothing is created in that case.
 pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> {
     let advertise = run::advertised(options.advertise.clone(), options.listen)?;
     let contents = inspect(&options.file)?;
@@ -97,7 +95,7 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
     if place.exists() && std::fs::read_dir(place).map_err(write)?.next().is_some() {
         return Err(SnapshotError::Taken { path: place.clone() });
     }
-    // Beside the place, so that it can be renamed to it; it goes if anything fails.
+    // Stage next to the target so that it can be renamed into place. Removed on failure.
     let beside = place.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
     std::fs::create_dir_all(beside).map_err(write)?;
     let staging = tempfile::Builder::new().prefix(".fluvial-restore-").tempdir_in(beside).map_err(write)?;
@@ -105,7 +103,7 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
     sync_all(staging.path()).map_err(write)?;
     let staged = staging.keep();
     if let Err(source) = std::fs::rename(&staged, place) {
-        // The error says more than that the rest could not be removed.
+        // The rename error matters more than a cleanup failure.
         let _ = std::fs::remove_dir_all(&staged);
         return Err(write(source));
     }
@@ -114,7 +112,7 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
     Ok(RestoreReport { record, contents, revision, epoch })
 }
 
-/// What only grows, all of it above what it was, at `now`.
+/// New values for the monotonic counters, above any used before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Above {
     revision: u64,
@@ -140,7 +138,7 @@ struct Restoring {
     cluster: String,
     advertise: String,
     seeding: Seeding,
-    /// The snapshot's number of the next hub.
+    /// The next hub id according to the snapshot.
     next_hub: u64,
 }
 
@@ -196,9 +194,9 @@ impl Restoring {
         let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
             || key.starts_with(HUBS)
             || key.starts_with(HELD)
-            // Secrets are sealed with one key in the snapshot.
+            // All Secrets in a snapshot are encrypted with one key.
             || key == rotation_key(SharedKey::Secrets)
-            // One that was used since would be good a second time.
+            // A token consumed after the snapshot would become valid again.
             || key.starts_with(&JoinToken::INFO.prefix());
         if left_out {
             return Ok(());
@@ -206,7 +204,8 @@ impl Restoring {
         if key == rotation_key(SharedKey::Authority) {
             let rotation: Rotation = serde_json::from_slice(&object.value)
                 .map_err(|_| SnapshotError::damaged("the rotation of its authority cannot be read"))?;
-            // The next key is in the snapshot only once it is used: then the former is trusted until it goes.
+            // The snapshot has the next key only if it was active. The former CA then stays trusted until it is
+            // retired.
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
         }
         let value = if key.starts_with(&Dataset::INFO.prefix()) {
@@ -263,7 +262,7 @@ fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, SnapshotError> {
     serde_json::to_vec(value).map_err(|error| SnapshotError::damaged(error.to_string()))
 }
 
-/// The dataset with a request for a listing, if it was ever listed; nothing if it cannot be read.
+/// Adds a rescan request to a dataset that was ever scanned. `None` if it cannot be decoded.
 fn listed_again(stored: &[u8], epoch: u64) -> Option<Vec<u8>> {
     let mut dataset: Value = serde_json::from_slice(stored).ok()?;
     if dataset.pointer("/status/root").is_none_or(Value::is_null) {
@@ -285,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_grows_is_above_what_was_ever_given_out_also_when_a_snapshot_is_restored_twice() {
+    fn counters_exceed_all_earlier_values_even_when_restored_twice() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();
         let first = Above::snapshot(500, 1, at(0));
         assert_eq!(first, Above { revision: 1_800_000_000_000_000, epoch: 1_800_000_000_000, hub: 1_800_000_000 });
@@ -299,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dataset_that_was_listed_is_listed_again_and_nothing_else_of_it_changes() {
+    fn scanned_dataset_only_gains_a_rescan_request() {
         let never = br#"{"metadata":{"name":"d"},"spec":{}}"#;
         assert_eq!(listed_again(never, 7).unwrap(), never);
         let once = br#"{"metadata":{"name":"d","annotations":{"a":"b"}},"status":{"root":"x"}}"#;

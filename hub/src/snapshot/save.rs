@@ -1,10 +1,10 @@
-//! Saving: the store at one revision, the blocks that it needs, and the keys without which both are worth nothing.
+//! Saves the store at one revision, with its manifest blocks and the shared keys.
 //!
-//! The store is listed page by page at the revision of the first page, so that writing goes on meanwhile and nothing is
-//! held. The key to seal with comes from whoever asks, who alone knows the password.
+//! All pages are listed at the first page's revision, so writes continue and no lock is held. The client supplies the
+//! encryption key; only it knows the password.
 //!
-//! Invariants: every key is in the snapshot as it was at the header's revision, or the snapshot is not whole; an
-//! acknowledged write that came before the call is in it.
+//! Invariants: a complete snapshot holds every key as of the header's revision, including every write acknowledged
+//! before the call.
 
 use std::collections::HashSet;
 use std::io::{self, Write};
@@ -38,13 +38,13 @@ use crate::vault::{Vault, VaultError};
 
 /// Keys listed at a time: with the largest values (2 MiB) half a gigabyte, with usual ones half a megabyte.
 const PAGE: usize = 256;
-/// What goes out at a time, and how much of it may wait.
+/// The size of a response chunk, and the number buffered.
 const CHUNK: usize = 256 * 1024;
 const CHUNKS: usize = 8;
-/// How long whoever asked may take to take the next chunk.
+/// Timeout for the client to accept a chunk.
 const TAKEN_WITHIN: Duration = Duration::from_secs(60);
 
-/// Why no snapshot was begun, or why it broke off.
+/// Why a snapshot failed.
 #[derive(Debug, Error)]
 pub enum SaveError {
     #[error("another snapshot is being saved by this hub: wait for it, or ask another hub")]
@@ -59,7 +59,7 @@ pub enum SaveError {
     Write(#[from] io::Error),
 }
 
-/// Everything that a hub's snapshots are made of.
+/// Produces a hub's snapshots, one at a time.
 pub struct Saver {
     objects: Objects,
     blocks: Blocks,
@@ -81,10 +81,10 @@ impl Saver {
         Self { objects, blocks, keys, cluster, clock, turn: Arc::new(Semaphore::new(1)) }
     }
 
-    /// Begins a snapshot of what the store holds now, and gives its bytes as they come.
+    /// Starts a snapshot of the current store and returns its byte stream.
     ///
     /// # Errors
-    /// If another one is under way, or the store does not answer.
+    /// If another is in progress or the store is unavailable.
     pub async fn begin(
         self: &Arc<Self>,
         derivation: Derivation,
@@ -99,14 +99,14 @@ impl Saver {
             let outlet = Outlet { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
             if let Err(error) = saver.write(outlet, (derivation, key), epoch, first, &runtime, turn) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot breaks off");
-                // Whoever asked may be gone, and notices that the end is missing in any case.
+                // The client may be gone, and detects the truncation in any case.
                 let _ = chunks.try_send(Err(io::Error::other(error)));
             }
         });
         Ok(taken)
     }
 
-    /// In a task of the blocking pool.
+    /// Runs on the blocking pool.
     fn write(
         &self,
         outlet: Outlet,
@@ -122,7 +122,7 @@ impl Saver {
         let mut writer = Writer::begin(outlet, &header, &key)?;
         let trust = self.keys.trust();
         let data_key = self.keys.data_key().map_err(|error| SaveError::Keys(Box::new(error)))?;
-        // Secrets are sealed with the one key that is saved, also while it replaces another.
+        // Re-encrypt Secrets with the one saved key, even during a rotation.
         let vault = Vault::new(&data_key);
         writer.put(Record::Keys(v1::SnapshotKeys {
             ca: trust.certificates.to_string(),
@@ -157,13 +157,13 @@ impl Saver {
         Ok(())
     }
 
-    /// A Secret as the vault of the snapshot opens it.
+    /// Re-encrypts a Secret with the snapshot's vault.
     fn sealed(&self, kv: &KeyValue, vault: &Vault) -> Result<Vec<u8>, SaveError> {
         let plain = self.objects.vault.open(&kv.key, &kv.value)?;
         Ok(vault.seal(&kv.key, &plain)?)
     }
 
-    /// The versions that a dataset is in.
+    /// Collects the manifest roots that a dataset references.
     fn note_roots(&self, kv: &KeyValue, roots: &mut Vec<BlockHash>) {
         let dataset = match self.objects.decode::<Dataset>(kv) {
             Ok(stored) => stored.object,
@@ -182,7 +182,7 @@ impl Saver {
         footer: &mut Footer,
     ) -> Result<(), SaveError> {
         let get = self.blocks.getter();
-        // 32 bytes a block of at most 256 KiB: the set is a ten-thousandth of what it stands for.
+        // 32 bytes per block of up to 256 KiB, so the set is about 1/10,000 of the blocks' size.
         let mut seen: HashSet<BlockHash> = roots.iter().copied().collect();
         let mut waiting: Vec<BlockHash> = seen.iter().copied().collect();
         while let Some(hash) = waiting.pop() {
@@ -198,7 +198,7 @@ impl Saver {
     }
 }
 
-/// Hands bytes on to whoever asked.
+/// Streams bytes to the client.
 struct Outlet {
     chunks: mpsc::Sender<io::Result<Bytes>>,
     runtime: Handle,

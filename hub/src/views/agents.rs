@@ -1,4 +1,4 @@
-//! Questions to the agent of a cluster, whichever hub it is connected to.
+//! Sends requests to a cluster's agent, whichever hub it is connected to.
 
 use axum::body::Bytes;
 use fluvial_model::report::Problem;
@@ -10,10 +10,10 @@ use tonic::{Code, Status};
 use super::ViewsState;
 use crate::sessions::AskError;
 
-/// How long another hub's agent may take: its own limit and the way.
+/// Timeout through another hub: that hub's own timeout plus network time.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(35);
 
-/// Why there is no answer.
+/// Why a request to an agent failed.
 #[derive(Debug, Error)]
 pub(super) enum Unanswered {
     #[error("no agent that is connected can read it")]

@@ -1,7 +1,7 @@
-//! Credentials of users: certificates and tokens, made and taken back.
+//! Issues and revokes user certificates and tokens.
 //!
-//! Invariants: who makes credentials for a user may act as that user; a token's secret and a certificate's key are kept
-//! nowhere here; what was made before it was taken back opens nothing any more, on any hub.
+//! Invariants: issuing requires permission to impersonate the user; token secrets and private keys are never stored; a
+//! revocation invalidates all earlier credentials on every hub.
 
 use std::time::Duration;
 
@@ -30,13 +30,13 @@ use crate::enrol::issuer::IssueError;
 use crate::enrol::revocations::user_revocation;
 use crate::objects::Stored;
 
-/// The most bytes of a request: a signing request, and some more.
+/// Maximum request size: a CSR plus headroom.
 const MAX_BODY: usize = 32 * 1024;
-/// How long credentials are good for if nothing is said, and at most.
+/// Default and maximum lifetime of credentials.
 const LIFETIME: Duration = Duration::from_secs(90 * 86_400);
 const LIFETIME_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// What is asked for.
+/// The request body.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct Wish {
@@ -147,8 +147,8 @@ async fn token(state: &ViewsState, user: &Stored<User>, life: Duration, origin: 
     }
 }
 
-/// `DELETE users/NAME/credentials`: everything that was issued so far opens nothing any more, whether there is such a User
-/// or not: the administrator's first certificate belongs to none.
+/// `DELETE users/NAME/credentials`: revokes everything issued so far. No User object is required, since the initial
+/// admin certificate has none.
 pub(super) async fn revoke(
     State(state): State<ViewsState>,
     Path(name): Path<String>,
@@ -164,7 +164,7 @@ pub(super) async fn revoke(
     let taken = ops.len() - 1;
     let origin = Origin::of(request.extensions());
     let entry = origin.entry(&Act::of_fleet("revoke", "certificates", &identity.path()), 200, state.issuer.clock.now());
-    // A transaction has a bound; whoever has more tokens than that loses them in several.
+    // Transactions are limited in size, so delete many tokens in batches.
     for part in ops.chunks(fluvial_raft::store::COMMON_TXN_OPS) {
         state.objects.store.txn(Txn { ops: part.to_vec(), audit: vec![entry.clone()], ..Txn::default() }).await?;
     }

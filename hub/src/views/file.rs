@@ -1,7 +1,7 @@
-//! A file's bytes, read by an agent that reaches them and passed through.
+//! Proxies a file's contents from an agent that can reach its source.
 //!
-//! The hub keeps nothing: it asks for one chunk after the other and hands each on. Bytes are held against the
-//! version's digest, and the last chunk goes out only if they agree.
+//! The hub stores nothing and forwards one chunk at a time. The last chunk is sent only if the contents match the
+//! version's digest.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -33,7 +33,7 @@ pub(super) struct FileQuery {
     root: Option<String>,
 }
 
-/// Why a file cannot be read on.
+/// Why reading a file failed.
 #[derive(Debug, Error)]
 enum FileError {
     #[error(transparent)]
@@ -46,7 +46,7 @@ enum FileError {
     Changed,
 }
 
-/// A place that an agent can read, with the secrets that open it.
+/// A source, a cluster that can read it, and its credentials.
 struct Readable {
     cluster: String,
     endpoints: Vec<u8>,
@@ -80,7 +80,7 @@ pub(super) async fn read(
     for from in readable(&state, &dataset, root).await? {
         let path = path.as_str().to_owned();
         let mut reading = Reading { state: state.clone(), from, path, file, read: 0, hasher: blake3::Hasher::new() };
-        // The first chunk decides whether this source is any good, while there is still another to try.
+        // Read the first chunk before responding, while falling back to another source is still possible.
         match reading.chunk().await {
             Ok(first) => {
                 let rest = futures::stream::try_unfold(reading, |mut reading| async move {
@@ -123,7 +123,7 @@ async fn readable(state: &ViewsState, dataset: &Dataset, root: Root) -> Result<V
         let endpoints =
             serde_json::to_vec(&source.endpoints).map_err(|error| ApiError::Internal { message: error.to_string() })?;
         let secrets = secrets(state, &source.endpoints).await?;
-        // Its own cluster first, then, for an object store, whoever is there.
+        // The source's own cluster first, then, for an object store, any other.
         let mut near: Vec<_> = clusters.iter().filter(|cluster| source.reached_by(cluster)).collect();
         near.sort_by_key(|cluster| source.cluster.as_ref() != Some(*cluster));
         for cluster in near {

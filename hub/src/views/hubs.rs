@@ -1,4 +1,4 @@
-//! The fleet of hubs: who belongs to it, and leaving it.
+//! Lists and removes hubs.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::enrol::join::{AdmittedHub, admitted_hubs, hub_key};
 /// How long a removal may take to begin, unless the request says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `GET hubs`. `changing`: a change of who votes is half done.
+/// `GET hubs`. `changing` means that a change of voters is in progress.
 pub(super) async fn list(State(state): State<ViewsState>) -> Response {
     let hub = |hub: crate::peers::Hub| {
         json!({
@@ -56,7 +56,7 @@ pub(super) async fn leave(
     let stays = |other: u64| other != id && hubs.iter().any(|hub| hub.id == other && !hub.leaving);
     let votes = |other: u64| state.peers.hubs().iter().any(|hub| hub.id == other && hub.voter);
     if !hubs.iter().any(|hub| stays(hub.id) && votes(hub.id)) {
-        // One that has joined may never run: a removal that waits for it would come when nobody expects it any more.
+        // A joined hub may never start. Deferring the removal until it does would surprise the operator.
         let joined: Vec<String> =
             hubs.iter().filter(|hub| stays(hub.id)).map(|hub| format!("hub {}", hub.id)).collect();
         let others = match joined.as_slice() {

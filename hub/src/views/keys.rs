@@ -1,4 +1,4 @@
-//! The keys that all hubs share: what is in use, and replacing it.
+//! Shows and rotates the keys shared by all hubs.
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
@@ -15,10 +15,10 @@ use crate::audit::Origin;
 use crate::keys::{KeyError, act, lead, stored};
 use crate::server::Peer;
 
-/// The most bytes of a request.
+/// Maximum request size.
 const MAX_BODY: usize = 1024;
 
-/// What is to be done.
+/// A rotation action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Action {
@@ -41,7 +41,7 @@ impl Action {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Wish {
     action: Action,
-    /// Of `finish`: without waiting until no machine has a certificate of the former authority.
+    /// For `finish`: do not wait until all machines have replaced their certificates from the former CA.
     #[serde(default)]
     now: bool,
 }
@@ -111,7 +111,7 @@ pub(super) async fn change(
     Ok(axum::Json(described(&state, key).await?).into_response())
 }
 
-/// Refuses what would lock out whoever asks for it.
+/// Validates a finish request, rejecting one that would lock the caller out.
 async fn finish(state: &ViewsState, key: SharedKey, now: bool, extensions: &Extensions) -> Result<(), ApiError> {
     if key == SharedKey::Secrets {
         return Err(ApiError::BadRequest("the rotation of the secrets key ends by itself".into()));

@@ -1,4 +1,4 @@
-//! What a process has written, read from the agent that runs it and passed through, also while it runs.
+//! Proxies a DataProcess's log from the agent that runs it, optionally following it.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -18,14 +18,14 @@ use super::ViewsState;
 use super::agents::{Unanswered, ask};
 use crate::api::status::{ApiError, Subject};
 
-/// Bytes asked for at a time: as many as agents answer. Of pods, each answer costs the whole log before it.
+/// Bytes per request: the agents' maximum. For pods, each request rereads the log from its start.
 const CHUNK: u32 = 1024 * 1024;
-/// Between two questions for more.
+/// Poll interval when following.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 pub(super) struct LogQuery {
-    /// Go on until the process has ended.
+    /// Keep streaming until the process ends.
     #[serde(default)]
     follow: bool,
 }
@@ -58,7 +58,7 @@ pub(super) async fn read(
         return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
     }
     let mut reading = Reading { state, process, cluster, operation: found.metadata.uid, offset: 0, follow };
-    // Who cannot have it hears why.
+    // Read the first chunk before responding, so that a failure gets a proper error status.
     let first = reading.next().await.map_err(|error| ApiError::Unavailable {
         message: format!("the log of \"{}\": {error}", reading.process.1),
         retry_after_seconds: 5,
@@ -86,14 +86,14 @@ async fn find(
 }
 
 impl Reading {
-    /// What comes next; nothing at the end.
+    /// The next chunk; `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, Unanswered> {
         loop {
-            // Before the question: what was written until then is in the answer.
+            // Check before reading, so that output written just before the end is not missed.
             let goes_on = self.follow && !self.has_ended().await;
             let question = ReadLog { operation: self.operation.clone(), offset: self.offset, length: CHUNK };
             let answer = ask(&self.state, &self.cluster, Question::ReadLog(question)).await?;
-            // Where it begins, for the oldest part of a long log is not kept; then the text.
+            // The reply is a start offset (long logs lose their oldest part), then the text.
             let (begins, text) = answer
                 .split_first_chunk::<8>()
                 .map_or((self.offset, &[][..]), |(begins, text)| (u64::from_be_bytes(*begins).max(self.offset), text));
@@ -108,7 +108,7 @@ impl Reading {
         }
     }
 
-    /// Whether the operation has; also when it is gone, or nobody can say.
+    /// Whether the operation has ended, is gone, or cannot be read.
     async fn has_ended(&self) -> bool {
         let found = find(&self.state, &self.process, Consistency::Stale).await.ok().flatten();
         found.is_none_or(|found| found.metadata.uid != self.operation || found.phase().is_final())

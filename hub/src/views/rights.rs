@@ -1,6 +1,6 @@
-//! Which right each of these calls needs.
+//! The permission required by each non-object endpoint.
 //!
-//! Invariant: a call without a line here is refused to everybody.
+//! Invariant: an endpoint not listed here is denied to everybody.
 
 use axum::extract::Request;
 use axum::http::Method;
@@ -14,7 +14,7 @@ use crate::api::path::segments;
 use crate::api::status::ApiError;
 use crate::api::{Verb, allowed};
 
-/// Lets a request through if its caller has the right.
+/// Authorization middleware.
 pub(super) async fn check(request: Request, next: Next) -> Response {
     match may(&request) {
         Ok(()) => next.run(request).await,
@@ -32,7 +32,7 @@ fn may(request: &Request) -> Result<(), ApiError> {
     allowed(request.extensions(), verb, on, None)
 }
 
-/// The right that a call needs.
+/// The permission that a request requires.
 fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, On<'a>)> {
     let of_fleet =
         |resource, name| On::Resource { group: FLUVIAL_GROUP, resource, subresource: "", namespace: "", name };
@@ -41,7 +41,7 @@ fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, On<'a>)> {
     match (method, segments) {
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, of_fleet("tokens", ""))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => Some((Verb::List, of_fleet("hubs", ""))),
-        // Whoever has it has everything.
+        // A snapshot contains everything, so this amounts to full access.
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "hubs", "snapshot"]) => Some((Verb::Create, part("snapshot"))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs", "recovery"]) => {
             Some((Verb::Get, part("recovery")))
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_needs_the_right_of_what_it_is_about_and_an_unknown_one_is_refused() {
+    fn each_endpoint_maps_to_a_permission_and_unknown_ones_are_denied() {
         let right = |method: Method, path: &'static str| {
             let segments: Vec<&str> = path.split('/').collect();
             needed(&method, &segments)

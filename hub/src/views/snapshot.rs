@@ -17,15 +17,15 @@ use crate::recovery;
 use crate::snapshot::key::{Derivation, KEY_BYTES};
 use crate::snapshot::save::SaveError;
 
-/// The most bytes of a request for a snapshot.
+/// Maximum request size.
 const MAX_BODY: usize = 4096;
-/// What a snapshot is sent as.
+/// The content type of a snapshot.
 const MEDIA_TYPE: &str = "application/vnd.fluvial.hub-snapshot";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SaveRequest {
-    /// How the key came from a password.
+    /// The parameters with which the key was derived from the password.
     derivation: Derivation,
     /// The key, in base64.
     key: String,
@@ -37,7 +37,7 @@ pub(super) async fn save(State(state): State<ViewsState>, body: Bytes) -> Result
     if body.len() > MAX_BODY {
         return Err(ApiError::TooLarge { limit: MAX_BODY });
     }
-    // What cannot be read is not repeated: it may hold the key.
+    // Do not echo the parse error: it may contain the key.
     let request: SaveRequest =
         serde_json::from_slice(&body).map_err(|_| bad("expected {\"derivation\": {…}, \"key\": KEY}"))?;
     let text = Zeroizing::new(request.key);

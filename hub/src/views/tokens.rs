@@ -18,7 +18,7 @@ use crate::audit::{Act, Origin};
 use crate::enrol::tokens::TokenError;
 use crate::enrol::{TokenRequest, mint};
 
-/// The most bytes of a request for a token.
+/// Maximum request size.
 const MAX_BODY: usize = 4096;
 
 /// `POST tokens`: `{"cluster": NAME}` or `{"hub": true}`, and `"ttlSeconds"`.
@@ -35,7 +35,7 @@ pub(super) async fn create(
         ApiError::BadRequest(format!("expected {{\"cluster\": NAME}} or {{\"hub\": true}}: {error}"))
     })?;
     if request.hub {
-        // A hub has the fleet's keys: a right of its own, which no other one implies.
+        // A hub receives the fleet's keys, so hub tokens need a separate permission.
         let on = On::Resource { group: FLUVIAL_GROUP, resource: "tokens", subresource: "hub", namespace: "", name: "" };
         allowed(&extensions, Verb::Create, on, None)?;
     }

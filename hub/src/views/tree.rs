@@ -19,10 +19,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{TREE_TURN, ViewsState, dataset, path, version};
 use crate::api::status::ApiError;
 
-/// Entries of one answer, unless asked for fewer, and at most.
+/// Default and maximum entries per response.
 const DEFAULT_LIMIT: usize = 1000;
 const MAX_LIMIT: usize = 10_000;
-/// Lines of a difference that are made ahead of the reader.
+/// Diff lines buffered ahead of the client.
 const LINES_AHEAD: usize = 256;
 
 #[derive(Deserialize)]
@@ -48,7 +48,7 @@ async fn turn(state: &ViewsState) -> Result<OwnedSemaphorePermit, ApiError> {
 pub(super) fn read_error(error: ReadError) -> ApiError {
     match error {
         ReadError::NotADirectory { .. } | ReadError::Path(_) => ApiError::BadRequest(error.to_string()),
-        // It may come with the next push, or be at a hub that is away.
+        // The block may arrive with the next push, or be on a hub that is offline.
         ReadError::Missing { block } => ApiError::Unavailable {
             message: format!("no hub that can be reached has block {block} of this version"),
             retry_after_seconds: 5,
@@ -59,7 +59,7 @@ pub(super) fn read_error(error: ReadError) -> ApiError {
     }
 }
 
-/// Runs work on blocks where it may wait.
+/// Runs a tree read on the blocking pool, holding a permit.
 pub(super) async fn reading<T: Send + 'static>(
     state: &ViewsState,
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
@@ -128,7 +128,7 @@ pub(super) async fn diff(
     let turn = turn(&state).await?;
     let (lines, reader) = mpsc::channel(LINES_AHEAD);
     let get = state.blocks.getter();
-    // Ends when the tree does, or when the reader goes and a line can no longer be sent.
+    // Ends when the diff is complete or the client disconnects.
     tokio::task::spawn_blocking(move || {
         let _turn = turn;
         compare(from, to, &get, |line| lines.blocking_send(line).is_ok());

@@ -1,8 +1,8 @@
-//! The library's backend over [`Files`].
+//! The `rustic_core` backend over [`Files`].
 //!
-//! Packs are written by a few tasks behind the library's back, so that hashing does not wait for disk or store; every other
-//! file waits until all of them are durable. A snapshot is not written once anything has failed: the library would leave
-//! out a file that it cannot read and go on.
+//! Packs are written by background tasks, so hashing does not wait for I/O; any other file waits until all packs are
+//! durable. No snapshot is written after a failure, because the library would otherwise skip unreadable files and
+//! continue.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
@@ -31,7 +31,7 @@ struct Writes {
 }
 
 impl Writes {
-    /// Waits until fewer than `most` are under way, then counts one more if `begin`.
+    /// Waits until fewer than `most` writes are in flight, then takes a slot if `begin`.
     fn wait(&self, most: usize, begin: bool) {
         let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
         while *under_way >= most {
@@ -41,7 +41,7 @@ impl Writes {
     }
 }
 
-/// One pack that is being written. Dropped undone, as a runtime that ends drops what it has not begun, it is a failure.
+/// The permit for one pack write. Dropping it unfinished, as at runtime shutdown, records a failure.
 struct Turn {
     writes: Arc<Writes>,
     stop: Stop,

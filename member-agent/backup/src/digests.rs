@@ -1,5 +1,5 @@
-//! The BLAKE3 digests of a tree's files in path order, 32 bytes each, in a file of this machine while they are being
-//! gathered and in the snapshot afterwards: its size is known before the first file was read.
+//! The BLAKE3 digests of a tree's files in path order, 32 bytes each. They are collected in a local file, then stored
+//! in the snapshot. The total size is known before any file is read.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -34,7 +34,7 @@ impl Digests {
         self.size
     }
 
-    /// Notes the digest of the file with this number.
+    /// Stores the digest of the file with this index.
     pub(crate) fn set(&self, number: u64, digest: &Digest) -> Result<(), BackupError> {
         let written = self.file.write_all_at(digest.as_bytes(), number * LENGTH);
         written.map_err(|error| BackupError::file("note a digest", &self.path, error))
@@ -56,7 +56,7 @@ impl Digests {
 
 impl Drop for Digests {
     fn drop(&mut self) {
-        // Made anew by the next run.
+        // Best effort: the next run recreates the file.
         let _ = std::fs::remove_file(&self.path);
     }
 }

@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 
 /// The version of [`Entry`] that is written.
 pub const FORMAT: u32 = 1;
-/// The tag of every snapshot that was written here.
+/// The tag on every snapshot that Fluvial writes.
 pub(crate) const TAG: &str = "fluvial";
-/// Begins the tag that names the dataset.
+/// Prefix of the tag that names the dataset.
 const DATASET_TAG: &str = "dataset:";
 
-/// A dataset by its names.
+/// A dataset's namespace and name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Dataset {
     /// Its namespace.
@@ -41,7 +41,7 @@ impl Dataset {
         PathBuf::from(format!("/{}/{}.fluvial", self.namespace, self.name))
     }
 
-    /// The tags of a snapshot of it that an operation writes.
+    /// The tags for an operation's snapshot of this dataset.
     pub(crate) fn tags(&self, operation: &str) -> String {
         format!("{TAG},{DATASET_TAG}{}/{},{}", self.namespace, self.name, operation_tag(operation))
     }
@@ -60,7 +60,7 @@ pub(crate) fn operation_tag(operation: &str) -> String {
     format!("operation:{operation}")
 }
 
-/// The entry: what a federation needs to make the dataset again.
+/// Snapshot metadata: everything needed to recreate the dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Entry {

@@ -1,4 +1,4 @@
-//! What can go wrong with repositories. Every variant names the repository, and says what would be right.
+//! Repository errors. Variants name the repository and suggest a fix.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use rustic_core::RusticError;
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// A place could not be read or written.
+    /// A storage backend failed.
     #[error(transparent)]
     Transfer(#[from] TransferError),
     /// None of the repository's keys opens with the password.
@@ -17,10 +17,10 @@ pub enum BackupError {
         /// The repository.
         place: String,
     },
-    /// There is nothing there.
+    /// No repository exists at the location.
     #[error("open repository {place}: there is none; `fluvial repository create` makes it")]
     NoRepository {
-        /// The place.
+        /// The location.
         place: String,
     },
     /// A repository that this release cannot use.
@@ -36,18 +36,18 @@ pub enum BackupError {
     Locked {
         /// The repository.
         place: String,
-        /// Who, where and since when.
+        /// The lock's process, host and time.
         holder: String,
     },
-    /// The own lock is about to look abandoned to others.
+    /// Our lock could not be renewed, and others will soon consider it stale.
     #[error("repository {place}: the lock could not be renewed for {minutes} minutes, so that nothing more is written")]
     LockLost {
         /// The repository.
         place: String,
-        /// How long.
+        /// Minutes since the last renewal.
         minutes: u64,
     },
-    /// What is there is not what was written.
+    /// The repository is corrupt.
     #[error("repository {place} is damaged: {what}")]
     Damaged {
         /// The repository.
@@ -55,7 +55,7 @@ pub enum BackupError {
         /// What was found.
         what: String,
     },
-    /// No snapshot is meant.
+    /// No snapshot matches.
     #[error("repository {place}: there is no snapshot {wanted}")]
     NoSnapshot {
         /// The repository.
@@ -63,7 +63,7 @@ pub enum BackupError {
         /// What was asked for.
         wanted: String,
     },
-    /// More than one snapshot may be meant.
+    /// Several snapshots match the id prefix.
     #[error("repository {place}: more than one snapshot begins with {wanted}; write more of its id")]
     Ambiguous {
         /// The repository.
@@ -86,17 +86,17 @@ pub enum BackupError {
         op: &'static str,
         /// The repository.
         place: String,
-        /// What the library says.
+        /// The `rustic_core` error message.
         message: String,
     },
-    /// A file of this machine.
+    /// Local file I/O failed.
     #[error("{op}: {file}")]
     File {
         /// What was being done.
         op: &'static str,
         /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -113,7 +113,7 @@ impl BackupError {
         }
     }
 
-    /// What the library reports, in one line.
+    /// Converts a `rustic_core` error, with a one-line message.
     pub(crate) fn library(op: &'static str, place: &str, error: &RusticError) -> Self {
         let place = place.to_owned();
         if error.is_incorrect_password() {

@@ -1,7 +1,7 @@
-//! The files of a repository, in a directory or a bucket, in restic's layout.
+//! A repository's files, in a directory or bucket, in restic's layout.
 //!
-//! A file appears whole or not at all, and is durable when the call returns: in a directory it is written beside its
-//! name, synced and renamed. Calls block: they are made on threads of the library or of the blocking pool.
+//! Writes are atomic and durable on return; in a directory they use a temporary file, fsync and rename. Calls block,
+//! and run on the library's threads or the blocking pool.
 
 use std::fs::{self, File as FsFile, OpenOptions};
 use std::io::{self, Write};
@@ -39,7 +39,7 @@ impl Folder {
         }
     }
 
-    /// Where a file lies: data are spread over 256 folders.
+    /// A file's path. Packs fan out over 256 directories.
     fn path(self, name: &str) -> String {
         match self {
             Self::Data => format!("data/{}/{name}", name.get(..2).unwrap_or_default()),
@@ -63,7 +63,7 @@ enum At {
 }
 
 impl Files {
-    /// Opens; nothing is contacted yet. `handle` is where requests to a store are made.
+    /// Opens the location without contacting it. Store requests run on `handle`.
     pub(crate) fn open(location: &Location, handle: Handle) -> Result<Self, TransferError> {
         let root = location.open()?;
         let place = location.shown();
@@ -80,7 +80,7 @@ impl Files {
         Ok(Self { place, at })
     }
 
-    /// The place in messages, without secrets.
+    /// A display name without secrets.
     pub(crate) fn place(&self) -> &str {
         &self.place
     }
@@ -89,7 +89,7 @@ impl Files {
         move |error| TransferError::io(op, &self.place, path, error)
     }
 
-    /// Makes what a repository in a directory has beside its files.
+    /// Creates a local repository's subdirectories.
     pub(crate) fn create(&self) -> Result<(), TransferError> {
         if let At::Directory(root) = &self.at {
             for folder in Folder::ALL {
@@ -243,11 +243,11 @@ fn list_store(place: &Arc<dyn Place>, handle: &Handle) -> Result<Vec<(String, u6
     })
 }
 
-/// Writes beside the name, syncs, renames, syncs the folder.
+/// Writes a temporary file, syncs it, renames it, and syncs the directory.
 fn write_file(file: &Path, parts: &[Bytes]) -> io::Result<()> {
     let folder = file.parent().unwrap_or(Path::new("/"));
     let name = file.file_name().unwrap_or_default().to_string_lossy();
-    // As restic names them: what is no id is left out of its listings.
+    // restic's temporary name format: it ignores names that are not ids.
     let unfinished = folder.join(format!("{name}-tmp-{:08x}", rand::random::<u32>()));
     let create = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished);
     let mut out = match create() {
@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_appears_whole_in_its_folder_and_nothing_else_stays() {
+    fn files_are_written_atomically_without_leftovers() {
         let directory = tempfile::tempdir().unwrap();
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let location = Location::new(format!("file://{}", directory.path().display()));

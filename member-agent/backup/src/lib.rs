@@ -1,14 +1,13 @@
-//! Backups of datasets in repositories that `restic` reads, and their restoration (⑤ on the path: what the reconciler
-//! applies).
+//! Dataset backup and restore with restic-compatible repositories (⑤, applied by the reconciler).
 //!
-//! A repository is a restic repository of format 2, kept by `rustic_core` over [`files`]. [`save()`] writes one snapshot of a
-//! dataset, read from its places without a mount; [`restore()`] shows a snapshot as a [`fluvial_transfer::place::Place`]
-//! and copies from it, so that a restored tree is resumed, verified and committed as any other copy is.
+//! Repositories use restic format 2, via `rustic_core` over [`files`]. [`save()`] writes a snapshot, reading the
+//! dataset's backends without a mount. [`restore()`] exposes a snapshot as a [`fluvial_transfer::place::Place`] and
+//! copies from it, so restores are resumed, verified and committed like any copy.
 //!
-//! Invariants: a snapshot is written only when every file of it was read as the version that was listed; what a snapshot
-//! refers to is durable before it is; whoever writes holds a restic lock, and whoever deletes holds it alone.
+//! Invariants: a snapshot is written only if every file was read at its listed version; everything it references is
+//! durable first; writers hold a restic lock, and deletion holds an exclusive one.
 //!
-//! Deliberately absent: which dataset goes where and when (the hub), and caches of repositories on this machine.
+//! Deliberately absent: scheduling (the hub), and local repository caches.
 
 mod backend;
 mod digests;

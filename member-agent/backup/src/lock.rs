@@ -1,8 +1,8 @@
-//! restic's locks: encrypted files in `locks/`, renewed every few minutes, so that one that is not renewed is abandoned.
+//! restic locks: encrypted files in `locks/`, renewed every few minutes.
 //!
-//! Who adds to a repository shares it with others who add; who deletes must be alone. Protocol and times are restic's
-//! (`doc/design.rst`, "Locks"): look, write the own lock, wait a moment, look again. A lock is abandoned when it is older
-//! than half an hour, or names a process of this machine that is gone.
+//! Adding data takes a shared lock; deleting takes an exclusive one. The protocol and timings are restic's
+//! (`doc/design.rst`, "Locks"): check, write the lock, wait briefly, check again. A lock is stale if it is over half an
+//! hour old or names a dead process on this host.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, LazyLock, Mutex, PoisonError};
@@ -21,19 +21,19 @@ use crate::BackupError;
 use crate::files::{Files, Folder, Located};
 use crate::stop::Stop;
 
-/// How often the own lock is written anew.
+/// Lock renewal interval.
 const RENEW: Duration = Duration::from_secs(5 * 60);
-/// From which age on a lock is abandoned.
+/// The age at which a lock is stale.
 const ABANDONED: SignedDuration = SignedDuration::from_mins(30);
-/// The own lock has not been renewed for so long that others will soon take it for abandoned.
+/// Time without renewal after which work stops, because the lock will soon be stale.
 const LOST: Duration = Duration::from_secs(20 * 60);
-/// The moment between writing a lock and looking again.
+/// Delay between writing a lock and rechecking.
 const MOMENT: Duration = Duration::from_millis(200);
 
-/// The locks that this process holds: another one that names this process is left from an earlier one with the same id.
+/// The locks held by this process. Any other lock with our pid was left by an earlier process.
 static HELD: LazyLock<Mutex<BTreeSet<String>>> = LazyLock::new(Mutex::default);
 
-/// What a lock says, in restic's words.
+/// A lock file's contents, in restic's format.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Content {
     time: Timestamp,
@@ -56,7 +56,7 @@ impl Content {
         Self { time: Timestamp::now(), exclusive, hostname, username, pid: std::process::id(), uid, gid }
     }
 
-    /// Whether whoever wrote it is gone.
+    /// Whether the lock is stale.
     fn is_abandoned(&self, name: &str, now: Timestamp) -> bool {
         if now.duration_since(self.time) > ABANDONED {
             return true;
@@ -121,7 +121,7 @@ struct Shared {
     cipher: Cipher,
     exclusive: bool,
     stop: Stop,
-    /// The file that stands for the lock; empty once it is given up.
+    /// The current lock file name; empty once released.
     name: Mutex<String>,
     given_up: Condvar,
 }
@@ -153,7 +153,7 @@ impl Drop for Lock {
         let name = std::mem::take(&mut *self.shared.name.lock().unwrap_or_else(PoisonError::into_inner));
         self.shared.given_up.notify_all();
         if let Some(renewer) = self.renewer.take() {
-            // It panics nowhere; if it did, the lock goes all the same.
+            // Release the lock even if the renewer panicked.
             let _ = renewer.join();
         }
         self.shared.remove(&name);
@@ -161,7 +161,7 @@ impl Drop for Lock {
 }
 
 impl Shared {
-    /// Fails if somebody holds a lock beside which this one cannot be. Abandoned ones are removed.
+    /// Fails if a conflicting lock exists. Removes stale locks.
     fn look(&self, own: &str) -> Result<(), BackupError> {
         let now = Timestamp::now();
         for (name, size) in self.files.list(Folder::Locks)? {
@@ -171,7 +171,7 @@ impl Shared {
             }
             let sealed = match self.files.read(Located::In(Folder::Locks, &name)) {
                 Ok(sealed) => sealed,
-                // Given up since it was listed.
+                // Released since it was listed.
                 Err(fluvial_transfer::TransferError::NotFound { .. }) => continue,
                 Err(error) => return Err(error.into()),
             };
@@ -192,7 +192,7 @@ impl Shared {
         let damaged = || BackupError::Damaged { place: self.files.place().to_owned(), what: "its key".to_owned() };
         let sealed = self.cipher.seal(&Content::own(self.exclusive)).ok_or_else(damaged)?;
         let name = hex::encode(Sha256::digest(&sealed));
-        // Known before it can be seen: another task of this process must not take it for one of an earlier process.
+        // Register before writing, so that other tasks in this process do not consider the lock stale.
         HELD.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
         match self.files.write(Located::In(Folder::Locks, &name), &[sealed.into()]) {
             Ok(()) => Ok(name),
@@ -208,7 +208,7 @@ impl Shared {
             return;
         }
         if let Err(error) = self.files.remove(Located::In(Folder::Locks, name)) {
-            // It is abandoned with the end of this process, or in half an hour.
+            // The lock becomes stale when this process exits, or after half an hour.
             tracing::warn!(lock = name, error = &error as &dyn std::error::Error, "a lock could not be removed");
         }
         HELD.lock().unwrap_or_else(PoisonError::into_inner).remove(name);

@@ -1,4 +1,4 @@
-//! A snapshot as a place that can be listed and read: what a restore copies from.
+//! A snapshot as a read-only storage backend, the source of a restore.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +16,7 @@ use crate::BackupError;
 use crate::stop::Stop;
 use crate::tree::{Indexed, Selection, Walk, entry_of};
 
-/// Directories that are kept decoded: those that the streams of a copy are in, and the ones above.
+/// Decoded directory cache capacity: enough for the streams' current directories and their ancestors.
 const DIRECTORIES: usize = 64;
 
 /// A snapshot's files, below one of its trees.
@@ -53,7 +53,7 @@ impl SnapshotPlace {
 }
 
 impl Inner {
-    /// What went wrong, told by the place below if it was that.
+    /// Converts an error, preferring the underlying storage error if one was recorded.
     fn failed(&self, op: &'static str, path: &str, error: BackupError) -> TransferError {
         match self.stop.take().unwrap_or(error) {
             BackupError::Transfer(error) => error,
@@ -113,7 +113,7 @@ impl Inner {
         let told = |error| self.failed("read", path.as_str(), BackupError::library("read", &self.name, &error));
         let file = self.repository.open_file(&node).map_err(|error| told(*error))?;
         let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
-        // Ranges beyond the end are cut here: the library makes room for what it is asked for.
+        // Clamp to the file size: the library allocates the full requested length.
         let length = length.min(node.meta.size.saturating_sub(offset));
         let bytes =
             self.repository.read_file_at(&file, number(offset), number(length)).map_err(|error| told(*error))?;
@@ -125,7 +125,7 @@ impl Inner {
     }
 }
 
-/// The contents of a node, wherever it is.
+/// A version token derived from a node's contents and metadata, not its path.
 fn tag_of(node: &Node) -> Tag {
     let mut hasher = blake3::Hasher::new();
     for blob in node.content.iter().flatten() {
@@ -136,7 +136,7 @@ fn tag_of(node: &Node) -> Tag {
     Tag(format!("{}-{time}-{mode:o}-{}-{}", node.meta.size, node.node_type, hasher.finalize().to_hex()))
 }
 
-/// What nobody calls on a source.
+/// The error for write operations, which are never called on a source.
 fn read_only<T>(place: &str) -> Result<T, TransferError> {
     Err(TransferError::ReadOnly { op: "write", place: place.to_owned(), path: String::new() })
 }

@@ -23,18 +23,18 @@ use crate::lock::Lock;
 use crate::stop::Stop;
 use crate::tree::Indexed;
 
-/// The newest snapshots that are told of: what a status can hold.
+/// Maximum snapshots to report, newest first, so that they fit in a status.
 const MOST_SNAPSHOTS: usize = 200;
-/// Problems that a check names.
+/// Maximum problems that a check reports.
 const MOST_PROBLEMS: usize = 20;
-/// Packs of data begin at this size, as restic's, …
+/// Initial data pack size, the same as restic's.
 const PACK: u64 = 16 << 20;
-/// … and end at this one, however large the repository becomes: each that is being written is in memory.
+/// Maximum pack size, since each pack being written is held in memory.
 const LARGEST_PACK: u64 = 64 << 20;
-/// zstd's level: what it saves beyond this one costs more time than the disk.
+/// The zstd level. Higher levels cost more time than they save in I/O.
 const COMPRESSION: i32 = 1;
 
-/// Where a repository is and what opens it.
+/// A repository's location and password.
 #[derive(Debug, Clone)]
 pub struct Target {
     /// The directory or prefix that is the repository.
@@ -43,12 +43,12 @@ pub struct Target {
     pub password: SecretString,
 }
 
-/// What is kept of each dataset's snapshots; nothing is forgotten if every rule is empty.
+/// The per-dataset snapshot retention policy. With no rules set, everything is kept.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// The newest ones.
+    /// Keep this many of the newest snapshots.
     pub last: Option<u32>,
-    /// One for each of so many hours that have any.
+    /// Keep one snapshot for each of this many recent hours that have any.
     pub hourly: Option<u32>,
     /// Days.
     pub daily: Option<u32>,
@@ -58,7 +58,7 @@ pub struct Retention {
     pub monthly: Option<u32>,
     /// Years.
     pub yearly: Option<u32>,
-    /// All of the time before the newest.
+    /// Keep all snapshots within this duration of the newest.
     pub within: Option<jiff::SignedDuration>,
 }
 
@@ -69,15 +69,15 @@ pub struct Snapshot {
     pub id: String,
     /// When it was begun.
     pub time: Timestamp,
-    /// The dataset, if it was written here.
+    /// The dataset, if Fluvial wrote the snapshot.
     pub dataset: Option<Dataset>,
-    /// The manifest root of the dataset's version, if it was written here.
+    /// The dataset version's manifest root, if Fluvial wrote the snapshot.
     pub root: Option<String>,
-    /// The paths that it is of.
+    /// The backed-up paths.
     pub paths: Vec<String>,
     /// The machine or federation that wrote it.
     pub host: String,
-    /// Files in it, links included; 0 if it does not say.
+    /// The number of files and symlinks; 0 if unknown.
     pub files: u64,
     /// Their bytes.
     pub bytes: u64,
@@ -120,7 +120,7 @@ impl Repository {
         config.set_compression = Some(COMPRESSION);
         config.set_datapack_size = PACK.to_string().parse().ok();
         config.set_datapack_size_limit = LARGEST_PACK.to_string().parse().ok();
-        // What is written is read back by `check` and compared on restore; doing it for every blob as well costs a third.
+        // `check` and restore already verify the data; verifying each blob on write would cost a third more.
         config.set_extra_verify = Some(false);
         let mut key = KeyOptions::default();
         key.hostname = Some("fluvial".to_owned());
@@ -134,7 +134,7 @@ impl Repository {
     /// Opens a repository.
     ///
     /// # Errors
-    /// [`BackupError::NoRepository`], [`BackupError::WrongPassword`], [`BackupError::Version`], and what the place reports.
+    /// [`BackupError::NoRepository`], [`BackupError::WrongPassword`], [`BackupError::Version`], or a backend error.
     pub fn open(target: &Target, handle: &Handle, cancel: CancellationToken) -> Result<Self, BackupError> {
         let (files, stop, backends) = backends(target, handle, cancel)?;
         let place = files.place().to_owned();
@@ -165,7 +165,7 @@ impl Repository {
         Lock::take(self.files.clone(), &self.inner.key(), alone, self.stop.clone())
     }
 
-    /// Does something while others may not delete, or, `alone`, may not even add.
+    /// Runs `work` under a shared lock, or an exclusive one if `alone`.
     ///
     /// # Errors
     /// [`BackupError::Locked`].
@@ -176,7 +176,7 @@ impl Repository {
         Ok(done)
     }
 
-    /// With the index, for reading contents.
+    /// Loads the index, for reading contents.
     pub(crate) fn indexed(&self) -> Result<Arc<Indexed>, BackupError> {
         let again = rustic_core::Repository::new(&options(), &self.backends);
         let again = again.and_then(|bare| bare.open(&Credentials::Masterkey(self.inner.key())));
@@ -212,8 +212,8 @@ impl Repository {
         self.told("list snapshots", self.inner.get_all_snapshots())
     }
 
-    /// The snapshot that is meant: the beginning of an id, or `latest`, which is the newest of the dataset, and the newest
-    /// at all if none is of it.
+    /// Finds a snapshot by id prefix or `latest`: the dataset's newest or, if it has none, the newest that Fluvial did
+    /// not write.
     ///
     /// # Errors
     /// [`BackupError::NoSnapshot`], [`BackupError::Ambiguous`].
@@ -223,7 +223,7 @@ impl Repository {
         if wanted == "latest" {
             let own = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(dataset);
             let has_own = all.iter().any(own);
-            // Another dataset's snapshot is never what somebody means who names none.
+            // `latest` never selects another dataset's snapshot.
             all.retain(|snapshot| if has_own { own(snapshot) } else { Dataset::of_tags(&snapshot.tags).is_none() });
             let wanted = format!("of {}/{}", dataset.namespace, dataset.name);
             return all.into_iter().max_by(|a, b| a.time.cmp(&b.time)).ok_or(BackupError::NoSnapshot { place, wanted });
@@ -236,11 +236,11 @@ impl Repository {
         }
     }
 
-    /// Forgets what retention does not keep, of each dataset for itself, and removes what no snapshot needs any more.
-    /// Snapshots that were not written here stay. Returns how many were forgotten.
+    /// Applies retention per dataset and deletes unreferenced data. Snapshots that Fluvial did not write are kept.
+    /// Returns the number of snapshots removed.
     ///
     /// # Errors
-    /// [`BackupError::Locked`] when anybody else uses the repository.
+    /// [`BackupError::Locked`] if the repository is in use.
     pub fn prune(&self, retention: &Retention) -> Result<usize, BackupError> {
         let _alone = self.lock(true)?;
         let mut forgotten = Vec::new();
@@ -260,7 +260,7 @@ impl Repository {
                 self.told("forget snapshots", self.inner.delete_snapshots(&forgotten))?;
             }
         }
-        // Nobody else is there: what is unused need not be kept for others first.
+        // The lock is exclusive, so unused packs can be deleted immediately.
         let mut options = PruneOptions::default();
         options.instant_delete = true;
         let plan = self.told("plan pruning", self.inner.prune_plan(&options))?;
@@ -268,10 +268,10 @@ impl Repository {
         Ok(forgotten.len())
     }
 
-    /// Checks that everything that snapshots refer to is there; with `read_data`, that it is what was written.
+    /// Checks that all referenced data exists and, with `read_data`, is intact.
     ///
     /// # Errors
-    /// When it cannot be checked; what is wrong with the repository is no error but the answer.
+    /// If the check cannot run. Corruption is returned as a result, not an error.
     pub fn check(&self, read_data: bool) -> Result<Checked, BackupError> {
         let _shared = self.lock(false)?;
         let mut options = CheckOptions::default();
@@ -279,7 +279,7 @@ impl Repository {
         let results = match self.inner.check(options) {
             Ok(results) => results,
             Err(error) => {
-                // A file that is damaged beyond being looked at; a place that is away is told by the place.
+                // A file is too corrupt to parse. Storage errors take precedence via `settle`.
                 let what = error.display_log();
                 return self.stop.settle(Ok(Checked { problems: vec![what] }));
             }
@@ -322,11 +322,11 @@ fn credentials(target: &Target) -> Credentials {
     Credentials::password(target.password.expose_secret())
 }
 
-/// A snapshot as it is told of; its root is in its entry.
+/// Summarizes a snapshot. The root is left unset; it comes from the entry.
 pub(crate) fn tell(snapshot: &SnapshotFile) -> Snapshot {
     let summary = snapshot.summary.clone().unwrap_or_default();
     let dataset = Dataset::of_tags(&snapshot.tags);
-    // The entry and the digests are no files of the dataset.
+    // Do not count the entry and digest files.
     let own = if dataset.is_some() { 2 } else { 0 };
     Snapshot {
         id: snapshot.id.to_hex().as_str().to_owned(),
@@ -361,7 +361,7 @@ pub(crate) fn entry(
     serde_json::from_slice(&text).map(Some).map_err(what)
 }
 
-/// The library's words for what is kept; `None` if nothing is to be forgotten.
+/// Converts a retention policy for `rustic_core`, or returns `None` if everything is kept.
 fn keep(retention: &Retention) -> Option<KeepOptions> {
     if *retention == Retention::default() {
         return None;

@@ -1,7 +1,7 @@
-//! Restores a snapshot, or a part of it, to a place.
+//! Restores all or part of a snapshot to a storage backend.
 //!
-//! The snapshot is the source of an ordinary copy: what is done survives any end, every file is read back from the target
-//! and compared, and the target appears at once. Where the snapshot has digests, the copy must have them too.
+//! The snapshot is the source of an ordinary copy: progress survives interruption, every file is verified at the
+//! target, and the target appears atomically. If the snapshot has digests, the copy must match them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::tree::{Selection, Walk, entry_of};
 /// What to restore, and where.
 #[derive(Debug, Clone)]
 pub struct Restore {
-    /// Names the work in the journal: the same id continues it.
+    /// The journal key. Reusing an id resumes the restore.
     pub id: String,
     /// The repository.
     pub repository: Target,
@@ -40,7 +40,7 @@ pub struct Restore {
     pub paths: Vec<RelativePath>,
     /// The directory or prefix that is made.
     pub target: Location,
-    /// Parts under way at once.
+    /// Maximum in-flight parts.
     pub streams: usize,
     /// As [`CopyJob::memory`].
     pub memory: Option<u64>,
@@ -51,16 +51,16 @@ pub struct Restore {
 pub struct Restored {
     /// From which snapshot.
     pub snapshot: Snapshot,
-    /// Its entry, if it was written by a federation.
+    /// The snapshot's metadata, if Fluvial wrote it.
     pub entry: Option<Entry>,
-    /// What was made.
+    /// The copy's result.
     pub copy: CopyReport,
 }
 
-/// Restores, or goes on restoring.
+/// Starts or resumes a restore.
 ///
 /// # Errors
-/// See [`BackupError`]; whatever it is, the same call goes on, and [`fluvial_transfer::discard`] cleans up.
+/// See [`BackupError`]. After any error, the same call resumes and [`fluvial_transfer::discard`] cleans up.
 pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Restored, BackupError>> {
     async move {
         let handle = Handle::current();
@@ -122,7 +122,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     Ok(Opened { place, snapshot: told, entry, root, lock })
 }
 
-/// The tree that holds the files: the dataset's, or the one path that a snapshot of others is of.
+/// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.
 fn top(
     repository: &Repository,
     indexed: &crate::tree::Indexed,
@@ -159,8 +159,7 @@ fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, place:
     Ok(top)
 }
 
-/// The manifest of what is chosen, if the snapshot has digests. Also finds out whether every path that was asked for is
-/// there.
+/// Builds the selection's manifest if the snapshot has digests, and checks that every selected path exists.
 fn manifest(
     indexed: &Arc<crate::tree::Indexed>,
     top: TreeId,
@@ -172,7 +171,7 @@ fn manifest(
     let digested = digests.is_some();
     let mut missing = selection.0.clone();
     let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
-    // Digests stand in the order of all files, so that all have to be passed.
+    // Digests are stored in path order for all files, so walk the whole tree.
     let all = if digested { Selection::default() } else { selection.clone() };
     for step in Walk::new(indexed.clone(), top, all, place)? {
         let (path, node) = step?;

@@ -1,4 +1,4 @@
-//! One snapshot of a dataset, read from where its data are.
+//! Writes one snapshot of a dataset, reading directly from its sources.
 
 use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
@@ -23,13 +23,13 @@ use crate::repository::{Repository, Snapshot, Target, entry, tell};
 use crate::source::{Before, Counts, Entries, Known, Shared, Source};
 use crate::tree::{Indexed, Selection, Walk, size_and_time};
 
-/// Paths that an error names at most.
+/// Maximum paths listed in an error.
 const NAMED_PATHS: usize = 100;
 
 /// What to back up, and where.
 #[derive(Debug, Clone)]
 pub struct Save {
-    /// Names the work: a snapshot that it has written already is its answer.
+    /// The operation id. If it already has a snapshot, that one is returned.
     pub id: String,
     /// The repository.
     pub repository: Target,
@@ -39,11 +39,11 @@ pub struct Save {
     pub sources: Vec<OpenMount>,
     /// The manifest that they must have, when they are a home. Its blocks are in the block store.
     pub source_root: Option<Root>,
-    /// The objects of the catalog that go in with the data.
+    /// The catalog objects to store with the data.
     pub catalog: serde_json::Value,
-    /// The name under which the snapshot is listed.
+    /// The host name recorded in the snapshot.
     pub host: String,
-    /// A folder of this machine for listings, this work's alone.
+    /// A private local directory for listings.
     pub scratch: PathBuf,
 }
 
@@ -56,11 +56,11 @@ pub struct Saved {
     pub root: Root,
     /// Sums over its files.
     pub totals: Totals,
-    /// Bytes that were read: the others are the parent snapshot's.
+    /// Bytes read; the rest was reused from the parent snapshot.
     pub bytes_read: u64,
 }
 
-/// How far a backup is.
+/// A backup's progress.
 #[derive(Debug, Default)]
 pub struct Meter {
     counts: Counts,
@@ -69,7 +69,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Files and bytes that are done with, and how many there are: all 0 until the source was listed.
+    /// Returns files done, bytes done, total files and total bytes. All are 0 until the source is listed.
     #[must_use]
     pub fn now(&self) -> [u64; 4] {
         [&self.counts.files_done, &self.counts.bytes_done, &self.files_total, &self.bytes_total]
@@ -91,11 +91,10 @@ impl Meter {
     }
 }
 
-/// Backs up.
+/// Runs a backup.
 ///
 /// # Errors
-/// See [`BackupError`]; whatever it is, the repository has no snapshot of it, and what was written of it is used by the next
-/// attempt, or removed by pruning.
+/// See [`BackupError`]. After an error there is no snapshot; uploaded data is reused by the next attempt or pruned.
 pub fn save<'a>(
     job: Save,
     blocks: &'a BlockStore,
@@ -115,7 +114,7 @@ pub fn save<'a>(
             listing = Box::pin(listed) => listing?,
         };
         let (blocks, child) = (blocks.clone(), cancel.child_token());
-        // When the caller is dropped, the threads of the library must be told.
+        // Cancel the library's threads if this future is dropped.
         let guard = child.clone().drop_guard();
         let saved = tokio::task::spawn_blocking(move || run(job, mounts, listing, blocks, meter, handle, child)).await;
         drop(guard);
@@ -198,7 +197,7 @@ fn run(
     Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read })
 }
 
-/// The snapshot that this very work wrote before it was killed, if it came so far.
+/// Finds the snapshot from an earlier, interrupted attempt of this operation.
 fn written_before(repository: &Repository, indexed: &Indexed, job: &Save) -> Result<Option<Saved>, BackupError> {
     let tag = operation_tag(&job.id);
     let Some(written) = repository.all()?.into_iter().find(|snapshot| snapshot.tags.contains(&tag)) else {
@@ -299,7 +298,7 @@ impl SavedDigests {
     }
 }
 
-/// The catalog entry in the making: complete only when every file has been read.
+/// Builds the catalog entry, which is complete only after every file is read.
 pub(crate) struct Catalog {
     pub(crate) shared: Arc<Shared>,
     pub(crate) listing: Listing,
@@ -324,7 +323,7 @@ impl Catalog {
         serde_json::to_vec_pretty(&entry).map_err(|error| TransferError::Build { why: error.to_string() }.into())
     }
 
-    /// Every root is as long as another.
+    /// The entry's size, known in advance because all roots have the same length.
     pub(crate) fn entry_size(&self) -> Result<u64, BackupError> {
         Ok(self.text(self.bare.root)?.len() as u64)
     }
@@ -333,7 +332,7 @@ impl Catalog {
         self.shared.digests.size()
     }
 
-    /// Waits for all files; then the source must still be what was listed.
+    /// Waits for all files, checks that the source is unchanged, and returns the entry.
     pub(crate) fn read_entry(&self) -> Result<Box<dyn Read + Send>, BackupError> {
         self.shared.wait();
         if self.shared.stop.stopped() {

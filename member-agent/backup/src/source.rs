@@ -1,8 +1,8 @@
-//! A dataset as the library reads it: entries in path order, contents by parts that are fetched ahead.
+//! A dataset as a `rustic_core` source: entries in path order, with readahead of contents.
 //!
-//! What the parent snapshot has with the same size, time and digest is not read. Of what is read, the digest is taken and,
-//! where the manifest has one, compared. Memory: at most [`WINDOW_BYTES`] of first parts fetched ahead, and three parts of
-//! [`PART`] for each of the library's threads (as many as processors).
+//! Files with the same size, mtime and digest as in the parent snapshot are skipped. Others are hashed, and checked
+//! against the manifest's digest if it has one. Memory: at most [`WINDOW_BYTES`] of prefetched first parts, plus three
+//! parts of [`PART`] per library thread (one per CPU).
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -27,16 +27,16 @@ use crate::save::{Catalog, Meter};
 use crate::stop::Stop;
 use crate::tree::{mode_to_restic, time_to_restic};
 
-/// Bytes of one request to a place.
+/// Bytes per backend request.
 const PART: u64 = 4 << 20;
-/// Parts of one file that are asked for before the one at hand is used up.
+/// Readahead depth per file, in parts.
 const AHEAD: usize = 2;
 /// Bytes of first parts that are fetched ahead, over all files.
 const WINDOW_BYTES: u64 = 32 << 20;
 /// Files whose first parts are fetched ahead.
 const WINDOW_FILES: usize = 64;
 
-/// What is known of files before they are read, by path order.
+/// A path-ordered stream of previously known file metadata.
 pub(crate) type Known<T> = Peekable<Box<dyn Iterator<Item = Result<(RelativePath, T), BackupError>> + Send>>;
 
 /// Size, time and digest of a file in the parent snapshot.
@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     pub(crate) digests: Digests,
     pub(crate) meter: Arc<Meter>,
     pub(crate) stop: Stop,
-    /// Files that were yielded and are not done with.
+    /// The number of files yielded but not yet finished.
     pub(crate) pending: Mutex<u64>,
     pub(crate) none_pending: Condvar,
 }
@@ -87,7 +87,7 @@ fn size_of(entry: &Entry) -> u64 {
     entry.totals().bytes
 }
 
-/// The source of one backup. Its entries can be had once.
+/// The source of one backup. Its entries can be iterated once.
 pub(crate) struct Source {
     pub(crate) entries: Mutex<Option<Entries>>,
 }
@@ -209,7 +209,8 @@ impl Entries {
             self.shared.digests.set(number, &digest)?;
         }
         let time = time_to_restic(file.mtime_ns);
-        // The library compares this time too: another contents of the same size and time is told by it.
+        // The library also compares ctime, so change it to force a read when the content may differ despite equal size
+        // and mtime.
         let changed = if before.is_some() && unchanged.is_none() { Some(self.began) } else { time };
         let meta = Metadata {
             mode: Some(mode_to_restic(file.mode)),
@@ -271,7 +272,7 @@ impl Iterator for Entries {
     }
 }
 
-/// What is known of exactly this path.
+/// Advances the stream to `path` and returns its value, if any.
 fn advance<T>(known: &mut Option<Known<T>>, path: &RelativePath) -> Result<Option<T>, BackupError> {
     let Some(known) = known else { return Ok(None) };
     loop {
@@ -324,7 +325,7 @@ impl ReadSourceOpen for Opened {
     }
 }
 
-/// A file that was yielded. Dropped unopened, the library found it unchanged.
+/// A yielded file. If it is dropped unopened, the library found it unchanged.
 pub(crate) struct Pending {
     shared: Arc<Shared>,
     row: Listed,
@@ -350,7 +351,7 @@ impl Drop for Pending {
 struct FileReader {
     file: Box<Pending>,
     size: u64,
-    /// Bytes asked for, and bytes that came.
+    /// Bytes requested and, in `came`, received.
     asked: u64,
     came: u64,
     parts: VecDeque<JoinHandle<Result<Bytes, TransferError>>>,
@@ -395,7 +396,7 @@ impl FileReader {
         Ok(part)
     }
 
-    /// Everything was read: notes the digest, or refuses what the manifest does not name.
+    /// Records the digest at end of file, failing if it differs from the manifest's.
     fn finish(&mut self) -> Result<(), BackupError> {
         if std::mem::replace(&mut self.done, true) {
             return Ok(());
@@ -411,7 +412,8 @@ impl FileReader {
 }
 
 impl Read for FileReader {
-    /// Fills the whole buffer unless the file ends: the chunker never asks for more again than it once was given.
+    /// Fills the whole buffer except at end of file: after a short read, the chunker never requests more than that size
+    /// again.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {

@@ -1,4 +1,4 @@
-//! Why work on a repository must end, seen by every thread of it: the library goes on after an error of a single file.
+//! A stop signal and first error shared by an operation's threads, since `rustic_core` continues after per-file errors.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -20,7 +20,7 @@ impl Stop {
         Self { cancel, first: Arc::default() }
     }
 
-    /// Ends the work. The first reason is the one that is told.
+    /// Stops the work. Only the first error is kept.
     pub(crate) fn fail(&self, error: BackupError) {
         self.first.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
     }
@@ -38,7 +38,7 @@ impl Stop {
         first.or_else(cancelled)
     }
 
-    /// `result`, or the reason why everything ended, which matters more than what the library makes of it.
+    /// Returns the recorded error, which is more precise than the library's, or else `result`.
     pub(crate) fn settle<T>(&self, result: Result<T, BackupError>) -> Result<T, BackupError> {
         match self.take() {
             Some(error) => Err(error),
@@ -46,7 +46,7 @@ impl Stop {
         }
     }
 
-    /// For the library, which wants an error of its own.
+    /// A placeholder error of the type that the library requires.
     pub(crate) fn stand_in() -> Box<RusticError> {
         RusticError::new(ErrorKind::Backend, "the work has ended; its reason is told elsewhere")
     }

@@ -1,4 +1,4 @@
-//! Trees of a snapshot, in path order, and what their nodes are in a manifest.
+//! Walks a snapshot's trees in path order, and converts nodes to manifest entries.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::BackupError;
 /// A repository with its index in memory: some 60 bytes for each blob, which has 1 MiB on average.
 pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
 
-/// Go's bits for what Unix keeps above the permissions, as restic writes modes.
+/// Maps the Unix setuid, setgid and sticky bits to Go's, which restic stores.
 const SPECIAL: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
 /// A mode as restic writes it.
@@ -40,10 +40,10 @@ pub(crate) fn size_and_time(meta: &Metadata) -> (u64, i64) {
     (meta.size, time_from_restic(meta.mtime))
 }
 
-/// What a node is in a manifest.
+/// Converts a node to a manifest entry.
 ///
 /// # Errors
-/// For what a dataset cannot hold.
+/// If a dataset cannot hold it.
 pub(crate) fn entry_of(
     node: &Node,
     path: &RelativePath,
@@ -76,7 +76,7 @@ pub(crate) fn entry_of(
     }
 }
 
-/// Which part of a tree is meant: everything, if no path is given.
+/// The selected paths of a tree; empty selects everything.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Selection(pub(crate) Vec<RelativePath>);
 
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_and_times_come_back() {
+    fn modes_and_times_round_trip() {
         for mode in [0, 0o644, 0o7777, 0o4755, 0o1777] {
             assert_eq!(mode_from_restic(mode_to_restic(mode)), mode);
         }
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selection_leads_to_what_is_chosen_and_no_further() {
+    fn selection_covers_descendants_and_traverses_ancestors() {
         let path = |text: &str| RelativePath::parse(text).unwrap();
         let selection = Selection(vec![path("a/b")]);
         assert!(selection.leads_through(&path("a")) && !selection.has(&path("a")));

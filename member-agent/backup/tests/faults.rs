@@ -12,7 +12,7 @@ use support::{Bench, PASSWORD, files_below, make_tree, noise};
 use tokio_util::sync::CancellationToken;
 
 #[tokio::test]
-async fn a_wrong_password_is_said_to_be_wrong() {
+async fn wrong_password_has_a_specific_error() {
     let bench = Bench::new().await;
     let mut job = bench.job(&bench.path("source"));
     job.repository.password = "wrong".into();
@@ -23,7 +23,7 @@ async fn a_wrong_password_is_said_to_be_wrong() {
 }
 
 #[tokio::test]
-async fn a_damaged_pack_is_found_by_a_check_that_reads() {
+async fn corrupt_pack_is_found_by_read_data_check() {
     let bench = Bench::new().await;
     make_tree(&bench.path("source"));
     bench.save(&bench.path("source")).await.unwrap();
@@ -48,7 +48,7 @@ async fn a_damaged_pack_is_found_by_a_check_that_reads() {
 }
 
 #[tokio::test]
-async fn locks_of_restic_are_kept_and_abandoned_ones_removed() {
+async fn restic_locks_are_respected_and_stale_ones_removed() {
     let bench = Bench::new().await;
     fs::write(bench.path("source/f"), noise(1, 1000)).unwrap();
     let locks = || files_below(&bench.path("repository/locks"));
@@ -80,7 +80,7 @@ async fn locks_of_restic_are_kept_and_abandoned_ones_removed() {
 }
 
 #[tokio::test]
-async fn a_lock_of_ours_is_kept_by_restic() {
+async fn restic_respects_our_locks() {
     let bench = Bench::new().await;
     fs::write(bench.path("source/f"), noise(1, 1000)).unwrap();
     let source = bench.path("source").display().to_string();
@@ -114,7 +114,7 @@ async fn a_source_that_cannot_be_read_leaves_no_snapshot() {
 }
 
 #[tokio::test]
-async fn a_cancelled_backup_leaves_no_snapshot_and_no_lock_and_the_next_one_is_whole() {
+async fn cancelled_backup_leaves_no_snapshot_or_lock_and_can_be_retried() {
     let bench = Bench::new().await;
     let source = bench.path("source");
     for number in 0..40 {

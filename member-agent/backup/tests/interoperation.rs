@@ -1,4 +1,4 @@
-//! What is written here is read by Debian's `restic`, and what it writes is read here.
+//! Interoperability with Debian's `restic`, in both directions.
 
 mod support;
 
@@ -10,7 +10,7 @@ use fluvial_transfer::{Location, TransferError};
 use support::{Bench, describe, files_below, make_tree, noise, restic};
 
 #[tokio::test]
-async fn restic_lists_checks_and_restores_what_was_backed_up() {
+async fn restic_lists_checks_and_restores_our_backup() {
     let bench = Bench::new().await;
     make_tree(&bench.path("source"));
     let saved = bench.save(&bench.path("source")).await.unwrap();
@@ -36,7 +36,7 @@ async fn restic_lists_checks_and_restores_what_was_backed_up() {
 }
 
 #[tokio::test]
-async fn what_was_backed_up_is_restored_whole_or_in_part() {
+async fn backup_is_restored_fully_or_partially() {
     let bench = Bench::new().await;
     make_tree(&bench.path("source"));
     fs::set_permissions(bench.path("source/deep"), fs::Permissions::from_mode(0o700)).unwrap();
@@ -70,7 +70,7 @@ async fn what_was_backed_up_is_restored_whole_or_in_part() {
 }
 
 #[tokio::test]
-async fn what_restic_backed_up_is_restored() {
+async fn restic_backup_is_restored() {
     let bench = Bench::new().await;
     make_tree(&bench.path("source"));
     let theirs = bench.path("theirs");
@@ -98,7 +98,7 @@ async fn what_restic_backed_up_is_restored() {
     fluvial_backup::restore(job.clone(), context(&bench)).await.unwrap();
     assert_eq!(fs::read(bench.path("single/plain.txt")).unwrap(), b"hello");
 
-    // We add to what they made, and they read it.
+    // Add a snapshot to restic's repository, and check that restic reads it.
     let mut save = bench.job(&bench.path("source"));
     save.repository = job.repository.clone();
     let meter = std::sync::Arc::default();
@@ -135,7 +135,7 @@ async fn a_second_backup_reads_and_adds_only_what_changed() {
 }
 
 #[tokio::test]
-async fn other_bytes_of_the_same_size_and_time_are_told_by_the_manifest() {
+async fn manifest_detects_changes_with_same_size_and_mtime() {
     let bench = Bench::new().await;
     let home = |text: &str, name: &str| {
         let file = bench.path(name).join("f");
@@ -146,7 +146,7 @@ async fn other_bytes_of_the_same_size_and_time_are_told_by_the_manifest() {
     home("one", "a");
     home("two", "b");
     let one = bench.save(&bench.path("a")).await.unwrap();
-    // What a home's manifest says: made by a backup of it into another repository's blocks.
+    // Get a manifest with digests by backing the home up to another repository.
     let elsewhere = Bench::new().await;
     let two = elsewhere.save(&bench.path("b")).await.unwrap();
     for block in files_below(elsewhere.blocks.directory()) {
@@ -160,7 +160,7 @@ async fn other_bytes_of_the_same_size_and_time_are_told_by_the_manifest() {
     bench.restore("restored", "latest", &[]).await.unwrap();
     assert_eq!(fs::read(bench.path("restored/f")).unwrap(), b"two");
 
-    // A home that is not what its manifest says is refused, and no snapshot comes of it.
+    // A home that differs from its manifest is rejected, and no snapshot is written.
     home("tow", "b");
     job.dataset.name = "other".to_owned();
     let refused = fluvial_backup::save(job, &bench.blocks, Default::default(), Default::default()).await.unwrap_err();
@@ -171,7 +171,7 @@ async fn other_bytes_of_the_same_size_and_time_are_told_by_the_manifest() {
 }
 
 #[tokio::test]
-async fn retention_keeps_what_it_says_and_prune_gives_the_room_back() {
+async fn prune_applies_retention_and_frees_space() {
     let bench = Bench::new().await;
     let source = bench.path("source");
     for round in 0..4 {

@@ -1,8 +1,8 @@
-//! Which mounts have a process that lives, whether it talks to an agent or not.
+//! Lock files that show which mounts have a live process, connected to an agent or not.
 //!
-//! A process holds the lock of a file of its mount's name until it ends, however it ends. So an agent that was started
-//! again knows a process that has not come back yet from one that died, and no mount is ever served by two: what one of
-//! them gave out as open, the other does not know.
+//! A mount process locks a file named after its mount until it exits. A restarted agent can therefore tell a dead
+//! process from one that has not reconnected yet, and two processes never serve one mount: neither would know the
+//! other's file handles.
 
 use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io;
@@ -12,24 +12,24 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The files, in the agent's data directory.
+/// The lock file directory, in the agent's data directory.
 const FOLDER: &str = "mounts";
-/// How long a process that is ending may take to let go.
+/// How long to wait for an exiting process to release the lock.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Between two looks.
+/// Lock poll interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The right to serve a mount, for as long as it is kept.
+/// The exclusive lock for serving a mount, released on drop.
 #[derive(Debug)]
 pub(crate) struct Claim {
     _locked: File,
 }
 
 impl Claim {
-    /// Takes it, when the process before this one has ended.
+    /// Acquires the lock, waiting for the previous process to exit.
     ///
     /// # Errors
-    /// When that one goes on, or its file cannot be made.
+    /// On timeout, or if the file cannot be created.
     pub(crate) async fn take(data_dir: &Path, mount: &str) -> io::Result<Self> {
         std::fs::create_dir_all(data_dir.join(FOLDER))?;
         let path = path(data_dir, mount);
@@ -37,7 +37,7 @@ impl Claim {
         loop {
             let file = OpenOptions::new().create(true).append(true).open(&path)?;
             match file.try_lock() {
-                // Another file has the name by now if this one was given up meanwhile.
+                // The file may have been unlinked and recreated since it was opened.
                 Ok(()) if std::fs::metadata(&path).is_ok_and(|there| is_same(&there, &file)) => {
                     return Ok(Self { _locked: file });
                 }
@@ -60,18 +60,18 @@ fn path(data_dir: &Path, mount: &str) -> PathBuf {
     data_dir.join(FOLDER).join(mount)
 }
 
-/// Whether a process that serves a mount lives.
+/// Whether a live process serves the mount.
 ///
 /// # Errors
-/// When its file cannot be looked at.
+/// If the lock file cannot be checked.
 pub fn is_served(data_dir: &Path, mount: &str) -> io::Result<bool> {
     is_locked(&path(data_dir, mount))
 }
 
-/// Whether somebody holds the lock of a file, which need not be there.
+/// Whether a file is locked. A missing file is not.
 ///
 /// # Errors
-/// When it cannot be looked at.
+/// If the file cannot be checked.
 pub fn is_locked(file: &Path) -> io::Result<bool> {
     let file = match File::open(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
@@ -84,13 +84,13 @@ pub fn is_locked(file: &Path) -> io::Result<bool> {
     }
 }
 
-/// Lets another mount have the name: the process of this one may live on for those who have files open.
+/// Unlinks the lock file, so that a new mount can reuse the id while the old process still serves open files.
 pub fn give_up(data_dir: &Path, mount: &str) {
-    // Without it there is nothing to give up, and what cannot be removed is found by who claims it next.
+    // Best effort: the file may be missing, and other failures surface at the next lock attempt.
     let _ = std::fs::remove_file(path(data_dir, mount));
 }
 
-/// Gives up the names of all mounts that nobody serves, for an agent that begins.
+/// Removes stale lock files at agent startup.
 pub fn tidy(data_dir: &Path) {
     let Ok(names) = std::fs::read_dir(data_dir.join(FOLDER)) else { return };
     for name in names.flatten().filter_map(|entry| entry.file_name().into_string().ok()) {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn one_at_a_time_serves_a_mount_until_it_ends_or_the_name_is_given_up() {
+    async fn mount_lock_is_exclusive_until_dropped_or_unlinked() {
         let folder = tempfile::tempdir().unwrap();
         let served = || is_served(folder.path(), "a").unwrap();
         assert!(!served());

@@ -1,7 +1,7 @@
-//! The mount process' side of the socket: contents of files, asked of the agent.
+//! The mount process's client, which requests file contents from the agent.
 //!
-//! An agent that goes away and comes back (an upgrade, a crash) is a pause: requests wait for the next connection, and
-//! files that were not complete are opened again by it. What is complete is read from its file, agent or not.
+//! An agent restart (upgrade or crash) only delays reads: requests wait for the next connection, and incomplete files
+//! are reopened on it. Complete files are read directly, with or without an agent.
 
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
@@ -25,20 +25,20 @@ use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};
 
 /// How long a reader waits for an agent that is gone.
 const AGENT_PATIENCE: Duration = Duration::from_secs(300);
-/// What is known to be there is noted in parts of this size.
+/// Granularity for tracking cached ranges.
 const PART_BYTES: u64 = 1 << 20;
-/// The first piece that is fetched ahead of a sequential reader; …
+/// Initial readahead window for a sequential reader.
 const AHEAD_FIRST: u64 = 4 << 20;
-/// … each next one is so many times as large, …
+/// Growth factor of the readahead window.
 const AHEAD_GROWS: u64 = 4;
-/// … up to the largest: all ranges of a file at a time.
+/// Maximum readahead window: all the ranges that one file can have in flight.
 const AHEAD_MOST: u64 = 64 << 20;
-/// A jump that still counts as reading on.
+/// The largest seek that still counts as sequential.
 const AHEAD_GAP: u64 = 4 << 20;
-/// Files that are read as a whole, and at once: they are fetched from the moment they are opened.
+/// Suffixes of model files, which are usually read whole and so are prefetched on open.
 const MODEL_SUFFIXES: [&str; 8] = [".safetensors", ".gguf", ".ggml", ".bin", ".pt", ".pth", ".ckpt", ".onnx"];
 
-/// An answer, as it arrived.
+/// A reply from the agent.
 enum Answer {
     Opened { handle: u64, opened: OpenedAs, file: Option<OwnedFd> },
     Filled { complete: bool },
@@ -47,7 +47,7 @@ enum Answer {
     Failed(Failure),
 }
 
-/// A connection to the agent; handles are its own.
+/// A connection to the agent. Handles are scoped to one connection.
 #[derive(Clone)]
 struct Link {
     socket: Arc<UnixSeqpacket>,
@@ -55,7 +55,7 @@ struct Link {
 }
 
 impl Link {
-    /// Says something that needs no answer.
+    /// Sends a message that has no reply.
     async fn tell(&self, message: &FromMount) {
         if let Err(error) = wire::send(&self.socket, message, None::<&File>).await {
             tracing::debug!(%error, "the agent was not told");
@@ -63,7 +63,7 @@ impl Link {
     }
 }
 
-/// Asks the agent.
+/// The client for requests to the agent.
 pub struct Client {
     runtime: Handle,
     link: watch::Sender<Option<Link>>,
@@ -75,7 +75,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Asks nobody yet; `runtime` tells what is told later.
+    /// Creates a disconnected client. Background messages are sent on `runtime`.
     #[must_use]
     pub fn new(runtime: Handle) -> Self {
         Self {
@@ -88,7 +88,7 @@ impl Client {
         }
     }
 
-    /// A connection is there.
+    /// Switches to a new connection.
     pub fn connected(self: &Arc<Self>, socket: Arc<UnixSeqpacket>) {
         let number = self.links.fetch_add(1, Ordering::Relaxed);
         let link = Link { socket, number };
@@ -101,7 +101,7 @@ impl Client {
         self.complete.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has the agent of a new connection keep the complete files that are open.
+    /// Re-pins all open complete files on a new connection.
     async fn keep_complete(&self, link: &Link) {
         let open: Vec<Arc<Complete>> = self.complete().values().filter_map(Weak::upgrade).collect();
         for complete in open {
@@ -111,7 +111,7 @@ impl Client {
         }
     }
 
-    /// A complete file that is open, and the handle by which the agent keeps it.
+    /// Tracks an open complete file and the agent handle that pins it.
     fn note_complete(self: &Arc<Self>, root: Root, path: RelativePath, handle: Option<(u64, u64)>) -> Arc<Complete> {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         let complete = Arc::new(Complete { client: self.clone(), number, root, path, handle: Mutex::new(handle) });
@@ -119,8 +119,7 @@ impl Client {
         complete
     }
 
-    /// Tells the agent that a file is closed, on the connection that the handle is of: one that broke closes everything by
-    /// itself.
+    /// Closes a handle on its own connection. A broken connection closes all its handles implicitly.
     fn close(&self, (number, handle): (u64, u64)) {
         let link = self.link.borrow().clone().filter(|link| link.number == number);
         if let Some(link) = link {
@@ -128,7 +127,7 @@ impl Client {
         }
     }
 
-    /// The connection is gone: whoever waits for an answer asks the next one.
+    /// Drops the connection. Pending requests retry on the next one.
     pub fn disconnected(&self) {
         self.link.send_replace(None);
         self.pending().clear();
@@ -138,7 +137,7 @@ impl Client {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Hands a message that is an answer to who waits for it; others come back.
+    /// Delivers a reply to its waiter. Returns messages that are not replies.
     pub fn answered(&self, received: Received<FromAgent>) -> Option<FromAgent> {
         let Received { message, file } = received;
         let (request, answer) = match message {
@@ -150,13 +149,13 @@ impl Client {
             other => return Some(other),
         };
         if let Some(waiting) = self.pending().remove(&request) {
-            // Who waited may have given up.
+            // The waiter may have been dropped.
             let _ = waiting.send(answer);
         }
         None
     }
 
-    /// Tells the agent something that needs no answer, if there is one.
+    /// Sends a one-way message, if connected.
     async fn tell(&self, message: FromMount) {
         let link = self.link.borrow().clone();
         if let Some(link) = link {
@@ -164,7 +163,7 @@ impl Client {
         }
     }
 
-    /// The connection, as soon as there is one.
+    /// Waits for a connection.
     async fn link(&self) -> io::Result<Link> {
         let mut link = self.link.subscribe();
         let found = tokio::time::timeout(AGENT_PATIENCE, link.wait_for(Option::is_some)).await;
@@ -181,10 +180,10 @@ impl Client {
         self.pending().insert(request, sender);
         if let Err(error) = wire::send(&link.socket, &message(request), None::<&File>).await {
             self.pending().remove(&request);
-            // Too long a path can never be sent; all else is a connection that broke.
+            // An overlong path is a permanent error; anything else means the connection broke.
             return if error.kind() == io::ErrorKind::InvalidInput { Err(error) } else { Ok(None) };
         }
-        // It may have broken between the look at the link and the note of the request.
+        // The connection may have broken before the request was registered.
         if self.link.borrow().as_ref().is_none_or(|current| current.number != link.number) {
             self.pending().remove(&request);
             return Ok(None);
@@ -210,7 +209,7 @@ impl Client {
                     return Ok(Held { link, handle, opened, file, there: Vec::new(), complete });
                 }
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
-                // A moment, until the end of the connection is noticed everywhere.
+                // Yield, so that the disconnect can propagate.
                 None => tokio::task::yield_now().await,
             }
         }
@@ -248,19 +247,19 @@ impl Held {
     }
 }
 
-/// How far ahead of a reader is fetched.
+/// Readahead state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Ahead {
-    /// Where the reader is if it reads on.
+    /// The next offset of a sequential reader.
     expected: u64,
-    /// What was asked for up to here.
+    /// The end of the range requested so far.
     asked: u64,
-    /// How much the next piece is; nothing as long as the reader jumps.
+    /// The next window size; 0 during random access.
     piece: u64,
 }
 
 impl Ahead {
-    /// What to fetch ahead now that the reader reads a range of a file of `size` bytes.
+    /// Records a read in a file of `size` bytes, and returns the range to read ahead, if any.
     fn step(&mut self, offset: u64, end: u64, size: u64) -> Option<(u64, u64)> {
         let on = offset <= self.expected.saturating_add(AHEAD_GAP) && end >= self.expected.saturating_sub(AHEAD_GAP);
         self.expected = end;
@@ -272,7 +271,7 @@ impl Ahead {
             self.piece = AHEAD_FIRST;
         }
         let from = self.asked.max(end);
-        // Half a piece before it is needed.
+        // Start the next window when half a window or less remains.
         if from >= size || from > end.saturating_add(self.piece / 2) {
             return None;
         }
@@ -290,7 +289,7 @@ struct Remote {
     path: RelativePath,
     size: u64,
     held: Mutex<Held>,
-    /// One opens it again, the others wait for that.
+    /// Serializes reopening.
     opening: tokio::sync::Mutex<()>,
     ahead: Mutex<Ahead>,
 }
@@ -307,14 +306,14 @@ impl Remote {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The file, if the range is in it: with or without an agent.
+    /// Returns the cache file if it already contains the range. Needs no agent.
     fn there(&self, offset: u64, end: u64) -> Option<Arc<File>> {
         let held = self.held();
         if held.has(offset, end) { held.file.clone() } else { None }
     }
 
-    /// The file as the present connection has it. Opened again if the connection is another one, or if the agent has told
-    /// that the handle `lost` is of no use any more.
+    /// Returns a handle on the current connection. Reopens the file after a reconnect, or if the agent invalidated the
+    /// handle `lost`.
     async fn handle(&self, lost: Option<(u64, u64)>) -> io::Result<RemoteHandle> {
         let _turn = self.opening.lock().await;
         loop {
@@ -332,7 +331,8 @@ impl Remote {
         }
     }
 
-    /// Has a range put into the file; `None` if there is no file, and it is to be asked for.
+    /// Asks the agent to fill a range of the cache file. `None` if there is no cache file and an uncached read is
+    /// needed.
     async fn fill(&self, offset: u64, end: u64) -> io::Result<Option<Arc<File>>> {
         let mut lost = None;
         loop {
@@ -341,7 +341,7 @@ impl Remote {
             }
             let handle = self.handle(lost).await?;
             let Some(file) = handle.file else { return Ok(None) };
-            // Opened again, it may be complete.
+            // The file may be complete after reopening.
             if let Some(file) = self.there(offset, end) {
                 return Ok(Some(file));
             }
@@ -363,7 +363,7 @@ impl Remote {
         }
     }
 
-    /// Asks for a range; `None` if there is a file to put it into now.
+    /// Performs an uncached read. `None` if a cache file has become available.
     async fn through(&self, offset: u64, length: u32) -> io::Result<Option<Bytes>> {
         let mut lost = None;
         loop {
@@ -412,7 +412,7 @@ impl ReadAt for Arc<Remote> {
 }
 
 impl Remote {
-    /// Fetches what will be wanted. Its failure is nobody's: who reads it asks again, and hears of it.
+    /// Reads ahead in the background. Errors are ignored: the real read retries and reports them.
     fn fetch_ahead(self: Arc<Self>, from: u64, to: u64) {
         tokio::spawn(async move {
             if let Err(error) = self.fill(from, to).await {
@@ -422,13 +422,13 @@ impl Remote {
     }
 }
 
-/// A complete file that is open: its agent, and every one after it, is to keep it.
+/// An open complete file, which the agent and its successors must keep pinned.
 struct Complete {
     client: Arc<Client>,
     number: u64,
     root: Root,
     path: RelativePath,
-    /// Link and handle by which it is kept.
+    /// The connection number and handle that pin the file.
     handle: Mutex<Option<(u64, u64)>>,
 }
 
@@ -443,8 +443,8 @@ impl Complete {
             Ok(Some(Answer::Opened { handle, .. })) => {
                 *self.handle.lock().unwrap_or_else(PoisonError::into_inner) = Some((link.number, handle));
             }
-            // Given up already, or of a version that is past: its bytes stay until it is closed. A link that broke is
-            // followed by another.
+            // The file was evicted or its version superseded, but its data stays readable until closed. After a
+            // disconnect, the next connection retries.
             other => tracing::debug!(path = self.path.as_str(), kept = other.is_ok(), "the cache does not keep it"),
         }
     }
@@ -517,7 +517,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn who_reads_on_is_served_ahead_in_growing_pieces() {
+    fn sequential_reads_grow_the_readahead_window() {
         let (mut ahead, size) = (Ahead::default(), 1000 * MIB);
         let mut asked = Vec::new();
         for at in 0..100 {
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn who_jumps_is_not_served_ahead_and_nobody_is_beyond_the_end() {
+    fn no_readahead_for_random_reads_or_past_eof() {
         let (mut ahead, size) = (Ahead::default(), 1000 * MIB);
         for at in [500, 20, 900, 300] {
             assert_eq!(ahead.step(at * MIB, at * MIB + 4096, size), None);
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_noted_and_found() {
+    fn cached_parts_are_tracked() {
         let mut held =
             Held { link: 1, handle: 1, opened: OpenedAs::Filling, file: None, there: Vec::new(), complete: false };
         held.note(70 * MIB, 72 * MIB);

@@ -1,10 +1,10 @@
-//! The kernel's side: mounting, the first exchange, and taking a mount over from a process that is gone.
+//! The FUSE device: mounting, the INIT handshake, and takeover from a dead process.
 //!
-//! The kernel says INIT once. Whoever takes over hears the recorded request again, from a socket that stands in for the
-//! device; once the session has answered, the device takes the socket's place under the same number, so that the session
-//! reads from it as if it had been there from the start. The first process does the same, and sends the answer on.
+//! The kernel sends INIT only once. A successor replays the recorded request to its session over a stand-in socket.
+//! Once the session has replied, the device replaces the socket under the same descriptor number, which the session
+//! does not notice. The first process does the same, and forwards the reply to the kernel.
 //!
-//! Needs the right to mount (root, or `CAP_SYS_ADMIN`).
+//! Requires root or `CAP_SYS_ADMIN`.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -23,33 +23,33 @@ use crate::raw;
 const DEVICE: &str = "/dev/fuse";
 /// The file system's type, as mount tables show it.
 pub const FS_TYPE: &str = "fuse.fluvial";
-/// The largest first request that any kernel sends, and then some.
+/// Buffer size for INIT, larger than any kernel sends.
 const MOST_INIT: usize = 64 << 10;
 /// Threads that answer the kernel.
 const THREADS: usize = 4;
 /// Readahead of the mount: what the kernel fetches before it is asked for.
 const READ_AHEAD_KIB: u32 = 8192;
-/// How long the session may take over its part of the exchange, which it does at once.
+/// Timeout for the session's INIT reply, which is normally immediate.
 const EXCHANGE_SECONDS: i64 = 10;
 
-/// A mount, as its device and the kernel's first request.
+/// A mount's FUSE device and recorded INIT request.
 pub struct Device {
     /// The device.
     pub file: File,
-    /// What the kernel said first.
+    /// The kernel's INIT request.
     pub init: Vec<u8>,
     /// Whether the kernel still waits for the answer.
     fresh: bool,
 }
 
-/// Who may do what in a mount.
+/// A mount's access mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Read, by the modes of the files.
+    /// Read-only, subject to file permissions.
     Read,
-    /// Write, too.
+    /// Read-write, subject to file permissions.
     Write,
-    /// Everybody may read and write everything: who gets to the mount is decided elsewhere.
+    /// Read-write without permission checks. Access to the mount is controlled elsewhere.
     WriteForAll,
 }
 
@@ -98,8 +98,8 @@ impl Device {
         let mut config = Config::default();
         config.acl = SessionACL::All;
         config.n_threads = Some(THREADS);
-        // Not a descriptor for each thread: the kernel gives up what was asked through one that is closed, and would not
-        // ask a successor again. The agent keeps this one open.
+        // No per-thread descriptors: the kernel aborts requests read from a closed descriptor and would not resend them
+        // to a successor. The agent keeps this one open.
         config.clone_fd = false;
         let session = Session::from_fd(fs, theirs, SessionACL::All, config)?;
         let mut answer = vec![0; MOST_INIT];
@@ -114,8 +114,8 @@ impl Device {
         Ok(session)
     }
 
-    /// Asks the kernel to say again what it said to the process before this one (since Linux 6.9; older ones answer
-    /// those requests with an error when the mount goes).
+    /// Asks the kernel to resend requests that the previous process left unanswered. Needs Linux 6.9; older kernels
+    /// fail them at unmount.
     fn resend(&self) {
         const HEADER_BYTES: u32 = 16;
         const NOTIFY_RESEND: i32 = 7;
@@ -129,18 +129,18 @@ impl Device {
     }
 }
 
-/// Takes a mount away from its directory at once; those who have files open keep them until they close them.
+/// Lazily unmounts a directory. Open files stay usable until closed.
 ///
 /// # Errors
-/// When the directory is no mount, or must not be touched.
+/// If it is not a mount point, or permission is denied.
 pub fn unmount(directory: &Path) -> io::Result<()> {
     Ok(umount2(directory, MntFlags::MNT_DETACH)?)
 }
 
-/// Shows what is mounted at a directory at another one, too.
+/// Bind-mounts `directory` at `to`.
 ///
 /// # Errors
-/// When one of them is not there, or must not be mounted on.
+/// If either is missing, or permission is denied.
 pub fn bind(directory: &Path, to: &Path) -> io::Result<()> {
     Ok(mount(Some(directory), to, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
@@ -152,7 +152,7 @@ pub struct MountLine {
     pub device: String,
     /// Type of the file system.
     pub fs_type: String,
-    /// What it shows as its source.
+    /// The mount source.
     pub source: String,
 }
 
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_mount_table_is_read() {
+    fn mountinfo_line_is_parsed() {
         let line =
             r"141 29 0:52 / /mnt/a\040b ro,nosuid,nodev,noatime shared:77 - fuse.fluvial default/set ro,user_id=0";
         let expected = MountLine {

@@ -1,4 +1,4 @@
-//! The seam between the file system and whoever has the contents of files.
+//! The interface between the file system and the provider of file contents.
 
 use std::any::Any;
 use std::fs::File;
@@ -13,17 +13,17 @@ use fluvial_model::manifest::{RelativePath, Root};
 /// Where the contents of files come from.
 #[async_trait]
 pub trait Files: Send + Sync + 'static {
-    /// Opens a file of a version, of so many bytes.
+    /// Opens a version's file of `size` bytes.
     ///
     /// # Errors
-    /// What the reader is to see.
+    /// Errors are passed on to the reading program.
     async fn open(&self, root: Root, path: &RelativePath, size: u64) -> io::Result<Opened>;
 
-    /// Has a complete file of a version kept, as long as what is returned lives, by whoever has it from the next connection
-    /// on: a program reads it that opened it in a process before this one.
+    /// Pins a complete file inherited from the previous process, from the next connection until the returned guard is
+    /// dropped.
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync>;
 
-    /// Has files fetched that will be opened soon. Nobody waits for it, and its failure is nobody's.
+    /// Prefetches files that will be opened soon. Does not wait for them, and ignores failures.
     async fn ahead(&self, root: Root, paths: Vec<RelativePath>);
 }
 
@@ -31,7 +31,7 @@ pub trait Files: Send + Sync + 'static {
 pub struct Opened {
     /// Its contents.
     pub contents: Contents,
-    /// What holds it open where it comes from.
+    /// A guard that keeps the file open at the provider.
     pub lease: Option<Box<dyn Any + Send + Sync>>,
 }
 
@@ -47,10 +47,10 @@ pub enum Contents {
 /// Reads of a file that may have to be fetched.
 #[async_trait]
 pub trait ReadAt: Send + Sync {
-    /// `length` bytes from `offset`; fewer at the end of the file only.
+    /// Reads `length` bytes from `offset`; fewer only at end of file.
     ///
     /// # Errors
-    /// What the reader is to see.
+    /// Errors are passed on to the reading program.
     async fn read_at(&self, offset: u64, length: u32) -> io::Result<Bytes>;
 }
 

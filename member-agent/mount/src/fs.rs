@@ -1,11 +1,11 @@
-//! What the kernel asks of a mount, answered from the tree and from whoever has the contents.
+//! The read-only FUSE file system, backed by the manifest tree and a content provider.
 //!
-//! An inode number is `version << 40 | rank`, with 1 for the root of the current version: nothing has to be remembered
-//! for the kernel, and a process that takes a mount over understands the numbers that its predecessor gave out. A
-//! directory of an older version goes on showing that version to those who are in it.
+//! An inode number is `version << 40 | rank`, where the rank is the entry's pre-order index; 1 is the current version's
+//! root. No inode table is needed, and the numbers stay valid after a takeover. An open directory of an older version
+//! keeps showing that version.
 //!
-//! The kernel may read a file itself, from the cache file below, when the file is complete (passthrough); else it asks
-//! here. It refuses to mix the two on one inode: how an inode is open decides how it is opened again, until it is closed.
+//! The kernel reads complete files directly from the cache file (passthrough), and others through this process. It
+//! forbids mixing the two on one inode, so further opens use the same mode until the inode is closed.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -37,17 +37,17 @@ use crate::siblings::{BATCH, SMALL_BYTES, Siblings};
 use crate::table::{self, Found, OpenFile, Table};
 use crate::tree::{Tree, Versions};
 
-/// Ranks of one version.
+/// Inode number bits for the pre-order index within a version.
 const RANK_BITS: u32 = 40;
 /// The root, of whatever version is current.
 const ROOT: u64 = 1;
-/// How long the kernel may believe what a version says: it never changes, and a new version takes its names back.
+/// TTL of kernel entry and attribute caches. Versions are immutable, and a version switch invalidates the entries.
 const TTL: Duration = Duration::from_secs(24 * 3600);
-/// The most that the kernel asks for at a time.
+/// Maximum size of a kernel read request.
 pub const MOST_READ: u32 = 1 << 20;
-/// Reads that the kernel keeps under way by itself (readahead): 64 × 1 MiB.
+/// Maximum background (readahead) requests: 64 × 1 MiB.
 const MOST_BACKGROUND: u16 = 64;
-/// What programs are told to read at a time.
+/// The preferred I/O size reported to programs.
 const BLOCK_SIZE: u32 = 256 << 10;
 const LINK_MODE: u16 = 0o777;
 
@@ -55,7 +55,7 @@ const LINK_MODE: u16 = 0o777;
 struct OpenHandle {
     inode: u64,
     passthrough: bool,
-    /// Nothing yet if it was opened in the process before this one.
+    /// Initialized lazily for handles inherited from the previous process.
     opened: OnceCell<Arc<Opened>>,
 }
 
@@ -63,13 +63,13 @@ struct OpenHandle {
 pub(crate) struct Kernel {
     /// The device.
     pub device: Arc<File>,
-    /// Where it is noted what is open.
+    /// The open-file table.
     pub table: Arc<Mutex<Table>>,
     /// What the process before this one had open.
     pub found: Found,
 }
 
-/// What answers need when they come later.
+/// State shared with asynchronous replies.
 struct Shared {
     versions: Arc<Versions>,
     files: Arc<dyn Files>,
@@ -80,7 +80,7 @@ struct Shared {
     next_handle: AtomicU64,
     device: Arc<File>,
     table: Arc<Mutex<Table>>,
-    /// Handles that the process before this one noted, by the request that each is the answer to.
+    /// Handles inherited from the previous process, by the id of their open request.
     inherited: Mutex<HashMap<u64, u64>>,
 }
 
@@ -103,12 +103,12 @@ impl Probe {
         self.0.passthrough().mode()
     }
 
-    /// Lets go of files that were closed long enough ago. To be called now and then.
+    /// Releases files that have been closed for a while. Call periodically.
     pub fn sweep(&self) {
         self.0.opens().sweep(Instant::now());
     }
 
-    /// The table of what is open, for a successor.
+    /// The open-file table, for a successor.
     pub(crate) fn table(&self) -> io::Result<File> {
         self.0.table().file().try_clone()
     }
@@ -137,22 +137,22 @@ impl Shared {
         self.handles.read().unwrap_or_else(PoisonError::into_inner).get(&handle.0).cloned()
     }
 
-    /// Answers an open of a file that is complete and registered with the kernel already; gives the reply back if it is
-    /// not.
+    /// Fast path for opening a complete file that is already registered with the kernel. Otherwise returns the reply
+    /// unused.
     fn opened_again(&self, request: u64, inode: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
         let Some((opened, backing)) = self.opens().again(inode) else { return Some(reply) };
         self.answer(request, inode, opened, Some(backing), reply);
         None
     }
 
-    /// Answers an open: by passthrough if the file is complete and the inode is not open in the other way.
+    /// Replies to an open, using passthrough if the file is complete and the inode is not already open without it.
     fn opened(&self, request: u64, inode: u64, opened: Opened, reply: ReplyOpen) {
         let opened = Arc::new(opened);
         let backing = {
             let mut all = self.opens();
             let opens = all.inode(inode);
             let backing = match &opened.contents {
-                // What is registered is complete, whatever the cache has by now.
+                // A registered backing file is complete, even if the cache has since evicted it.
                 _ if opens.backing.is_some() => opens.backing.clone(),
                 Contents::Complete(file) if opens.daemon == 0 => self.register(inode, file),
                 _ => None,
@@ -171,7 +171,7 @@ impl Shared {
         self.answer(request, inode, opened, backing, reply);
     }
 
-    /// Answers an open that was counted: noted first, so that a process that takes over knows of it.
+    /// Replies to an already counted open, recording the handle first so that a successor knows it.
     fn answer(
         &self,
         request: u64,
@@ -198,7 +198,7 @@ impl Shared {
         }
     }
 
-    /// Registers the file below an inode with the kernel.
+    /// Registers an inode's backing file with the kernel.
     fn register(&self, inode: u64, file: &File) -> Option<Arc<Registered>> {
         self.passthrough().register(|| Registered::new(&self.device, &self.table, inode, file)).map(Arc::new)
     }
@@ -211,7 +211,7 @@ impl Shared {
         self.opens().close(open.inode, open.passthrough, Instant::now());
     }
 
-    /// An open that the kernel says again was not answered: the handle that was noted for it was never given out.
+    /// Releases the handle recorded for a resent open: the kernel never received it.
     fn asked_again(&self, number: u64) {
         let (request, again) = table::request(number);
         if again {
@@ -239,7 +239,7 @@ impl DatasetFs {
         owner: (u32, u32),
         kernel: Kernel,
     ) -> Self {
-        // A limit that cannot be read is taken for the smallest that systems have.
+        // If the limit is unreadable, assume the lowest common default.
         let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
         let shared = Shared {
             versions,
@@ -248,7 +248,7 @@ impl DatasetFs {
             opens: Mutex::new(Opens::new(descriptors)),
             siblings: Mutex::default(),
             handles: RwLock::new(kernel.found.files.iter().map(|(handle, open)| (*handle, inherited(open))).collect()),
-            // Handles that a process before this one gave out are never given again.
+            // The pid prefix avoids reusing a previous process's handles.
             next_handle: AtomicU64::new((u64::from(std::process::id()) << 32) | 1),
             device: kernel.device,
             table: kernel.table,
@@ -259,8 +259,8 @@ impl DatasetFs {
         made
     }
 
-    /// Counts what the process before this one had open. What it registered for nobody, and what it may have registered
-    /// when it was killed, ends here.
+    /// Adopts the previous process's open files. Unregisters its unused backing files, and one it may have been
+    /// registering when it was killed.
     fn inherit(&self, found: &Found) {
         let mut opens = self.shared.opens();
         for file in found.files.values() {
@@ -281,7 +281,7 @@ impl DatasetFs {
         }
     }
 
-    /// To look at it while it runs.
+    /// Returns a handle for inspecting the running file system.
     #[must_use]
     pub fn probe(&self) -> Probe {
         Probe(self.shared.clone())
@@ -320,7 +320,7 @@ impl DatasetFs {
         }
     }
 
-    /// Has the small files behind one fetched, if its reader goes through the directory.
+    /// Prefetches the following small files, if the reader is traversing the directory in order.
     fn fetch_siblings(&self, inode: &Inode) {
         let parent = inode.place.parent;
         let mut siblings = self.shared.siblings.lock().unwrap_or_else(PoisonError::into_inner);
@@ -328,7 +328,7 @@ impl DatasetFs {
         let Ok(Some(directory)) = inode.tree.place(parent) else { return };
         let Item::Directory { block, .. } = directory.item else { return };
         let (mut paths, mut looked, mut to) = (Vec::new(), 0, from);
-        // What cannot be read is met by who opens it.
+        // Ignore errors: they surface when the file is opened.
         let _ = inode.tree.entries(&block, parent, from, &mut |rank, entry| {
             (looked, to) = (looked + 1, rank + weight(&entry.item));
             if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
@@ -348,7 +348,7 @@ impl DatasetFs {
         });
     }
 
-    /// Reads for a handle that the process before this one gave out.
+    /// Reads through a handle inherited from the previous process.
     fn read_again(
         &self,
         inode: Inode,
@@ -413,8 +413,8 @@ impl DatasetFs {
         }
     }
 
-    /// Hands the entries of a directory to `add`, from where the reader is, until it says that it is full. The position
-    /// behind an entry is 1 more than the rank of the next one, counted from the directory's.
+    /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
+    /// plus the next entry's pre-order index, relative to the directory's.
     fn list(
         &self,
         ino: INodeNo,
@@ -443,17 +443,17 @@ impl DatasetFs {
     }
 }
 
-/// A handle of the process before this one.
+/// Builds a handle inherited from the previous process.
 fn inherited(open: &OpenFile) -> Arc<OpenHandle> {
     Arc::new(OpenHandle { inode: open.inode, passthrough: open.passthrough, opened: OnceCell::new() })
 }
 
-/// The inode number of a rank that is not the root's.
+/// The inode number of a non-root pre-order index.
 fn number(version: u32, rank: u64) -> u64 {
     (u64::from(version) << RANK_BITS) | rank
 }
 
-/// What a program sees when a block of the tree is missing or damaged.
+/// Logs a missing or corrupt manifest block and returns `EIO`.
 fn unreadable(error: &ReadError) -> Errno {
     tracing::error!(error = error as &dyn std::error::Error, "the tree cannot be read");
     Errno::EIO
@@ -478,7 +478,7 @@ async fn read_partial(contents: Arc<dyn ReadAt>, offset: u64, length: u32, reply
     }
 }
 
-/// What a program sees of an error.
+/// Maps an error to an errno.
 fn errno(error: &io::Error) -> Errno {
     Errno::from_i32(error.raw_os_error().unwrap_or(nix::libc::EIO))
 }
@@ -492,7 +492,7 @@ impl Filesystem for DatasetFs {
             | InitFlags::FUSE_MAX_PAGES
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_EXPLICIT_INVAL_DATA;
-        // What this kernel does not have is done without.
+        // Skip features that this kernel lacks.
         let _ = config.add_capabilities(wanted & config.capabilities());
         let _ = config.set_max_background(MOST_BACKGROUND);
         let _ = config.set_max_write(MOST_READ);
@@ -601,7 +601,7 @@ impl Filesystem for DatasetFs {
     }
 
     fn opendir(&self, _req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
-        // The root's entries are another version's one day; the kernel is told then.
+        // Caching the root is safe too: a version switch invalidates it.
         match self.directory(ino) {
             Ok(_) => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_CACHE_DIR),
             Err(error) => reply.error(error),

@@ -1,7 +1,7 @@
-//! Which inodes are open and how, and the files that were closed a moment ago and may be opened again.
+//! Per-inode open state, and a cache of recently closed files.
 //!
-//! The kernel refuses to mix two ways of reading one inode. A complete file that is closed stays registered with the kernel
-//! and leased in the cache for [`IDLE`], so that who opens it again costs nobody anything.
+//! The kernel forbids mixing passthrough and daemon reads on one inode. A closed complete file stays registered with
+//! the kernel and leased in the cache for [`IDLE`], which makes reopening it free.
 
 use std::any::Any;
 use std::collections::{HashMap, VecDeque};
@@ -18,21 +18,21 @@ use crate::table::Table;
 
 /// How long a closed file is kept.
 const IDLE: Duration = Duration::from_secs(30);
-/// Most closed files that are kept, one descriptor each.
+/// Maximum closed files to keep; each holds one descriptor.
 const IDLE_MOST: usize = 4096;
-/// And no more than this part of the descriptors that the process may have.
+/// Closed files also use at most the descriptor limit divided by this.
 const IDLE_DIVISOR: usize = 4;
 
 /// A file registered with the kernel for passthrough, until this is dropped.
 pub(crate) struct Registered {
     device: Arc<File>,
     table: Arc<Mutex<Table>>,
-    /// The kernel's number of it.
+    /// The kernel's backing id.
     pub(crate) number: u32,
 }
 
 impl Registered {
-    /// Registers a file for an inode, and notes it. One at a time.
+    /// Registers an inode's backing file and records it in the table. Calls must not overlap.
     pub(crate) fn new(device: &Arc<File>, table: &Arc<Mutex<Table>>, inode: u64, file: &File) -> io::Result<Self> {
         let number = BackingId::create_raw(device, file)?;
         let registered = Self::known(device, table, number);
@@ -40,7 +40,7 @@ impl Registered {
         Ok(registered)
     }
 
-    /// What a process before this one registered, under the number that it had there.
+    /// Takes ownership of an existing backing id, such as one from the previous process.
     pub(crate) fn known(device: &Arc<File>, table: &Arc<Mutex<Table>>, number: u32) -> Self {
         Self { device: device.clone(), table: table.clone(), number }
     }
@@ -60,27 +60,27 @@ pub(crate) struct InodeOpens {
     pub(crate) daemon: usize,
     /// Lives as long as any passthrough open does, and while it is kept.
     pub(crate) backing: Option<Arc<Registered>>,
-    /// Has the cache keep the file that a process before this one registered.
+    /// Pins a cache file that the previous process registered.
     pub(crate) lease: Option<Box<dyn Any + Send + Sync>>,
     /// The complete file, to be opened again.
     kept: Option<Arc<Opened>>,
-    /// Which of its closings is the last one.
+    /// The sequence number of the most recent close.
     closed: u64,
 }
 
 /// The inodes.
 pub(crate) struct Opens {
     inodes: HashMap<u64, InodeOpens>,
-    /// Closed and kept, the oldest first: inode, number of the closing, when. Entries of inodes that were opened again
-    /// are stale, and dropped when they come up.
+    /// Recently closed files, oldest first: inode, close sequence number, time. Entries of reopened inodes are stale
+    /// and dropped lazily.
     idle: VecDeque<(u64, u64, Instant)>,
     closings: u64,
-    /// Most that are kept.
+    /// Maximum closed files to keep.
     most: usize,
 }
 
 impl Opens {
-    /// Nothing is open; the process may have so many descriptors.
+    /// Creates an empty set, sized for the process's descriptor limit.
     pub(crate) fn new(descriptors: u64) -> Self {
         let share = usize::try_from(descriptors).unwrap_or(usize::MAX) / IDLE_DIVISOR;
         Self { inodes: HashMap::new(), idle: VecDeque::new(), closings: 0, most: IDLE_MOST.min(share) }
@@ -128,7 +128,7 @@ impl Opens {
         self.sweep(now);
     }
 
-    /// Lets go of what was kept long enough, or is too much.
+    /// Releases closed files that have expired or exceed the limit.
     pub(crate) fn sweep(&mut self, now: Instant) {
         while let Some((inode, closing, since)) = self.idle.front().copied() {
             let stale = self.inodes.get(&inode).is_none_or(|opens| opens.closed != closing || opens.is_open());
@@ -149,7 +149,7 @@ impl InodeOpens {
         self.passthrough + self.daemon > 0
     }
 
-    /// Remembers the file for who opens it next.
+    /// Caches the file for the next open.
     pub(crate) fn keep(&mut self, opened: &Arc<Opened>) {
         self.kept = Some(opened.clone());
     }
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
     use crate::files::Contents;
 
-    /// An inode, open by the kernel's own reading.
+    /// Opens an inode in passthrough mode.
     fn open(opens: &mut Opens, inode: u64) {
         let opens = opens.inode(inode);
         opens.passthrough += 1;
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_file_is_kept_for_a_while_and_not_while_it_is_open_again() {
+    fn closed_file_expires_unless_reopened() {
         let (mut opens, start) = (Opens::new(u64::MAX), Instant::now());
         open(&mut opens, 7);
         opens.close(7, true, start);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_not_complete_or_is_not_known_is_let_go_at_its_last_closing() {
+    fn incomplete_or_inherited_file_is_released_on_last_close() {
         let (mut opens, now) = (Opens::new(u64::MAX), Instant::now());
         opens.inode(1).daemon = 1;
         opens.close(1, false, now);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_kept_than_fit() {
+    fn idle_files_are_bounded_by_descriptor_limit() {
         let now = Instant::now();
         let mut opens = Opens::new(400);
         for inode in 0..110 {

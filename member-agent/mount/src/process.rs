@@ -1,7 +1,7 @@
-//! The mount process as a whole: hello to the agent, mount or take over, serve, and end without leaving anything behind.
+//! The mount process's lifecycle: connect to the agent, mount or take over, serve, and exit cleanly.
 //!
-//! It ends when its mount is gone: told by the agent, unmounted by somebody else, or, with no file open, when no agent
-//! has come back for [`ALONE`].
+//! It exits when the mount is gone: on the agent's request, after an external unmount, or when no file is open and the
+//! agent has been absent for [`ALONE`].
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -39,20 +39,20 @@ use crate::write::staging::Staging;
 pub const ALONE: Duration = Duration::from_secs(60);
 /// How long the first connection may take.
 const CONNECT: Duration = Duration::from_secs(10);
-/// How often closed files are let go of.
+/// Interval for releasing closed files.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
-/// Between attempts to connect.
+/// Delay between connection attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Why a mount process ended badly.
+/// Why a mount process failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// The mount is served by another process, or it cannot be known.
+    /// Another process holds the mount's lock, or locking failed.
     #[error("claim mount {mount}")]
     Claim {
         /// Its name.
         mount: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -61,11 +61,11 @@ pub enum ProcessError {
     Agent {
         /// The socket.
         socket: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The agent said something else than it should.
+    /// The agent did not send the expected welcome.
     #[error("the agent did not say what to mount")]
     NoWelcome,
     /// The blocks cannot be read.
@@ -79,7 +79,7 @@ pub enum ProcessError {
     Mount {
         /// Where.
         directory: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -99,14 +99,14 @@ struct Process {
     served: Served,
 }
 
-/// What is served, to look at it while it runs.
+/// A handle to the running file system.
 #[derive(Clone)]
 enum Served {
     Versions(Probe),
     Homes(HomeProbe, Arc<News>, Staging),
 }
 
-/// Homes of which the agent is telling.
+/// A list of homes being received from the agent.
 #[derive(Default)]
 struct Told {
     count: usize,
@@ -129,7 +129,7 @@ impl Served {
     }
 }
 
-/// A session that has begun.
+/// A running FUSE session.
 struct Begun {
     device: Device,
     notifier: Notifier,
@@ -137,8 +137,7 @@ struct Begun {
     serving: std::thread::JoinHandle<()>,
 }
 
-/// Runs the mount process of the mount `mount` of the agent that listens at `socket`, in its data directory, until its
-/// mount is gone.
+/// Runs the process for `mount` until it is unmounted. `socket` is the agent's socket, in its data directory.
 ///
 /// # Errors
 /// See [`ProcessError`].
@@ -231,19 +230,19 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         };
         tokio::task::spawn_blocking(move || device::raise_read_ahead(&directory));
         let served = process.serve(connection, end).await;
-        // It has ended: that is what was waited for.
+        // Does not block: the session has already ended.
         let _ = serving.join();
         served
     }
     .boxed()
 }
 
-/// Says why there will be no mount, to whoever is still there; the exit says it too.
+/// Reports a startup failure to the agent. Best effort, since the exit status shows it too.
 async fn ended_at_once(connection: &UnixSeqpacket, problem: String) {
     let _ = wire::send(connection, &FromMount::Ended { problem }, None::<&File>).await;
 }
 
-/// Hears which homes there are, and opens them.
+/// Receives the home specs and opens them.
 async fn open_homes(
     connection: &UnixSeqpacket,
     count: usize,
@@ -259,7 +258,7 @@ async fn open_homes(
     spec::open(&specs, staging).await.map_err(ProcessError::Homes)
 }
 
-/// Where to mount, as what.
+/// Mount parameters.
 struct Where {
     directory: PathBuf,
     source: String,
@@ -337,7 +336,7 @@ impl Process {
         let written = Arc::new(Notify::new());
         match self.served.clone() {
             Served::Versions(probe) => sweeping.spawn(sweep(probe)),
-            // What a process before this one wrote and could not tell: the first news are that this one began.
+            // Report a write at startup, in case the previous process had unreported writes.
             Served::Homes(_, news, _) => sweeping.spawn(gather(news, written.clone())),
         };
         loop {
@@ -365,9 +364,9 @@ impl Process {
         }
     }
 
-    /// Says that the mount is served, and how.
+    /// Sends the read mode and the takeover state to the agent.
     async fn announce(&self, socket: &UnixSeqpacket) {
-        // A connection that broke is noticed by who reads from it.
+        // The receive loop detects a broken connection.
         let _ = wire::send(socket, &FromMount::Mode(self.served.mode()), None::<&File>).await;
         let init = self.device.init.clone();
         if let Served::Versions(probe) = &self.served {
@@ -379,7 +378,7 @@ impl Process {
         let _ = wire::send(socket, &FromMount::Serving { init }, Some(&self.device.file)).await;
     }
 
-    /// Handles what the agent says until the connection breaks.
+    /// Handles the agent's messages until the connection breaks.
     async fn listen(&mut self, socket: &UnixSeqpacket) {
         let mut told = Told::default();
         loop {
@@ -410,7 +409,7 @@ impl Process {
         }
     }
 
-    /// Goes on with these homes. Files that are open stay with those that they were opened in.
+    /// Switches to new homes. Open files keep their original ones.
     async fn write_to(&self, specs: &[HomeSpec]) {
         let Served::Homes(probe, _, staging) = &self.served else { return };
         match spec::place(specs, staging, &[]).await {
@@ -419,7 +418,7 @@ impl Process {
         }
     }
 
-    /// Makes a version current, and takes back what the kernel knows of the root of the one before.
+    /// Makes a version current, and invalidates the kernel's cached root entries.
     fn show(&mut self, version: NumberedVersion) {
         if self.numbered.iter().any(|known| known.number == version.number) {
             return;
@@ -428,7 +427,7 @@ impl Process {
         self.numbered.push(version);
         self.versions.add(version.number, Arc::new(Tree::new(version.root, self.nodes.clone())));
         let notifier = self.notifier.clone();
-        // The kernel may wait for answers of this process while it does as it is told.
+        // Invalidation can block on FUSE requests to this process, so use another thread.
         tokio::task::spawn_blocking(move || {
             if let Some((_, tree)) = before {
                 forget_names(&notifier, &tree);
@@ -465,7 +464,7 @@ impl Process {
     }
 }
 
-/// Lets go of closed files now and then; ends with the set that it was spawned in.
+/// Periodically releases closed files, until aborted.
 async fn sweep(probe: Probe) {
     loop {
         tokio::time::sleep(SWEEP_EVERY).await;
@@ -473,7 +472,7 @@ async fn sweep(probe: Probe) {
     }
 }
 
-/// Gathers what was written; ends with the set that it was spawned in.
+/// Forwards debounced write notifications, until aborted.
 async fn gather(news: Arc<News>, written: Arc<Notify>) {
     loop {
         written.notify_one();
@@ -481,7 +480,7 @@ async fn gather(news: Arc<News>, written: Arc<Notify>) {
     }
 }
 
-/// Tells the agent whenever something was written, until it cannot be told.
+/// Notifies the agent of writes until sending fails.
 async fn tell(written: &Notify, socket: &UnixSeqpacket) {
     loop {
         written.notified().await;
@@ -493,7 +492,7 @@ async fn tell(written: &Notify, socket: &UnixSeqpacket) {
     }
 }
 
-/// Takes back what the kernel knows of the names in a root.
+/// Invalidates the kernel's cached entries for a tree's root directory.
 fn forget_names(notifier: &Notifier, tree: &Tree) {
     let root = INodeNo(1);
     let forgotten = notifier.inval_inode(root, 0, 0);

@@ -1,8 +1,7 @@
-//! The agent's side of the socket: answers a mount process from the engine.
+//! The agent's side of the socket: serves a mount process from the engine.
 //!
-//! What may pass, a source that is away or overloaded, is tried again for [`SOURCE_PATIENCE`], so that readers pause
-//! instead of failing. Files that a mount process has open are open in the engine for as long, and no longer than, its
-//! connection.
+//! Transient errors, such as an unreachable or overloaded source, are retried for [`SOURCE_PATIENCE`], so readers block
+//! instead of failing. A mount process's files stay open in the engine until it closes them or disconnects.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -32,36 +31,36 @@ use crate::write::spec::{HomeSpec, StagingSpec};
 
 /// How long a reader waits for a source.
 pub const SOURCE_PATIENCE: Duration = Duration::from_secs(300);
-/// The first pause before a source is asked again.
+/// Initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-/// The longest.
+/// Maximum retry backoff.
 const RETRY_LONGEST: Duration = Duration::from_secs(5);
-/// Requests of one mount that are worked on at a time: more wait in the socket. Each holds at most one range of the
-/// engine, which bounds what all of them together have in memory.
+/// Maximum concurrent requests per mount; the rest wait. Each holds at most one range, and the engine bounds their
+/// total memory.
 const REQUESTS: usize = 256;
 
-/// Small files that are fetched ahead at a time.
+/// Maximum concurrent small-file prefetches.
 const AHEAD_AT_ONCE: usize = 32;
 
-/// What a mount shows.
+/// What a mount exposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shows {
     /// A version of the dataset, read-only.
     Version(Root),
-    /// The homes of record themselves, writable.
+    /// The dataset's homes (replicas of record), writable.
     Homes {
         /// The homes.
         homes: Vec<HomeSpec>,
         /// Where files are staged.
         staging: StagingSpec,
-        /// Whoever gets to the mount may do everything there, whatever user that is.
+        /// Skips permission checks for every user who can reach the mount.
         for_all: bool,
     },
 }
 
-/// What is served to one mount process after the other, for as long as the mount is wanted.
+/// The agent's state for one mount, which persists across its processes.
 pub struct Slot {
-    /// Names the mount.
+    /// The mount id.
     pub id: String,
     /// The dataset's uid.
     pub uid: String,
@@ -71,41 +70,41 @@ pub struct Slot {
     pub source: String,
     /// Where the blocks of versions are.
     pub blocks: PathBuf,
-    /// Every version that was current, the last one is; none of a writable mount.
+    /// All versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
-    /// What a writable mount shows.
+    /// A writable mount's homes.
     homes: watch::Sender<Vec<HomeSpec>>,
     /// Where it stages files, and whether it is for all users.
     writes: Option<(StagingSpec, bool)>,
-    /// Whether it is to be taken away.
+    /// Whether an unmount was requested.
     unwanted: watch::Sender<bool>,
-    /// How it stands.
+    /// The mount's status.
     state: watch::Sender<SlotState>,
     /// What a successor of the process needs.
     estate: Mutex<Estate>,
 }
 
-/// What a mount process leaves to its successor.
+/// The state that a successor needs to take over a mount.
 #[derive(Default)]
 struct Estate {
-    /// The table of what is open.
+    /// The open-file table.
     table: Option<OwnedFd>,
-    /// The device, and the kernel's first request.
+    /// The FUSE device and its INIT request.
     device: Option<(OwnedFd, Vec<u8>)>,
 }
 
-/// How a mount stands.
+/// A mount's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SlotState {
-    /// The process that serves it, connected now.
+    /// The pid of the connected mount process.
     pub process: Option<u32>,
-    /// The kernel is served.
+    /// Whether FUSE requests are being served.
     pub serving: bool,
     /// How complete files are read.
     pub mode: Option<Mode>,
-    /// Another text whenever something was written, or may have been.
+    /// A token that changes whenever data may have been written.
     pub written: String,
-    /// The mount is gone: taken away, by us or by others, or it could not be made; in words, if something went wrong.
+    /// Set once the mount is gone or has failed: the error message, or empty after a clean unmount.
     pub ended: Option<String>,
 }
 
@@ -132,13 +131,13 @@ impl Slot {
         }
     }
 
-    /// Whether it is written through.
+    /// Whether the mount is writable.
     #[must_use]
     pub fn is_writable(&self) -> bool {
         self.writes.is_some()
     }
 
-    /// Shows something else from now on. Returns whether it can: what is read does not become what is written.
+    /// Switches the mount's content. Returns false if that would change its access mode.
     pub fn show(&self, shows: &Shows) -> bool {
         match (&self.writes, shows) {
             (None, Shows::Version(root)) => self.show_version(*root),
@@ -165,12 +164,12 @@ impl Slot {
         });
     }
 
-    /// Has it taken away.
+    /// Requests an unmount.
     pub fn take_away(&self) {
         self.unwanted.send_replace(true);
     }
 
-    /// How it stands; changes are seen by waiting on the receiver.
+    /// Watches the mount's status.
     #[must_use]
     pub fn state(&self) -> watch::Receiver<SlotState> {
         self.state.subscribe()
@@ -188,7 +187,7 @@ impl Slot {
         self.estate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets go of the device: nothing can take the mount over any more.
+    /// Drops the takeover state, so the mount can no longer be taken over.
     pub fn drop_device(&self) {
         *self.estate() = Estate::default();
     }
@@ -199,15 +198,15 @@ impl Slot {
         self.can_go_on(&self.estate())
     }
 
-    /// Of what is written through a mount there is no table: what is open is lost with its process.
+    /// Whether takeover is possible. Writable mounts need no open-file table: their handles die with the process.
     fn can_go_on(&self, estate: &Estate) -> bool {
         estate.device.is_some() && (estate.table.is_some() || self.is_writable())
     }
 }
 
-/// What a mount process has open.
+/// A file opened by a mount process.
 struct Held {
-    /// Where its contents come from; nothing if they are complete: the process has the file itself then.
+    /// The content source, or `None` for a complete file, which the process reads directly.
     contents: Option<Contents>,
     _lease: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -222,10 +221,10 @@ struct Connection {
     turns: Semaphore,
 }
 
-/// Reads who is there: the first message of a connection.
+/// Reads a connection's initial hello.
 ///
 /// # Errors
-/// When it is another message, or none.
+/// If the first message is missing or not a hello.
 pub async fn hello(socket: &UnixSeqpacket) -> io::Result<(String, u32, bool, Vec<NumberedVersion>)> {
     match wire::receive(socket).await? {
         Some(Received { message: FromMount::Hello { mount, pid, serving, versions }, .. }) => {
@@ -235,10 +234,10 @@ pub async fn hello(socket: &UnixSeqpacket) -> io::Result<(String, u32, bool, Vec
     }
 }
 
-/// Tells a mount process that nobody wants its mount.
+/// Tells an unassigned mount process to unmount.
 ///
 /// # Errors
-/// When it is gone.
+/// If it has disconnected.
 pub async fn dismiss(socket: &UnixSeqpacket) -> io::Result<()> {
     wire::send(socket, &FromAgent::Unmount, None::<&File>).await
 }
@@ -276,7 +275,7 @@ pub fn serve(
 impl Connection {
     async fn run(self: Arc<Self>, pid: u32, serving: bool, known: Vec<NumberedVersion>) -> io::Result<()> {
         let slot = self.slot.clone();
-        // A process that comes back knows versions that this agent, begun anew, does not: they keep their numbers.
+        // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
         slot.versions.send_if_modified(|versions| adopt(versions, &known));
         slot.state.send_modify(|state| (state.process, state.serving, state.ended) = (Some(pid), serving, None));
         let mut versions = slot.versions.subscribe();
@@ -409,7 +408,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Has the cache keep what a mount process has of a file.
+    /// Pins a complete file that the mount process already has open.
     async fn keep(&self, request: u64, root: Root, path: &RelativePath) -> Result<(), EngineError> {
         let Some(open) = self.of_version(root, || self.engine.open_complete(&self.slot.uid, root, path)).await? else {
             return self.lost(request).await;
@@ -420,8 +419,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Opens a file of a version. The cache may be told of a version a moment after the mount, or before it is prepared
-    /// at all: that is waited for. A version that is not shown any more is not.
+    /// Opens a file of a version. The cache may get the current version slightly later than the mount, so this waits
+    /// for it. Older versions are not waited for.
     async fn of_version<T, F>(&self, root: Root, mut open: impl FnMut() -> F) -> Result<T, EngineError>
     where
         F: Future<Output = Result<T, EngineError>>,
@@ -441,7 +440,7 @@ impl Connection {
         }
     }
 
-    /// Fetches files before they are opened. What fails is met again by who opens it.
+    /// Prefetches files. Errors are ignored, and surface on open.
     async fn ahead(&self, root: Root, paths: Vec<RelativePath>) {
         let fetch = |path: RelativePath| async move {
             if let Err(error) = self.engine.ahead(&self.slot.uid, root, &path).await {
@@ -456,7 +455,7 @@ impl Connection {
     }
 
     async fn fill(&self, request: u64, handle: u64, offset: u64, length: u64) -> Result<(), EngineError> {
-        // Closed because another reader of the file was told that it is lost.
+        // The handle may have been closed after another reader of the file received `Lost`.
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
         let complete = match &open.contents {
             None | Some(Contents::Complete(_)) => true,
@@ -494,20 +493,21 @@ impl Connection {
     }
 
     async fn answer(&self, message: FromAgent, file: Option<&File>) {
-        // A connection that broke is noticed by who reads from it.
+        // The receive loop detects a broken connection.
         if let Err(error) = wire::send(&self.socket, &message, file).await {
             tracing::debug!(%error, "an answer to a mount process was not sent");
         }
     }
 }
 
-/// A text for this moment, unlike that of any other.
+/// A change token derived from the current time.
 fn moment() -> String {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     format!("{:x}", since.as_nanos())
 }
 
-/// Numbers that a process gave out stay; what this agent wants to show comes after them. True if that changed anything.
+/// Adopts a process's version numbers, then appends the agent's current version if it differs. Returns whether anything
+/// changed.
 fn adopt(versions: &mut Vec<NumberedVersion>, known: &[NumberedVersion]) -> bool {
     if known.is_empty() || versions.starts_with(known) {
         return false;
@@ -528,7 +528,7 @@ fn local(op: &'static str, errno: i32) -> EngineError {
     EngineError::Io { op, file: "of a mount".to_owned(), source: io::Error::from_raw_os_error(errno) }
 }
 
-/// Tries what may pass again, until the patience ends.
+/// Retries transient errors with backoff, for up to `SOURCE_PATIENCE`.
 async fn patiently<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, EngineError>
 where
     F: Future<Output = Result<T, EngineError>>,
@@ -537,7 +537,7 @@ where
     let mut pause = RETRY_FIRST;
     loop {
         match attempt().await {
-            // Another tier, or none, serves the reader at once.
+            // No retry: the reader falls back to another tier or an uncached read.
             Err(error @ EngineError::TierFailed { .. }) => return Err(error),
             Err(error) if error.is_transient() && Instant::now() < deadline => {
                 tracing::debug!(error = &error as &dyn std::error::Error, "a reader waits for its source");
@@ -549,7 +549,7 @@ where
     }
 }
 
-/// What a reader sees of an error.
+/// Maps an engine error to an errno.
 fn errno(error: &EngineError) -> i32 {
     match error {
         EngineError::NotFound { .. } => nix::libc::ENOENT,
@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_were_given_out_stay() {
+    fn version_numbers_survive_agent_restart() {
         let mut versions = vec![version(1, "c")];
         assert!(!adopt(&mut versions, &[]));
         assert!(adopt(&mut versions, &[version(1, "a"), version(2, "b")]));

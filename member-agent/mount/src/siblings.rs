@@ -1,10 +1,10 @@
-//! Who opens one small file of a directory after the other will open the next ones too.
+//! Detects sequential opens of small files in a directory, to prefetch the following ones.
 
-/// Opens in a row, each not far behind the one before, until files are fetched ahead.
+/// Sequential opens needed to trigger prefetch.
 const ROW: u32 = 2;
-/// Ranks that one open may be ahead of the one before.
+/// Maximum gap in pre-order index between opens that count as sequential.
 const NEAR: u64 = 16;
-/// Files that are asked for at a time.
+/// Files per prefetch batch.
 pub(crate) const BATCH: usize = 64;
 /// Files of at most this size are small.
 pub(crate) const SMALL_BYTES: u64 = 1 << 20;
@@ -14,15 +14,15 @@ pub(crate) const SMALL_BYTES: u64 = 1 << 20;
 pub(crate) struct Siblings {
     version: u32,
     directory: u64,
-    /// The rank behind the last one that was opened.
+    /// The pre-order index after the last opened file.
     after: u64,
     row: u32,
-    /// Asked for up to this rank.
+    /// The pre-order index up to which files have been requested.
     asked: u64,
 }
 
 impl Siblings {
-    /// Notes the open of a small file; says from which rank on to fetch ahead, if it is time.
+    /// Records a small-file open, and returns the pre-order index to prefetch from, if due.
     pub(crate) fn step(&mut self, version: u32, directory: u64, rank: u64) -> Option<u64> {
         let same = (self.version, self.directory) == (version, directory);
         if !(same && rank >= self.after && rank < self.after + NEAR) {
@@ -30,12 +30,12 @@ impl Siblings {
             return None;
         }
         (self.after, self.row) = (rank + 1, self.row + 1);
-        // Half a batch before it is needed.
+        // Start the next batch when less than half a batch remains.
         let due = self.row >= ROW && self.asked < self.after + BATCH as u64 / 2;
         due.then(|| self.asked.max(self.after))
     }
 
-    /// Notes up to where files were asked for.
+    /// Records how far prefetch has been requested.
     pub(crate) fn asked(&mut self, rank: u64) {
         self.asked = self.asked.max(rank);
     }
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_opens_one_after_the_other_is_served_ahead_once() {
+    fn sequential_opens_prefetch_each_batch_once() {
         let mut siblings = Siblings::default();
         let mut from = Vec::new();
         for rank in 10..200 {
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn who_jumps_or_changes_the_directory_is_not() {
+    fn random_or_cross_directory_opens_do_not_prefetch() {
         let mut siblings = Siblings::default();
         let opens = [(1, 5, 100), (1, 5, 20), (1, 5, 90), (1, 6, 91), (2, 6, 92)];
         assert!(opens.iter().all(|(version, directory, rank)| siblings.step(*version, *directory, *rank).is_none()));

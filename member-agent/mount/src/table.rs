@@ -1,13 +1,13 @@
-//! What is open of a mount, where a successor of this process finds it: in a file of memory that the agent holds too.
+//! The open-file table, stored in a memfd that the agent also holds, so a successor can take over.
 //!
-//! One record of 32 bytes for each open file, and one for each file registered with the kernel for passthrough. A record is
-//! written by one call within a page, so that a process that is killed leaves all of it or nothing.
+//! Each open file and each passthrough backing file has a 32-byte record. A record is written by one call within one
+//! page, so it is atomic if the process is killed.
 //!
-//! Order: an open file is noted before the kernel is answered, with the number of the request. Who takes over hears every
-//! request that was not answered again: an open that is heard again was never given out, and its record is dropped. A file
-//! that is closed is dropped before the kernel is answered; heard again, nothing is known of it. Between a registration and
-//! its record a process may be killed, one registration at a time: the kernel numbers them in a row, so that it is the one
-//! behind the last that was noted.
+//! Ordering: an open is recorded with its request id before the kernel gets the reply. The kernel resends unanswered
+//! requests to a successor, so a resent open was never delivered and its record is dropped. A close removes the record
+//! before the reply, so a resent close is a no-op. A process can die between registering a backing file and recording
+//! it; registrations are serialized and their ids are sequential, so that can only be the id after the last recorded
+//! one.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,15 +17,15 @@ use std::os::unix::fs::FileExt;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-/// Bytes of a record: four numbers, in the machine's order.
+/// Record size: four native-endian u64 values.
 const RECORD: usize = 32;
-/// The first record says what the file is, and which number the kernel gave last.
+/// The header record holds this magic number and the last backing id.
 const MAGIC: u64 = u64::from_be_bytes(*b"fluvopn1");
 const EMPTY: u64 = 0;
 const DAEMON: u64 = 1;
 const PASSTHROUGH: u64 = 2;
 const REGISTERED: u64 = 3;
-/// A request that the kernel says again has this bit set in its number (`FUSE_UNIQUE_RESEND` of linux/fuse.h).
+/// Set in the id of a resent request (`FUSE_UNIQUE_RESEND` in linux/fuse.h).
 const SAID_AGAIN: u64 = 1 << 63;
 
 /// An open file.
@@ -33,20 +33,20 @@ const SAID_AGAIN: u64 = 1 << 63;
 pub(crate) struct OpenFile {
     /// Its inode.
     pub inode: u64,
-    /// Whether the kernel reads it by itself.
+    /// Whether it is open in passthrough mode.
     pub passthrough: bool,
     /// The number of the request that opened it.
     pub request: u64,
 }
 
-/// What a process before this one has left.
+/// State recovered from the previous process.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
     /// Open files by their handles.
     pub files: BTreeMap<u64, OpenFile>,
-    /// Inodes by the kernel's numbers of the files registered for them.
+    /// Inodes by backing id.
     pub registered: BTreeMap<u32, u64>,
-    /// The kernel's number of a file that may be registered without being noted.
+    /// A backing id that may have been registered but not recorded.
     pub unnoted: Option<u32>,
 }
 
@@ -54,16 +54,16 @@ pub(crate) struct Found {
 #[derive(Debug)]
 pub(crate) struct Table {
     file: File,
-    /// Records of open files by their handles, and of registered files by the kernel's numbers.
+    /// Record indexes by file handle and, in `registered`, by backing id.
     files: BTreeMap<u64, u64>,
     registered: BTreeMap<u32, u64>,
     /// Records that are empty.
     free: Vec<u64>,
-    /// Records there are.
+    /// The total number of records.
     records: u64,
 }
 
-/// The request that one is, or says again; and whether it does.
+/// Returns a request's original id, and whether it is a resend.
 pub(crate) fn request(number: u64) -> (u64, bool) {
     (number & !SAID_AGAIN, number & SAID_AGAIN != 0)
 }
@@ -80,10 +80,10 @@ impl Table {
         Ok(table)
     }
 
-    /// The table of the process before this one.
+    /// Loads the previous process's table.
     ///
     /// # Errors
-    /// When it is none that this program understands.
+    /// If the format is not recognized.
     pub(crate) fn taken_over(file: OwnedFd) -> io::Result<(Self, Found)> {
         let file = File::from(file);
         let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX)];
@@ -120,15 +120,15 @@ impl Table {
         Self { file, files: BTreeMap::new(), registered: BTreeMap::new(), free: Vec::new(), records: 1 }
     }
 
-    /// The file, for whoever takes over.
+    /// The memfd, for a successor.
     pub(crate) fn file(&self) -> &File {
         &self.file
     }
 
-    /// Notes an open file, before the kernel hears of its handle.
+    /// Records an open file. Call before replying to the kernel.
     ///
     /// # Errors
-    /// When there is no memory: nothing is noted.
+    /// If out of memory; nothing is recorded.
     pub(crate) fn opened(&mut self, handle: u64, open: OpenFile) -> io::Result<()> {
         let kind = if open.passthrough { PASSTHROUGH } else { DAEMON };
         let at = self.add([kind, open.inode, handle, open.request])?;
@@ -143,17 +143,17 @@ impl Table {
         }
     }
 
-    /// Notes that a file was registered for an inode.
+    /// Records an inode's backing file.
     ///
     /// # Errors
-    /// When there is no memory: nothing is noted.
+    /// If out of memory; nothing is recorded.
     pub(crate) fn registered(&mut self, number: u32, inode: u64) -> io::Result<()> {
         let at = self.add([REGISTERED, inode, number.into(), 0])?;
         self.registered.insert(number, at);
         self.write(0, [MAGIC, number.into(), 0, 0])
     }
 
-    /// Drops a registered file: after the kernel has.
+    /// Removes a backing file's record. Call after unregistering it with the kernel.
     pub(crate) fn unregistered(&mut self, number: u32) {
         if let Some(at) = self.registered.remove(&number) {
             self.clear(at);
@@ -172,7 +172,7 @@ impl Table {
     fn clear(&mut self, at: u64) {
         match self.write(at, [EMPTY; 4]) {
             Ok(()) => self.free.push(at),
-            // It is memory that was written before: a successor would keep a file for nobody.
+            // Unlikely, since the page is already allocated. At worst a successor leaks the file.
             Err(error) => tracing::warn!(%error, "a closed file stays noted"),
         }
     }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_finds_what_is_open_and_registered_and_nothing_else() {
+    fn successor_recovers_exactly_the_live_records() {
         let mut table = Table::new().unwrap();
         assert_eq!(successor(&table).1, Found { unnoted: Some(1), ..Found::default() });
         for handle in 0..300 {
@@ -222,7 +222,7 @@ mod tests {
         let (mut next, found) = successor(&table);
         assert_eq!(found.files, (0..10).map(|handle| (handle, open(handle + 1000, handle * 2))).collect());
         assert_eq!((found.registered, found.unnoted), ([(7, 1000)].into(), Some(9)));
-        // And its own successor what it did, in the room that became free.
+        // The next successor sees the changes, which reuse freed records.
         next.closed(3);
         next.opened(1 << 40, open(5, 6)).unwrap();
         let (last, found) = successor(&next);
@@ -231,14 +231,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_no_table_is_refused() {
+    fn invalid_table_file_is_rejected() {
         let file = File::from(memfd_create("other", MFdFlags::empty()).unwrap());
         file.write_all_at(&[1; 64], 0).unwrap();
         assert_eq!(Table::taken_over(file.into()).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]
-    fn a_request_that_is_said_again_has_the_number_that_it_had() {
+    fn resent_request_keeps_its_id() {
         assert_eq!(request(12), (12, false));
         assert_eq!(request(SAID_AGAIN | 12), (12, true));
     }

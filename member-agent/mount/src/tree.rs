@@ -1,6 +1,6 @@
-//! The tree of one version, by rank: what an inode is, what is in a directory.
+//! Inode and directory lookups in one version's tree, by pre-order index.
 //!
-//! Nothing is held of the tree but a bounded cache of decoded blocks, which all versions of a mount share.
+//! The tree is not held in memory, apart from a bounded cache of decoded blocks that a mount's versions share.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,14 +11,14 @@ use fluvial_transfer::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-/// Most bytes of decoded blocks in memory, by [`NodeWeight`]'s estimate.
+/// Block cache capacity in bytes, as estimated by [`NodeWeight`].
 const NODES_BYTES: u64 = 32 << 20;
-/// About so many blocks are that.
+/// The estimated number of blocks at that capacity.
 const NODES: usize = 1024;
-/// Inodes whose places are remembered: some 300 bytes each.
+/// Inode cache capacity, at about 300 bytes per entry.
 const PLACES: usize = 4096;
 
-/// What an entry takes in memory, its name not counted.
+/// Memory per entry, excluding its name.
 const ENTRY_BYTES: u64 = 120;
 
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ impl Versions {
 
 /// One version.
 pub struct Tree {
-    /// Its name.
+    /// The root hash that identifies the version.
     pub root: Root,
     nodes: Nodes,
     places: Cache<u64, Arc<Ranked>>,
@@ -101,10 +101,10 @@ impl Tree {
         Self { root, nodes, places: Cache::new(PLACES) }
     }
 
-    /// The entry of a rank.
+    /// Looks up an entry by pre-order index.
     ///
     /// # Errors
-    /// When a block is missing or not valid.
+    /// If a block is missing or invalid.
     pub fn place(&self, rank: u64) -> Result<Option<Arc<Ranked>>, ReadError> {
         if let Some(place) = self.places.get(&rank) {
             return Ok(Some(place));
@@ -116,7 +116,7 @@ impl Tree {
         Ok(found)
     }
 
-    /// An entry of a directory by name, with its rank.
+    /// Looks up a directory entry and its pre-order index by name.
     ///
     /// # Errors
     /// As [`Tree::place`].
@@ -124,7 +124,7 @@ impl Tree {
         rank::child(directory, rank, name, &|hash| self.nodes.get(hash))
     }
 
-    /// The entries of a directory from a rank on.
+    /// Visits a directory's entries, starting at the pre-order index `from`.
     ///
     /// # Errors
     /// As [`Tree::place`].

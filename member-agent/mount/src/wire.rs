@@ -1,8 +1,9 @@
-//! What a mount process and its agent say to each other: one JSON message a packet, with open files beside some.
+//! The protocol between a mount process and its agent: one JSON message per packet, some with a file descriptor
+//! attached.
 //!
-//! The socket keeps packets apart (`SOCK_SEQPACKET`), lies in the agent's data directory, which is the agent's user's
-//! alone. Of contents, the agent opens what may be opened, and the mount process gets the open file. The process of a
-//! writable mount writes to homes itself, and gets the keys to them.
+//! The `SOCK_SEQPACKET` socket is in the agent's data directory, which is private to the agent's user. For reads, the
+//! agent opens the files and passes descriptors. A writable mount's process gets credentials and writes to the homes
+//! directly.
 
 use std::io;
 use std::io::{IoSlice, IoSliceMut};
@@ -18,9 +19,9 @@ use tokio_seqpacket::ancillary::{AncillaryMessageReader, AncillaryMessageWriter,
 use crate::fs::Mode;
 use crate::write::spec::{HomeSpec, StagingSpec};
 
-/// Largest message: a path of 4 KiB, every byte of which JSON may write as six, and some.
+/// Maximum message size: a 4 KiB path with sixfold JSON escaping, plus a margin.
 const MOST_BYTES: usize = 32 << 10;
-/// Room for one file beside a message.
+/// Ancillary buffer size, enough for one descriptor.
 const ANCILLARY_BYTES: usize = 64;
 
 /// A version and the number by which inodes name it.
@@ -32,7 +33,7 @@ pub struct NumberedVersion {
     pub root: Root,
 }
 
-/// What the mount process says.
+/// Messages from the mount process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum FromMount {
     /// The first message of every connection.
@@ -41,63 +42,63 @@ pub enum FromMount {
         mount: String,
         /// The process.
         pid: u32,
-        /// It serves the mount already: it comes back after the connection broke.
+        /// Whether it is already serving and is only reconnecting.
         serving: bool,
         /// The versions that it knows.
         versions: Vec<NumberedVersion>,
     },
-    /// It is about to serve the mount, which is read. Beside it: the table of what is open, for a successor.
+    /// Sent before `Serving` by a read-only mount. Attached: the open-file table, for a successor.
     OpenFiles,
-    /// It serves the mount. Beside it: the device, by which a successor can go on.
+    /// The mount is being served. Attached: the FUSE device, for a successor.
     Serving {
-        /// The kernel's first request, which it sends only once.
+        /// The INIT request, which the kernel sends only once.
         init: Vec<u8>,
     },
     /// How complete files are read.
     Mode(Mode),
-    /// Something was written: what the dataset holds is another version now.
+    /// Data was written, so the dataset has a new version.
     Written,
     /// Opens a file.
     Open {
-        /// Names the answer.
+        /// The request id.
         request: u64,
         /// The version.
         root: Root,
         /// The file.
         path: RelativePath,
     },
-    /// Opens a file that the process has already, if it is complete: it is not given up then.
+    /// Pins an already open file against eviction, if it is complete.
     Keep {
-        /// Names the answer.
+        /// The request id.
         request: u64,
         /// The version.
         root: Root,
         /// The file.
         path: RelativePath,
     },
-    /// Asks for contents to be in the file that came with the handle.
+    /// Fills a range of the handle's cache file.
     Fill {
-        /// Names the answer.
+        /// The request id.
         request: u64,
         /// The open file.
         handle: u64,
-        /// From here.
+        /// The start offset.
         offset: u64,
-        /// So many.
+        /// The length in bytes.
         length: u64,
     },
-    /// Asks for contents of a file that has no room in the cache.
+    /// An uncached read, for a file that does not fit in the cache.
     Read {
-        /// Names the answer.
+        /// The request id.
         request: u64,
         /// The open file.
         handle: u64,
-        /// From here.
+        /// The start offset.
         offset: u64,
-        /// So many.
+        /// The length in bytes.
         length: u32,
     },
-    /// Files that will be opened soon: they are fetched, and nobody waits for it.
+    /// Prefetches files that will be opened soon. Has no reply.
     Ahead {
         /// The version.
         root: Root,
@@ -109,38 +110,38 @@ pub enum FromMount {
         /// The open file.
         handle: u64,
     },
-    /// The mount was taken away, or cannot be made; why.
+    /// The mount was unmounted or failed.
     Ended {
         /// Empty if nothing went wrong.
         problem: String,
     },
 }
 
-/// What a file is, once it is open.
+/// How an opened file is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpenedAs {
-    /// The file beside the message has it all.
+    /// The attached file is complete.
     Complete,
-    /// The file beside the message has what was asked for with `Fill`.
+    /// The attached file holds the ranges requested with `Fill`.
     Filling,
-    /// There is no file: every range is asked for with `Read`.
+    /// Uncached: no file is attached, and every range needs a `Read`.
     Through,
 }
 
-/// An error as it travels.
+/// An error in wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// What the reader sees.
+    /// The errno for the reading program.
     pub errno: i32,
-    /// What the log says.
+    /// The message for the log.
     pub message: String,
 }
 
-/// What the agent says.
+/// Messages from the agent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum FromAgent {
-    /// The answer to `Hello`. Beside it, if `init` is not empty, the device of a mount that lost its process; of a mount that is
-    /// read, the table of what is open follows.
+    /// The reply to `Hello`. On takeover, `init` is non-empty and the FUSE device is attached; for a read-only mount,
+    /// `OpenFiles` follows.
     Welcome {
         /// Where to mount.
         directory: PathBuf,
@@ -150,19 +151,19 @@ pub enum FromAgent {
         blocks: PathBuf,
         /// Every version that inodes may name; the last one is current.
         versions: Vec<NumberedVersion>,
-        /// The kernel's first request on the device.
+        /// The device's recorded INIT request.
         init: Vec<u8>,
-        /// Of a writable mount: where files are staged, and how many homes there are; messages of them follow.
+        /// For a writable mount: the staging settings, and the number of `Home` messages that follow.
         homes: Option<(StagingSpec, usize)>,
-        /// Of a writable mount: it is for all users.
+        /// For a writable mount: whether to skip permission checks.
         #[serde(default)]
         for_all: bool,
     },
-    /// A writable mount has other homes, so many, or other keys to them; messages of them follow.
+    /// The homes or their credentials changed. This many `Home` messages follow.
     Homes(usize),
     /// A home of a writable mount.
     Home(HomeSpec),
-    /// Beside it: the table of what is open on the device.
+    /// Attached: the previous process's open-file table.
     OpenFiles,
     /// A newer version is current.
     Version(NumberedVersion),
@@ -172,23 +173,23 @@ pub enum FromAgent {
         request: u64,
         /// The open file.
         handle: u64,
-        /// How its contents are had.
+        /// How to read it.
         opened: OpenedAs,
     },
-    /// What was to be filled is there.
+    /// The requested range is cached.
     Filled {
         /// The request.
         request: u64,
-        /// The file has everything by now.
+        /// Whether the whole file is now cached.
         complete: bool,
     },
-    /// The handle is of no use any more, because its file cannot be filled or because it is closed: it is to be opened again.
-    /// Or a file that was to be kept is not complete.
+    /// The handle is closed or its file cannot be filled, so the file must be reopened. In reply to `Keep`: the file is
+    /// not complete.
     Lost {
         /// The request.
         request: u64,
     },
-    /// Contents, in the file beside the message.
+    /// The requested data, in the attached file.
     Contents {
         /// The request.
         request: u64,
@@ -199,10 +200,10 @@ pub enum FromAgent {
     Failed {
         /// The request.
         request: u64,
-        /// How.
+        /// The error.
         failure: Failure,
     },
-    /// The mount is to be taken away.
+    /// Requests an unmount.
     Unmount,
 }
 
@@ -235,10 +236,10 @@ pub async fn send<T: Serialize>(
     socket.send_vectored_with_ancillary(&[IoSlice::new(&bytes)], &mut ancillary).await.map(drop)
 }
 
-/// Receives one message; `None` when the other side is gone.
+/// Receives one message, or `None` if the peer has disconnected.
 ///
 /// # Errors
-/// When the socket fails or what came is no message.
+/// If the socket fails or the message is malformed.
 pub async fn receive<T: DeserializeOwned>(socket: &UnixSeqpacket) -> io::Result<Option<Received<T>>> {
     let mut bytes = vec![0; MOST_BYTES];
     let mut buffer = [0; ANCILLARY_BYTES];

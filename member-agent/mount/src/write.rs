@@ -1,23 +1,23 @@
-//! ⑥ Writable mounts: a dataset's own sources (its homes of record) as a live file system.
+//! ⑥ Writable mounts: a dataset's sources (its homes, the replicas of record) as a live file system.
 //!
-//! Beside the manifest's file system, which shows one version and never changes, this one shows what the home holds now,
-//! and every change goes to the home itself:
+//! Unlike the read-only file system, which serves an immutable version, this one shows a home's current contents and
+//! writes every change to it:
 //!
-//! | module | what it holds |
+//! | module | purpose |
 //! |---|---|
-//! | [`home`] | the seam: what a tree must be able to do to be written through a mount |
-//! | [`directory`] | a home that is a directory: every call is a call of the file system below |
-//! | [`s3`], [`staged`], [`staging`] | a home that is a prefix of a bucket: files are staged, and uploaded whole when closed |
-//! | [`homes`] | several homes, each at its path |
-//! | [`nodes`] | which inode is where, for as long as the kernel remembers it |
-//! | [`fs`], `answers` | what the kernel asks, and what it is told |
-//! | [`news`] | that something was written, told in time and not too often |
-//! | [`spec`] | which homes to open, and the checks that come before |
+//! | [`home`] | the trait for writable backends |
+//! | [`directory`] | a directory backend, forwarding each call to the underlying file system |
+//! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged, and uploaded whole on close |
+//! | [`homes`] | combines several homes, each at its path |
+//! | [`nodes`] | the inode table |
+//! | [`fs`], `answers` | FUSE request dispatch and handlers |
+//! | [`news`] | debounced write notifications |
+//! | [`spec`] | validates and opens the configured homes |
 //!
-//! Invariants: what was closed without an error is at the home; nothing outside a home is reached; what a dataset could
-//! not hold is refused when it is made, not when it is listed.
-//! Deliberately absent: hard links, special files, extended attributes, locks across machines, handing over what is open: that
-//! belongs to the process, and ends with it. The next one goes on with the mount, for those who open files anew.
+//! Invariants: a successfully closed file is at the home; nothing outside a home is reachable; entries that a dataset
+//! cannot hold are rejected at creation, not at the next scan. Deliberately absent: hard links, special files, extended
+//! attributes, cross-machine locks, and takeover of open files. Handles die with the process; its successor keeps the
+//! mount, and programs must reopen their files.
 
 mod answers;
 pub mod directory;

@@ -1,4 +1,4 @@
-//! ⑤ What the operator asks of the agent that it is a part of: the way to the hub, and how the cluster's caches stand.
+//! ⑤ The operator's interface to its agent: hub calls and the status of the cluster's caches.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -16,69 +16,69 @@ use crate::webhook::sidecar::Sidecar;
 /// Namespace and name of an object.
 pub type Named = (String, String);
 
-/// Why the hub does not take something up.
+/// Why the hub did not accept a registration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// Somebody has to change something.
+    /// Permanent until a user changes something.
     #[error("the hub refuses it: {0}")]
     Final(String),
-    /// Something is in the way that passes.
+    /// Transient.
     #[error("{0}")]
     Busy(String),
     #[error("the hub does not answer: {0}")]
     Away(String),
 }
 
-/// How a dataset stands in the cluster.
+/// A dataset's status in the cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Standing {
-    /// What the cluster's cache is to hold of it, as soon as its sources were listed.
+    /// The cache assignment, once the sources have been scanned.
     pub cache: Option<CacheWork>,
-    /// What it holds.
+    /// What the cache holds.
     pub held: Option<CacheReport>,
-    /// How many of the nodes that are to keep it are here.
+    /// How many of its worker nodes are present.
     pub workers: usize,
     /// Why the sources cannot be listed.
     pub problem: Option<Problem>,
 }
 
-/// What Fluid says of a Dataset that it serves.
+/// Fluid's status for a Dataset that it serves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Adopted {
-    /// What the cluster calls it.
+    /// The Dataset's name in the cluster.
     pub name: String,
     /// The engine, such as `alluxio`.
     pub engine: String,
-    /// What its cache holds.
+    /// Bytes in its cache.
     pub cached_bytes: u64,
 }
 
 /// The agent.
 #[async_trait]
 pub trait Agent: Send + Sync + 'static {
-    /// Has the hub take up a dataset of the cluster, or what changed of it. Returns what it is called there.
+    /// Registers or updates a dataset on the hub. Returns its name there.
     async fn offer(&self, offer: &Offer) -> Result<String, Refusal>;
 
-    /// Has the hub do an operation of the cluster, or go on with it. Returns its status.
+    /// Registers or updates an operation on the hub. Returns its status.
     async fn operate(&self, offer: &OperationOffer) -> Result<Value, Refusal>;
 
-    /// Tells the hub which datasets the cluster has, and which operations by the hub's names: it lets the others go.
+    /// Sends the cluster's full list of datasets and operations (the latter by hub name). The hub deregisters the rest.
     async fn keep_offers(&self, names: &[Named], operations: &[Named]) -> Result<(), Refusal>;
 
-    /// How the datasets stand that the hub has told the cluster of, by what they are called there; nothing if no hub was ever
-    /// heard.
+    /// The status of each dataset assigned to the cluster, by hub name; `None` before the first contact with a hub.
     fn standings(&self) -> Option<BTreeMap<Named, Standing>>;
 
-    /// Notes what Fluid says of a dataset, by what the hub calls it; nothing if it does not serve that.
+    /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
     fn note_adopted(&self, dataset: Named, said: Option<Adopted>);
 
-    /// Something whenever [`Agent::standings`] may have changed.
+    /// Yields whenever [`Agent::standings`] may have changed.
     fn changes(&self) -> BoxStream<'static, ()>;
 
-    /// Notes of every machine which rules of datasets it does not meet, by the names that
-    /// [`WorkerNodes::rule`](fluvial_model::desired::WorkerNodes::rule) gives them: it is not to keep those datasets.
+    /// Records which scheduling rules each node fails, named by
+    /// [`WorkerNodes::rule`](fluvial_model::desired::WorkerNodes::rule). The node must not cache datasets with those
+    /// rules.
     fn note_unmet(&self, by_machine: HashMap<String, BTreeSet<String>>);
 
-    /// What pods get that read by themselves; if nothing, every machine has an agent.
+    /// The sidecar settings for pods that read on their own; `None` if every node has an agent.
     fn sidecar(&self) -> Option<Sidecar>;
 }

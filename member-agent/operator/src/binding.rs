@@ -143,7 +143,7 @@ impl Context {
     async fn make_volume(&self, dataset: &Dataset, handle: &str) -> Result<(), Error> {
         let volumes = Api::<PersistentVolume>::all(self.client.clone());
         let [first, second] = dataset::volume_names(dataset);
-        // Unless it is forced, nothing becomes of a volume that is somebody else's, or another dataset's.
+        // Without force, the apply cannot take over another manager's or another dataset's volume.
         let carefully = PatchParams::apply(MANAGER);
         let make = async |name: &str| {
             let wanted = dataset::volume(dataset, name, handle, &self.driver);

@@ -1,7 +1,7 @@
-//! ⑤ Pods that give the machines of the cluster PersistentVolumeClaims to read, where a Dataset is made of some (`pvc://CLAIM/DIR`).
+//! ⑤ PVC exporters: pods that serve a Dataset's `pvc://CLAIM/DIR` sources to the cluster's nodes.
 //!
-//! A claim can be read only by pods of its namespace, so that a Deployment there runs `fluvial node claims`, without any privilege.
-//! It belongs to its Dataset, and goes with it.
+//! Only pods in a claim's namespace can mount it, so an unprivileged Deployment there runs `fluvial node claims`. The
+//! Dataset owns the Deployment.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -21,11 +21,11 @@ use crate::webhook::sidecar::{GIVEN, Sidecar};
 
 /// The label of the pods, with the name of their Dataset.
 const CLAIMS_OF: &str = "fluvial.io/claims-of";
-/// Who the pods are unless the Dataset has an `owner`.
+/// The pods' uid and gid unless the Dataset has an `owner`.
 const NOBODY: i64 = 65532;
 const PORT: u16 = 7462;
 
-/// What the Deployment of a Dataset is called.
+/// The name of a Dataset's exporter Deployment.
 pub(crate) fn giver(dataset: &str) -> String {
     format!("fluvial-claims-{dataset}")
 }
@@ -35,7 +35,7 @@ fn named(mounts: &[Mount]) -> BTreeSet<Uri> {
     mounts.iter().filter_map(|mount| Uri::parse(&mount.mount_point).ok()).filter(Uri::is_claim).collect()
 }
 
-/// Whether a Dataset is made of claims, or was.
+/// Whether a Dataset has or had PVC sources.
 pub(crate) fn has_some(object: &DynamicObject) -> bool {
     read(object).is_ok_and(|dataset| !named(&dataset.spec.mounts).is_empty() || had_some(&dataset))
 }
@@ -44,7 +44,7 @@ fn had_some(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(|status| !named(&status.mounts).is_empty())
 }
 
-/// The Deployment that gives these folders of claims for a Dataset.
+/// The Deployment that exports these PVC directories for a Dataset.
 fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Value {
     let claims: BTreeSet<&str> = folders.iter().map(Uri::authority).collect();
     let meta = &dataset.metadata;
@@ -79,7 +79,7 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Valu
         },
         "spec": {
             "replicas": 1,
-            // A claim may be for one machine at a time.
+            // A claim may be attachable to only one node at a time.
             "strategy": { "type": "Recreate" },
             "selector": { "matchLabels": labels },
             "template": {
@@ -110,8 +110,8 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Valu
 }
 
 impl Context {
-    /// Has a pod give the claims that a Dataset of the cluster's users is made of; none if it is not made of any more. What the hub
-    /// brings must not open claims: who makes Datasets there need not have any rights here.
+    /// Applies the exporter for a locally created Dataset's PVCs, or deletes it if there are none left. Datasets from
+    /// the hub get no exporter, since their authors may have no permissions in this cluster.
     pub(crate) async fn give_claims(&self, dataset: &Dataset) -> Result<(), Error> {
         if is_from_hub(dataset) {
             return Ok(());
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pod_has_the_claims_of_its_dataset_to_read_and_no_privilege() {
+    fn exporter_pod_mounts_the_datasets_claims_unprivileged() {
         let mount = |point: &str| Mount { mount_point: point.to_owned(), ..Mount::default() };
         let mounts = ["pvc://models/a", "pvc://models/b", "s3://bucket/x", "pvc://images"].map(mount).to_vec();
         let owner = Some(RunAs { uid: Some(1000), gid: Some(100), ..RunAs::default() });

@@ -1,7 +1,6 @@
-//! ⑤ Calls to an API server: each is answered in time, or fails.
+//! ⑤ A Kubernetes client whose requests have a timeout.
 //!
-//! Who calls tries again, and knows when. Whether a write that was not answered in time was done is not known: all of ours may be
-//! done twice.
+//! Callers do their own retries. A timed-out write has an unknown outcome, so all our writes are idempotent.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,10 +11,10 @@ use kube::client::ClientBuilder;
 use kube::{Client, Config};
 use tower::timeout::TimeoutLayer;
 
-/// An API server gives up a request after as long, unless it is told otherwise. Left to itself, a client waits for ever, and asks a
-/// busy server again for minutes without a word.
+/// Request timeout, matching the API server's default. Without it the client waits forever, and silently retries a busy
+/// server for minutes.
 const ANSWER: Duration = Duration::from_secs(60);
-/// A connection that is silent for longer is dead: a watch is asked for less, and begins anew.
+/// Read timeout for dead connections. Watches request a shorter duration and then restart.
 const SILENCE: Duration = Duration::from_secs(300);
 
 /// A client for the API server of `config`.
@@ -26,16 +25,16 @@ pub fn client(config: Config) -> Result<Client, kube::Error> {
     answered_within(ANSWER, config)
 }
 
-/// Takes a proxy of the environment out of `config` where `kubectl` would go without it: to this machine, and to what
-/// `NO_PROXY` names. The client library compares `NO_PROXY` with the proxy's own name.
+/// Removes an environment proxy from `config` where `kubectl` would bypass it: for loopback and `NO_PROXY` hosts. The
+/// client library matches `NO_PROXY` against the proxy's own name instead.
 pub fn choose_proxy(config: &mut Config) {
     let environment =
         |names: [&str; 2]| names.into_iter().find_map(|name| std::env::var(name).ok().filter(|v| !v.is_empty()));
-    // Inside of a cluster there is none, whatever the environment says.
+    // An in-cluster config has no proxy, regardless of the environment.
     let Some(proxy) = config.proxy_url.take() else { return };
     let named = environment(["HTTPS_PROXY", "https_proxy"]).and_then(|named| named.parse::<Uri>().ok());
     let exceptions = environment(["NO_PROXY", "no_proxy"]).unwrap_or_default();
-    // One that the kubeconfig names is used for every address.
+    // A proxy set in the kubeconfig applies to every address.
     if named.as_ref() == Some(&proxy) && !goes_by_proxy(&config.cluster_url, &exceptions) {
         return;
     }
@@ -44,7 +43,7 @@ pub fn choose_proxy(config: &mut Config) {
     config.proxy_url = Some(complete.unwrap_or(proxy));
 }
 
-/// Whether a proxy of the environment is for this address, with these `NO_PROXY`.
+/// Whether an environment proxy applies to `address`, given the `NO_PROXY` list.
 fn goes_by_proxy(address: &Uri, exceptions: &str) -> bool {
     let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_near = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
@@ -52,7 +51,7 @@ fn goes_by_proxy(address: &Uri, exceptions: &str) -> bool {
     !is_near && matcher.intercept(address).is_some()
 }
 
-/// The answer is there when it begins: watches go on for longer.
+/// The deadline covers only the start of the response, so watches can last longer.
 fn answered_within(deadline: Duration, mut config: Config) -> Result<Client, kube::Error> {
     choose_proxy(&mut config);
     config.read_timeout = Some(SILENCE);
@@ -67,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proxies_of_the_environment_are_for_what_is_far() {
+    fn environment_proxy_skips_loopback_and_no_proxy_hosts() {
         for (address, exceptions, expected) in [
             ("https://hub.example:7461", "", true),
             ("https://127.0.0.1:7461", "", false),
@@ -83,8 +82,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_api_server_that_says_nothing_is_not_waited_for() {
-        // Connections are taken by the system, and nobody reads them.
+    async fn unresponsive_api_server_times_out() {
+        // The kernel accepts connections, but nothing reads them.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", silent.local_addr().unwrap());
         let client = answered_within(Duration::from_millis(100), Config::new(address.parse().unwrap())).unwrap();

@@ -1,11 +1,11 @@
-//! ⑤ The controller of Datasets: each is offered to the hub, gets a volume and a claim as soon as the cluster's cache serves it,
-//! and is told how it stands.
+//! ⑤ The Dataset controller: registers each Dataset with the hub, creates its PV and PVC once the cluster's cache
+//! serves it, and updates its status.
 //!
-//! Gather ([`Context`] has everything in memory), plan ([`crate::dataset`], pure), apply and report (here). Whatever the
-//! runtime's kind, the native engine serves it.
+//! It gathers from the in-memory [`Context`], plans in [`crate::dataset`] (pure), and applies here. The native engine
+//! serves every runtime kind.
 //!
-//! Invariants: nothing is written that is there already; what the cluster has is offered again now and then, so that a hub that
-//! lost something hears of it; no finalizers: what was made goes with its Dataset, and [`crate::inventory`] has the rest.
+//! Invariants: no redundant writes; Datasets are re-registered periodically in case the hub lost them; no finalizers:
+//! owned objects are deleted with their Dataset and [`crate::inventory`] cleans up the rest.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -50,20 +50,20 @@ pub(crate) const RUNTIMES: [&KindInfo; 8] = [
     &CacheRuntime::INFO,
 ];
 
-/// Datasets looked at at a time.
+/// Datasets reconciled concurrently.
 pub(crate) const AT_ONCE: u16 = 16;
-/// After this long a dataset is offered again although nothing changed.
+/// Interval for re-registering an unchanged dataset.
 pub(crate) const OFFER_AGAIN: Duration = Duration::from_secs(600);
-/// After this long what is watched shows what was said.
+/// How long the informer cache may take to show a status write.
 const MOMENT: Duration = Duration::from_secs(2);
-/// With more than so many it is looked which are older than that.
+/// The number of remembered status writes at which expired ones are pruned.
 const MOST_SAID: usize = 1000;
-/// The pause after the hub or the API server did not answer.
+/// Retry delay after a hub or API server error.
 pub(crate) const RETRY: Duration = Duration::from_secs(5);
 /// How often a cause that no watch reports is checked again: a refusal, a claim in use, a dataset that the hub has lost.
 pub(crate) const RECHECK: Duration = Duration::from_secs(15);
 
-/// Why an object of the cluster was not looked after.
+/// Why reconciling an object failed.
 #[derive(Debug, Error)]
 pub enum Error {
     #[error("{op}")]
@@ -99,14 +99,14 @@ impl Error {
     }
 }
 
-/// What was offered last, and what became of it.
+/// The last registration and its result.
 struct Offered {
     offer: Offer,
     name: String,
     at: Instant,
 }
 
-/// What the controller knows.
+/// State shared by the controllers.
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) agent: Arc<dyn Agent>,
@@ -119,24 +119,24 @@ pub(crate) struct Context {
     pub(crate) operations: Operations,
     pub(crate) volumes: Known<PersistentVolume>,
     pub(crate) claims: Known<PersistentVolumeClaim>,
-    /// By what the hub calls them; nothing if no hub was ever heard.
+    /// Dataset status by hub name; `None` before the first contact with a hub.
     pub(crate) standings: watch::Sender<Option<Arc<BTreeMap<Named, Standing>>>>,
-    /// By what the cluster calls them.
+    /// Registrations by the Dataset's name in the cluster.
     offers: Mutex<HashMap<Named, Offered>>,
-    /// Deployments that give the claims of Datasets, by the Dataset, and when each was applied.
+    /// Each Dataset's exporter Deployment, and when it was applied.
     pub(crate) givers: Mutex<HashMap<Named, (Value, Instant)>>,
-    /// Datasets that show others, and which.
+    /// Datasets that reference others, with their targets.
     showings: Mutex<BTreeMap<Named, Showing>>,
-    /// What was said of objects a moment ago, by their uids: what is watched may not show it yet.
+    /// Recent status writes by uid, which the informer cache may not show yet.
     said: Mutex<HashMap<String, (Value, Instant)>>,
     /// Wakes the controller.
     pub(crate) news: mpsc::Sender<ObjectRef<DynamicObject>>,
-    /// Held for reading while something is offered, for writing while the hub is told what there is: what is on its way must
-    /// not be taken for gone.
+    /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
+    /// deregister something in flight.
     pub(crate) offering: tokio::sync::RwLock<()>,
 }
 
-/// A Dataset of the cluster, as the model has it.
+/// Converts a cluster object into the model's Dataset.
 pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
     Ok(Dataset::from_value(&serde_json::to_value(object)?)?)
 }
@@ -185,7 +185,7 @@ impl Context {
         all.filter_map(|(kind, known)| Some((kind, known.get(&reference(kind, namespace, name))?))).collect()
     }
 
-    /// What the hub calls a dataset of the cluster; it is offered unless that was done.
+    /// Returns a dataset's hub name, registering it unless it was recently registered unchanged.
     async fn offer(&self, dataset: &Dataset, runtime: Option<&BoundRuntime>) -> Result<String, Refusal> {
         let meta = &dataset.metadata;
         let named = (meta.namespace.clone(), meta.name.clone());
@@ -219,7 +219,7 @@ impl Context {
         self.showings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets what became of the offers of datasets that are gone; those that are `kept` are in order.
+    /// Forgets the registrations not in `kept`, which must be sorted.
     pub(crate) fn forget_offers_but(&self, kept: &[Named]) {
         self.offers().retain(|named, _| kept.binary_search(named).is_ok());
     }
@@ -228,13 +228,13 @@ impl Context {
         self.standings.borrow().clone().unwrap_or_default()
     }
 
-    /// What the cluster calls datasets of the hub.
+    /// Maps hub names to names in the cluster.
     pub(crate) fn called(&self) -> HashMap<Named, Named> {
         let offers = self.offers();
         offers.iter().map(|(named, offered)| ((named.0.clone(), offered.name.clone()), named.clone())).collect()
     }
 
-    /// What the hub calls a dataset of the cluster, as far as it was told.
+    /// A dataset's hub name, if known.
     pub(crate) fn known_as(&self, namespace: &str, name: &str) -> Option<String> {
         let offered = self.offers().get(&(namespace.to_owned(), name.to_owned())).map(|offered| offered.name.clone());
         let brought = || {
@@ -244,7 +244,8 @@ impl Context {
         offered.or_else(brought)
     }
 
-    /// Whether a claim of this name is, or will be, of a Dataset: another one may have the name of a Dataset that nobody serves.
+    /// Whether the PVC of this name belongs, or will belong, to a Dataset. An unrelated PVC may share the name of an
+    /// unserved Dataset.
     pub(crate) fn has_claim(&self, namespace: &str, name: &str) -> bool {
         let is_served = |object: Arc<DynamicObject>| {
             object.labels().contains_key(FROM_HUB)
@@ -254,7 +255,7 @@ impl Context {
         self.datasets.get(&reference(&self.kind, namespace, name)).is_some_and(is_served)
     }
 
-    /// Waits until all that there is was listed: what is not there yet must not be taken for gone.
+    /// Waits for the informer caches to sync, so that unlisted objects are not mistaken for deleted ones.
     async fn has_listed(&self) -> bool {
         for (_, runtimes) in &self.runtimes {
             if !runtimes.has_listed().await {
@@ -346,7 +347,7 @@ impl Context {
         Ok(())
     }
 
-    /// Has the hub know a Dataset that Fluid serves, and the agent what Fluid says of it.
+    /// Registers a Fluid-served Dataset with the hub and passes Fluid's status to the agent.
     async fn make_known(&self, dataset: &Dataset) -> Action {
         let meta = &dataset.metadata;
         let served_by = self.runtime(&meta.namespace, &meta.name).map(|(kind, _)| kind.kind.as_str());
@@ -363,7 +364,7 @@ impl Context {
         Action::requeue(offer_again(&refusal))
     }
 
-    /// Whether this was said of an object a moment ago.
+    /// Whether this status was just written to the object.
     fn was_said(&self, uid: &str, status: &Value) -> bool {
         let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         said.get(uid).is_some_and(|(last, at)| last == status && at.elapsed() < MOMENT)
@@ -377,7 +378,7 @@ impl Context {
         said.insert(uid, (status, Instant::now()));
     }
 
-    /// Says how an object stands.
+    /// Writes an object's status.
     pub(crate) async fn tell(
         &self,
         kind: &ApiResource,
@@ -397,7 +398,7 @@ impl Context {
             "metadata": { "namespace": namespace, "name": name }, "status": status,
         });
         match objects.patch_status(&name, &by_us(), &Patch::<Value>::Apply(said)).await {
-            // Gone meanwhile.
+            // Deleted concurrently.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             told => told.map_err(Error::api("say how it stands"))?,
         };
@@ -406,7 +407,7 @@ impl Context {
     }
 }
 
-/// When a dataset is offered again that the hub has not taken up.
+/// The retry delay after a failed registration.
 fn offer_again(refusal: &Refusal) -> Duration {
     if matches!(refusal, Refusal::Final(_)) { RECHECK * 2 } else { RETRY }
 }
@@ -420,12 +421,12 @@ pub(crate) fn check_again(binding: &Binding) -> Duration {
     }
 }
 
-/// As precise as Kubernetes' own times.
+/// The current time in whole seconds, like Kubernetes timestamps.
 pub(crate) fn now() -> Timestamp {
     Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default()
 }
 
-/// Server-side apply, as the one who these fields belong to.
+/// Forced server-side apply with our field manager.
 #[must_use]
 pub fn by_us() -> PatchParams {
     PatchParams::apply(MANAGER).force()
@@ -437,7 +438,7 @@ pub(crate) fn claimed_by(volume: &PersistentVolume) -> Option<(&String, &String)
     claim.namespace.as_ref().zip(claim.name.as_ref())
 }
 
-/// What happens to an object of this kind that could not be looked after.
+/// The error policy: logs the error and requeues the object.
 pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, Arc<Context>) -> Action {
     move |object, error, _| {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
@@ -455,7 +456,7 @@ pub(crate) struct Triggers {
     pub(crate) claims: Touched<PersistentVolumeClaim>,
 }
 
-/// Looks after all Datasets, for as long as it is polled.
+/// Runs the Dataset controller.
 pub(crate) async fn run(
     context: Arc<Context>,
     triggers: Triggers,
@@ -493,6 +494,6 @@ pub(crate) async fn run(
         let result = context.reconcile(&object).await;
         context.record_result(&context.kind, &object, result).await
     };
-    // What went wrong is said there.
+    // The error policy logs failures.
     controller.run(look, waits("Dataset"), context).for_each(|_| std::future::ready(())).await;
 }

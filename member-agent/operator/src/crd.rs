@@ -16,13 +16,13 @@ use fluvial_model::resource::{Kind, KindInfo, Resource as _, Scope};
 use serde_json::{Map, Value, json};
 use thiserror::Error;
 
-/// What stands above each file, so that nobody edits it.
+/// The header that marks each file as generated.
 const HEADER: &str = "# Made by `fluvial member crds --output deploy/crds`.\n";
 
 /// The label of everything that is installed in a cluster, and its value.
 pub const PART_OF: (&str, &str) = ("app.kubernetes.io/part-of", "fluvial");
 
-/// Why a definition cannot be written down.
+/// A CRD could not be serialized.
 #[derive(Debug, Error)]
 #[error("the definition of {kind} is no YAML")]
 pub struct NoYaml {

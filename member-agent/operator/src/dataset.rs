@@ -1,7 +1,6 @@
-//! ⑤ What a Dataset of the cluster comes to: its volume, its claim, and its status. Pure.
+//! ⑤ Computes a Dataset's PV, PVC and status. Pure.
 //!
-//! Names are Fluid's, so that pods need not know who serves them: the claim is called like the dataset, the volume
-//! `NAMESPACE-NAME`.
+//! Names match Fluid's, so pods work with either: the PVC has the dataset's name and the PV is `NAMESPACE-NAME`.
 
 use std::time::Duration;
 
@@ -16,26 +15,26 @@ use serde_json::{Value, json};
 
 use crate::agent::{Refusal, Standing};
 
-/// Who writes what the operator writes, in server-side apply and in labels.
+/// The operator's field manager and managed-by label value.
 pub const MANAGER: &str = "fluvial";
 /// The label of everything that the operator makes.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// The label of a Dataset that the hub has brought.
+/// The label of a Dataset that the hub placed in the cluster.
 pub const FROM_HUB: &str = "fluvial.io/from-hub";
-/// Fluid's annotation for the size that a claim asks for; it says nothing of the dataset.
+/// Fluid's annotation for the PVC's requested size, which is unrelated to the dataset's size.
 const SIZE: &str = "pvc.fluid.io/resources.requests.storage";
 /// The capacity of a volume without it.
 const ANY_SIZE: &str = "100Pi";
 /// The request of a claim without it, which counts against the namespace's quota.
 const REQUEST: &str = "1Gi";
-/// The class that Fluid's volumes name; there need not be such an object.
+/// The StorageClass name of Fluid's volumes. The class need not exist.
 const CLASS: &str = "fluid";
 /// The one condition that says whether pods can read.
 const READY: &str = "Ready";
-/// Letters of a uid that tell volumes apart whose names are the same.
+/// Length of the uid suffix that disambiguates volume names.
 const OF_UID: usize = 8;
 
-/// For so long a Dataset is new.
+/// How long a Dataset counts as new.
 const NEW: Duration = Duration::from_secs(5);
 
 // Reasons of the condition `Ready` that other modules act on.
@@ -85,16 +84,16 @@ pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
     status.phase == DatasetPhase::Bound || (status.root.is_some() && reasons.contains(&reason(status)))
 }
 
-/// What is known of a Dataset.
+/// The inputs for a Dataset's status.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub dataset: &'a Dataset,
-    /// The runtime of its name.
+    /// The runtime with the same name.
     pub runtime: Option<&'a BoundRuntime>,
-    /// What the hub calls it.
+    /// Its hub name, or why registration failed.
     pub known_as: Result<&'a str, &'a Refusal>,
     pub standing: Option<&'a Standing>,
-    /// Datasets of the cluster that show this one, as `NAMESPACE/NAME`.
+    /// The Datasets that reference this one, as `NAMESPACE/NAME`.
     pub shown_by: &'a [String],
     pub binding: &'a Binding,
     pub now: Timestamp,
@@ -105,20 +104,20 @@ impl Facts<'_> {
         is_from_hub(self.dataset)
     }
 
-    /// Whether pods are to read it.
+    /// Whether pods can read it.
     #[must_use]
     pub fn is_served(&self) -> bool {
         self.is_to_be_served()
             && self.standing.is_some_and(|standing| standing.cache.is_some() && standing.held.is_some())
     }
 
-    /// Whether somebody is to serve it, and the hub knows it.
+    /// Whether it should be served and is known to the hub.
     fn is_to_be_served(&self) -> bool {
         (self.runtime.is_some() || self.is_from_hub()) && self.known_as.is_ok()
     }
 
-    /// How long nothing need be said of it yet: it is new, its runtime is about to come, and most are served before anybody looks. Else
-    /// half of what is written would be that it waits.
+    /// How long to defer a new Dataset's first status. Its runtime usually follows and it is served quickly; without
+    /// the delay, half of all status writes would only say that it is waiting.
     #[must_use]
     pub fn may_wait(&self) -> Option<Duration> {
         let is_well = self.known_as.is_ok() && self.standing.is_none_or(|standing| standing.problem.is_none());
@@ -130,7 +129,7 @@ impl Facts<'_> {
     }
 }
 
-/// Whether the hub has brought it, for one of its Placements.
+/// Whether the hub created the Dataset here for a Placement.
 #[must_use]
 pub fn is_from_hub(dataset: &Dataset) -> bool {
     dataset.metadata.labels.contains_key(FROM_HUB)
@@ -145,7 +144,7 @@ pub(crate) fn is_left_over(object: &ObjectMeta, uid: &str) -> bool {
     object.owner_references.iter().flatten().any(|owner| is_dataset(owner) && owner.uid != uid)
 }
 
-/// The names that the volume may have, the best first: `a-b` of `c` and `b-c` of `a` have the same.
+/// Candidate PV names, preferred first. The first can collide, as for `a-b/c` and `a/b-c`.
 #[must_use]
 pub fn volume_names(dataset: &Dataset) -> [String; 2] {
     let meta = &dataset.metadata;
@@ -165,7 +164,7 @@ fn size(dataset: &Dataset, default: &str) -> Value {
     json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(default, String::as_str) })
 }
 
-/// The PersistentVolume, under this name, of what the hub calls `handle`: `NAMESPACE/NAME`.
+/// The PersistentVolume `name` for the dataset whose hub name is `handle` (`NAMESPACE/NAME`).
 #[must_use]
 pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Value {
     let meta = &dataset.metadata;
@@ -182,7 +181,7 @@ pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Valu
     })
 }
 
-/// The PersistentVolumeClaim, which goes with the Dataset.
+/// The PersistentVolumeClaim, owned by the Dataset.
 #[must_use]
 pub fn claim(dataset: &Dataset, volume: &str) -> Value {
     let meta = &dataset.metadata;
@@ -201,7 +200,7 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
     })
 }
 
-/// What is to be said of the Dataset.
+/// Computes the Dataset's status.
 #[must_use]
 pub fn status(facts: &Facts<'_>) -> DatasetStatus {
     let Facts { dataset, runtime, known_as, standing, shown_by, binding, now } = *facts;
@@ -373,7 +372,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn numbers_are_told_in_both_forms_and_telling_again_changes_nothing() {
+    fn status_has_numeric_and_text_sizes_and_is_idempotent() {
         let (mut dataset, ready) = (dataset(), ready());
         let say = |dataset: &Dataset, second| {
             let now = Timestamp::from_second(second).unwrap();
@@ -390,7 +389,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn of_a_new_dataset_that_is_served_soon_nothing_is_said() {
+    fn first_status_of_a_new_dataset_is_deferred() {
         let (mut dataset, runtime, ready) = (dataset(), BoundRuntime::default(), ready());
         let at = |second| Timestamp::from_second(second).unwrap();
         dataset.metadata.creation_timestamp = Some(at(100));

@@ -1,4 +1,4 @@
-//! ⑤ What the operator has in memory of an API server: each kind watched once, for looking up and for waking.
+//! ⑤ The operator's informer caches: one watch per kind, for lookups and reconcile triggers.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -21,21 +21,19 @@ use tokio::time::Instant;
 
 use crate::dataset::{MANAGED_BY, MANAGER};
 
-/// For each second that a look at everything takes, so many pass until the next: however much there is, looking takes a tenth of a
-/// core at most.
+/// Seconds to pause per second of a full pass, which limits such passes to a tenth of a core.
 const REST: u32 = 10;
 
-/// How long changes are to be gathered before everything is looked at again that was looked at from `began` until now: `gather` at
-/// least.
+/// The debounce delay after a full pass that started at `began`; at least `gather`.
 pub(crate) fn rest(began: Instant, gather: Duration) -> Duration {
     gather.max(began.elapsed() * REST)
 }
 
-/// The objects that were touched, deleted ones too. There are no errors in it: a controller pauses all that wakes it after each,
-/// and so would take minutes to come back when an API server was away for a second.
+/// A stream of changed and deleted objects. It carries no errors: a controller backs off all its triggers after each,
+/// so a one-second API outage would stall it for minutes.
 pub(crate) type Touched<K> = BoxStream<'static, watcher::Result<K>>;
 
-/// All objects of a kind, as they were last heard of.
+/// The informer cache of one kind.
 #[derive(Clone)]
 pub(crate) struct Known<K>
 where
@@ -43,7 +41,7 @@ where
     K::DynamicType: Eq + Hash,
 {
     objects: Store<K>,
-    /// The store says it too, but wakes only one who waits, and that is the controller.
+    /// Whether the cache has synced. The store's own signal wakes only one waiter, the controller.
     listed: watch::Receiver<bool>,
 }
 
@@ -52,12 +50,12 @@ where
     K: Resource + 'static,
     K::DynamicType: Eq + Hash,
 {
-    /// For a controller, which waits for its list by itself.
+    /// The store for a controller, which waits for the sync itself.
     pub(crate) fn store(&self) -> Store<K> {
         self.objects.clone()
     }
 
-    /// Waits until all that there is was listed once; false if nobody follows the kind any more.
+    /// Waits for the initial sync. Returns false if the watch was dropped.
     pub(crate) async fn has_listed(&self) -> bool {
         self.listed.clone().wait_for(|listed| *listed).await.is_ok()
     }
@@ -75,7 +73,7 @@ where
     }
 }
 
-/// Watches a kind. The stream has to be polled for anything to be known.
+/// Watches a kind. The cache fills only while the stream is polled.
 pub(crate) fn follow<K>(api: Api<K>, kind: K::DynamicType, config: watcher::Config) -> (Known<K>, Touched<K>)
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
@@ -84,7 +82,7 @@ where
     follow_part(api, kind, config, |_| ())
 }
 
-/// The same, without what `strip` takes out of each object.
+/// Watches a kind, applying `strip` to each object before caching it.
 fn follow_part<K>(
     api: Api<K>,
     kind: K::DynamicType,
@@ -96,14 +94,14 @@ where
     K::DynamicType: Eq + Hash + Clone + Debug + Send + Sync,
 {
     let events = watcher(api, config).default_backoff().modify(move |object| {
-        // Who wrote which field is of no use here, and half of an object.
+        // Managed fields are unused here and make up half of an object.
         object.meta_mut().managed_fields = None;
         strip(object);
     });
     remember(kind, events)
 }
 
-/// Keeps in memory what is heard of a kind.
+/// Feeds watch events into a cache.
 fn remember<K>(
     kind: K::DynamicType,
     events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
@@ -142,7 +140,7 @@ pub fn resource(info: &KindInfo) -> ApiResource {
     }
 }
 
-/// What the operator has made.
+/// Selects the objects that the operator manages.
 fn ours() -> watcher::Config {
     watcher::Config::default().labels(&format!("{MANAGED_BY}={MANAGER}"))
 }
@@ -178,9 +176,9 @@ mod tests {
 
     use super::*;
 
-    /// Datasets are looked at side by side, each by a task of its own.
+    /// Datasets are reconciled concurrently, each in its own task.
     #[tokio::test]
-    async fn all_who_wait_for_a_list_go_on_when_it_is_there() {
+    async fn initial_sync_wakes_all_waiters() {
         let answer = Arc::new(Notify::new());
         let late = answer.clone();
         let events = stream::once(async move {
@@ -194,7 +192,7 @@ mod tests {
             let nodes = nodes.clone();
             waiting.spawn(async move { nodes.has_listed().await });
         }
-        // One thread runs all tasks in turn: after this each of them waits.
+        // The runtime is single-threaded, so every task is waiting after this yield.
         yield_now().await;
         answer.notify_one();
         let all = tokio::time::timeout(Duration::from_secs(10), waiting.join_all()).await;
@@ -205,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_a_list_that_will_not_come() {
+    async fn waiting_for_sync_ends_when_the_watch_is_dropped() {
         let (nodes, touched) = remember((), stream::pending::<watcher::Result<watcher::Event<Node>>>());
         drop(touched);
         assert!(!nodes.has_listed().await);

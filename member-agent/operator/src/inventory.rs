@@ -1,8 +1,8 @@
-//! ⑤ What is there on one side and not on the other: Datasets that the hub places in the cluster are made, and go again; of those
-//! that users deleted the hub hears, and their volumes go.
+//! ⑤ Syncs the set of Datasets between hub and cluster: creates and deletes those placed by the hub, and deregisters
+//! those that users deleted, removing their volumes.
 //!
-//! Invariants: nothing is taken for gone before all that there is was listed; the wishes of a hub that was never heard are not
-//! known, which is not the same as none.
+//! Invariants: nothing is treated as deleted before the caches have synced; before the first contact with a hub, its
+//! desired state is unknown rather than empty.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Debug;
@@ -25,23 +25,23 @@ use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::follow::{reference, rest};
 use crate::offered;
 
-/// The Datasets of the cluster, and what the hub calls its operations.
+/// The cluster's Datasets, and the hub names of its operations.
 type Offered = (Vec<Named>, Vec<Named>);
 
-/// How long changes are gathered before they are looked at.
+/// Debounce delay.
 const GATHER: Duration = Duration::from_millis(200);
-/// So often it is looked although nothing is known to have changed.
+/// Resync interval.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
-/// When a hub is told again that could not be told.
+/// Retry delay after a failed hub call.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Follows what the agent says, and wakes the controller for the Datasets that it concerns.
+/// Watches the agent's dataset status and enqueues the Datasets that changed.
 pub(crate) async fn follow(context: Arc<Context>) {
     let mut changes = context.agent.changes();
     loop {
         let began = Instant::now();
         let (before, now) = (context.standings(), context.agent.standings().map(Arc::new));
-        // That a hub was heard is news, too, if it wants nothing here.
+        // The first contact with a hub is a change even if nothing is assigned.
         let is_heard = now.is_some() != context.standings.borrow().is_some();
         let stands = now.clone().unwrap_or_default();
         let changed = stands.keys().chain(before.keys()).filter(|name| stands.get(*name) != before.get(*name));
@@ -63,7 +63,7 @@ pub(crate) async fn follow(context: Arc<Context>) {
     }
 }
 
-/// Compares both sides again and again.
+/// Runs the sync loop.
 pub(crate) async fn keep(context: Arc<Context>) {
     if !context.datasets.has_listed().await || !context.volumes.has_listed().await {
         return;
@@ -84,7 +84,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
         let pause = rest(began, GATHER);
         let look_again = if told.is_some() { LOOK_AGAIN } else { RETRY };
         tokio::select! {
-            // The sender is the context's, which is here.
+            // The context owns the sender, so the channel cannot close.
             Ok(()) = standings.changed() => tokio::time::sleep(pause).await,
             () = tokio::time::sleep(look_again) => told = None,
             () = lost(&context) => {}
@@ -92,7 +92,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
     }
 }
 
-/// Waits until there are fewer or other Datasets or operations than now.
+/// Waits until a current Dataset or operation is deleted or replaced.
 async fn lost(context: &Context) {
     let uids = || {
         let all = context.datasets.state().into_iter().chain(operations_of(context));
@@ -144,7 +144,7 @@ async fn compare(context: &Context, told: &mut Option<Offered>) -> Result<(), Er
     Ok(())
 }
 
-/// Tells the hub what the cluster has, if something is gone that it had: of each that is new it hears when that is offered.
+/// Sends the hub the full list if something was deleted. Additions are registered individually.
 async fn tell(context: &Context, told: &mut Option<Offered>) {
     if let Some(before) = told {
         let now = offered_by(context);
@@ -168,7 +168,7 @@ async fn tell(context: &Context, told: &mut Option<Offered>) {
     }
 }
 
-/// The Datasets and operations that the cluster offers to the hub, in order.
+/// The sorted Datasets and operations that the cluster registers with the hub.
 fn offered_by(context: &Context) -> Offered {
     let own = |object: &Arc<DynamicObject>| !object.labels().contains_key(FROM_HUB);
     let mut names: Vec<Named> = context.datasets.state().iter().filter(|o| own(o)).map(|o| named(o)).collect();
@@ -178,7 +178,7 @@ fn offered_by(context: &Context) -> Offered {
     (names, operations)
 }
 
-/// Volumes have no namespace, and so do not go with their Datasets by themselves.
+/// Deletes orphaned PVs, which are cluster-scoped and so cannot be owned by their Datasets.
 async fn clear_volumes(context: &Context) -> Result<(), Error> {
     for volume in context.volumes.state() {
         let Some((namespace, name)) = claimed_by(&volume) else { continue };
@@ -201,7 +201,7 @@ pub(crate) async fn delete<K: Clone + DeserializeOwned + Debug>(
     }
 }
 
-/// Makes the Dataset of one that the hub has placed here, if its namespace is there.
+/// Creates the local Dataset for one placed by the hub, if its namespace exists.
 async fn make(client: &Client, context: &Context, (namespace, name): &Named, cache: &CacheWork) -> Result<(), Error> {
     let there = Api::<Namespace>::all(client.clone()).get_opt(namespace).await;
     if there.map_err(Error::api("look for the namespace"))?.is_none() {

@@ -1,6 +1,6 @@
-//! ⑤ What a DataProcess comes to in a cluster: a Job whose pods have the dataset as a volume, and what is said of it. Pure.
+//! ⑤ Builds a DataProcess's Job, with the dataset as a volume, and interprets its status. Pure.
 //!
-//! Names and paths are Fluid's, so that scripts need not know who runs them.
+//! Names and paths match Fluid's, so scripts work with either.
 
 use fluvial_model::kinds::DataProcess;
 use fluvial_model::kinds::dataprocess::{JobProcessor, ScriptProcessor};
@@ -12,22 +12,22 @@ use serde_json::{Value, json};
 
 use crate::dataset::{MANAGED_BY, MANAGER};
 
-/// The label of the pods of a process that the hub has asked for: the uid of its DataProcess there.
+/// The pod label with the uid of the hub's DataProcess, if the hub started it.
 pub const OPERATION: &str = "fluvial.io/operation";
-/// The annotation that has a script, and the file that the container sees of it.
+/// The annotation that holds the script, and its file in the container.
 const SCRIPT: &str = "fluvial.io/script";
 const SCRIPTS: &str = "/fluid-scripts";
 const SCRIPT_FILE: &str = "preprocess.sh";
 const DATASET_VOLUME: &str = "fluvial-dataset";
 const SCRIPT_VOLUME: &str = "fluvial-script";
-/// Where Kubernetes reads what a container has to say at its end, if nothing else is said.
+/// Kubernetes' default termination message path.
 const TERMINATION_LOG: &str = "/dev/termination-log";
-/// The longest name of a Job: its pods have it as a label.
+/// Maximum Job name length, since the name becomes a pod label.
 const LONGEST: usize = 63;
-/// Letters of a uid that tell Jobs apart whose names are too long.
+/// Length of the uid suffix that disambiguates truncated Job names.
 const OF_UID: usize = 8;
 
-/// What the Job of a process is called.
+/// The name of a process's Job.
 pub(crate) fn job_name(process: &DataProcess) -> String {
     let meta = &process.metadata;
     let name = format!("{}-processor-job", meta.name);
@@ -39,7 +39,7 @@ pub(crate) fn job_name(process: &DataProcess) -> String {
     format!("{}-{uid}", meta.name.get(..most).unwrap_or(&meta.name).trim_end_matches('-'))
 }
 
-/// The Job that runs a process, whose pods see this claim.
+/// The Job that runs a process with this PVC mounted.
 pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
     let (meta, spec) = (&process.metadata, &process.spec);
     let processor = &spec.processor;
@@ -97,7 +97,7 @@ fn add(object: &mut Value, list: &str, item: Value) {
     }
 }
 
-/// The pod of a script, which is an annotation of the pod: so nobody need be able to make ConfigMaps.
+/// The pod for a script. The script is a pod annotation, so no permission to create ConfigMaps is needed.
 fn script_pod(script: &ScriptProcessor) -> Value {
     let image = match (script.image.as_deref().unwrap_or_default(), script.image_tag.as_deref()) {
         (image, Some(tag)) if !tag.is_empty() => format!("{image}:{tag}"),
@@ -127,7 +127,7 @@ fn script_pod(script: &ScriptProcessor) -> Value {
     json!({ "restartPolicy": script.restart_policy, "containers": [container], "volumes": volumes })
 }
 
-/// Whether a processor has an image for each of its containers; the field of the one that has none.
+/// The field path of the first missing container image, if any.
 pub(crate) fn without_image(process: &DataProcess) -> Option<String> {
     let processor = &process.spec.processor;
     if let Some(script) = &processor.script {
@@ -140,7 +140,7 @@ pub(crate) fn without_image(process: &DataProcess) -> Option<String> {
     Some(format!("spec.processor.job.podSpec.containers[{number}].image"))
 }
 
-/// What the containers of a pod that ended well had to say.
+/// The termination messages of the containers that succeeded.
 pub(crate) fn result(pods: &[Pod]) -> String {
     let ends = pods.iter().filter_map(|pod| pod.status.as_ref()?.container_statuses.as_ref()).flatten();
     let ends = ends.filter_map(|status| status.state.as_ref()?.terminated.as_ref());
@@ -148,7 +148,7 @@ pub(crate) fn result(pods: &[Pod]) -> String {
     said.map(str::trim_end).filter(|said| !said.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
-/// How a Job has ended: well or not, with a reason and a message. Nothing while it goes on.
+/// A finished Job's success flag, reason and message; `None` while it runs.
 pub(crate) fn ended(job: &Job, pods: &[Pod]) -> Option<(bool, String, String)> {
     let conditions = job.status.as_ref()?.conditions.as_ref()?;
     let condition =
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_a_file_of_its_pod() {
+    fn script_is_mounted_as_a_file() {
         let script = json!({ "source": "echo a", "image": "python", "imageTag": "3", "restartPolicy": "OnFailure" });
         let mut process = process(json!({ "script": script }));
         process.metadata.name = "a".repeat(60);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_code_of_the_last_pod_says_how_it_failed() {
+    fn failure_reports_the_last_pods_exit_code() {
         let job = |kind: &str, reason: &str| -> Job {
             let condition = json!({ "type": kind, "status": "True", "reason": reason, "message": "m" });
             serde_json::from_value(json!({ "status": { "conditions": [condition] } })).unwrap()

@@ -1,6 +1,6 @@
-//! ⑤ The way out: what the operator has made in a cluster is taken away, when the cluster leaves its hub.
+//! ⑤ Removes everything the operator created when the cluster leaves its hub.
 //!
-//! Datasets that users made stay, as they were before anybody looked after them. Claims that pods read are gone when those end.
+//! User-created Datasets stay, with their status cleared. PVCs in use disappear when their pods exit.
 
 use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset};
 use fluvial_model::resource::{KindInfo, Resource as _};
@@ -22,26 +22,26 @@ use crate::inventory::delete;
 use crate::owners::set_owner;
 use crate::webhook;
 
-/// What is still there.
+/// What is left after a cleanup pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Remains {
-    /// Volumes and claims, which pods read.
+    /// PVs and PVCs still in use by pods.
     pub in_use: usize,
 }
 
-/// Takes away what there is. To be called again until nothing remains, after the operator has ended.
+/// Runs one cleanup pass. Call it after the operator has stopped, until nothing remains.
 ///
 /// # Errors
-/// When the API server does not answer, or refuses.
+/// If an API server request fails.
 pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<Remains, Error>> {
     async move {
         if service == Service::Fluids {
-            // What is said of the others Fluid says.
+            // Fluid owns the status of the other objects.
             forget_kind(client, &DataLoad::INFO, false).await?;
             return Ok(Remains::default());
         }
         webhook::forget(client).await?;
-        // Those that users have made do not go with what the hub had asked for.
+        // The Jobs of user-created processes would survive the deletion of the hub's objects.
         let all = Api::<Job>::all(client.clone());
         let ours = ListParams::default().labels(&format!("{MANAGED_BY}={MANAGER}"));
         for job in all.list(&ours).await.map_err(Error::api("list Jobs"))?.items {
@@ -59,7 +59,7 @@ pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<R
                 set_owner(client, &kind, &object, None).await?;
             }
         }
-        // What has run would run again if nobody knew.
+        // Keep their status, or finished processes would run again.
         forget_kind(client, &DataProcess::INFO, false).await?;
         for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
             forget_kind(client, info, true).await?;
@@ -80,7 +80,7 @@ pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<R
     .boxed()
 }
 
-/// Deletes the objects of a kind that the hub has brought, and, if `unsay`, takes back what was said of the others.
+/// Deletes the hub-created objects of a kind and, if `unsay`, clears the status of the others.
 async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<(), Error> {
     let kind = resource(info);
     for object in list(client, &kind).await? {

@@ -58,9 +58,9 @@ use self::controller::{Context, RUNTIMES, Triggers};
 use self::follow::Known;
 use self::operations::Operations;
 
-/// Datasets that wait to be looked at again because of what the agent says.
+/// Capacity of the queue of Datasets to reconcile after agent updates.
 const WAITING: usize = 1000;
-/// The pause before the webhook begins anew, and between looks at which kinds there are.
+/// The webhook's restart delay, and the interval of kind discovery.
 const AGAIN: Duration = Duration::from_secs(10);
 
 /// Why the operator cannot work.
@@ -80,15 +80,15 @@ pub enum Service {
     /// The agent.
     #[default]
     Ours,
-    /// Fluid, which runs there already: the hub hears of them, and nothing is changed in the cluster.
+    /// An existing Fluid installation. Its Datasets are registered with the hub but not modified.
     Fluids,
 }
 
-/// Looks after the Datasets of a cluster, whose pods read by the CSI driver called `driver`, for as long as it is polled. Kinds that
-/// are defined meanwhile, as when it was installed beside them, are looked after as well.
+/// Runs the operator for a cluster whose pods use the CSI driver `driver`. CRDs installed later, such as during its own
+/// installation, are picked up too.
 ///
 /// # Errors
-/// When the API server cannot be asked, or has not heard of Datasets.
+/// If discovery fails or the Dataset CRD is missing.
 pub fn run<'a>(
     client: Client,
     agent: Arc<dyn Agent>,
@@ -125,7 +125,7 @@ async fn served_kinds(client: &Client) -> Result<BTreeSet<String>, Error> {
     Ok(served)
 }
 
-/// Waits for kinds that are not `known`. Those that go are no news: who follows them waits until they are back.
+/// Waits for kinds not in `known`. Removed kinds are ignored: their watches retry until they return.
 async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
     loop {
         tokio::time::sleep(AGAIN).await;
@@ -137,7 +137,7 @@ async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
     }
 }
 
-/// Looks after the objects of these kinds.
+/// Runs the controllers for the `served` kinds.
 async fn look_after(
     agent: (Client, Arc<dyn Agent>, String, Service),
     webhook: Option<&webhook::Config>,
@@ -189,7 +189,7 @@ async fn look_after(
     );
 }
 
-/// Runs the webhook, anew whenever it ends, or has the API server forget the one that was there.
+/// Runs the webhook, restarting it when it ends. Without a config, deregisters it.
 async fn place_pods(context: Arc<Context>, nodes: Known<Node>, config: Option<&webhook::Config>) {
     loop {
         let error: Box<dyn std::error::Error + Send + Sync> = match config {

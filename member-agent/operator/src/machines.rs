@@ -1,6 +1,7 @@
-//! ⑤ Which machines may keep which datasets, by what the API server says of machines: their labels and taints.
+//! ⑤ Decides from node labels and taints which nodes may cache which datasets.
 //!
-//! Datasets say it as pods do. The agent is told what each machine lacks ([`unmet`], pure), and has those chosen that lack nothing.
+//! Datasets use the same scheduling rules as pods. The agent receives the rules that each node fails ([`unmet`], pure)
+//! and picks workers among the eligible nodes.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,9 +19,10 @@ use crate::controller::Context;
 use crate::follow::{Known, Touched, rest};
 use crate::webhook::affinity::Labels;
 
-/// How long changes are gathered before they are looked at.
+/// Debounce delay.
 const GATHER: Duration = Duration::from_millis(500);
-/// Taints of a state that passes, such as a drain: what a machine holds is good when it is back.
+/// The prefix of transient taints, such as a drain. They are ignored because the node's cache is still valid when it
+/// returns.
 const PASSING: &str = "node.kubernetes.io/";
 
 /// The field of a selector with its terms.
@@ -45,11 +47,11 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Known<Node>, touched
             let rules = caches.filter_map(|cache| cache.worker_nodes.as_ref()).map(|nodes| (nodes.rule(), nodes));
             let rules: BTreeMap<String, &WorkerNodes> = rules.collect();
             context.agent.note_unmet(unmet(&rules, &machines.state()));
-            // Ten thousand machines say every few minutes that they are there.
+            // Debounce: ten thousand nodes each update their status every few minutes.
             tokio::time::sleep(rest(began, GATHER)).await;
             tokio::select! {
                 () = changed.notified() => {}
-                // The sender is the context's, which is here.
+                // The context owns the sender, so the channel cannot close.
                 Ok(()) = told.changed() => {}
             }
         }
@@ -75,7 +77,7 @@ fn meets(machine: &str, labels: &Labels, taints: &[Taint], asked: &WorkerNodes) 
         && selects(asked.required.as_ref().and_then(|selector| selector.0.get(TERMS)), machine, labels)
 }
 
-/// Whether a toleration is for a taint.
+/// Whether a toleration matches a taint.
 fn tolerates(toleration: &Map<String, Value>, taint: &Taint) -> bool {
     let said = |field| toleration.get(field).and_then(Value::as_str).unwrap_or_default();
     let is_any_or = |field, wanted: &str| said(field).is_empty() || said(field) == wanted;
@@ -83,12 +85,12 @@ fn tolerates(toleration: &Map<String, Value>, taint: &Taint) -> bool {
     is_any_or("effect", &taint.effect) && is_any_or("key", &taint.key) && same_value
 }
 
-/// Whether the terms of a selector of machines select one: any of them, if there are some.
+/// Whether any node selector term matches the node; true without a selector.
 pub(crate) fn selects(terms: Option<&Value>, machine: &str, labels: &Labels) -> bool {
     terms.and_then(Value::as_array).is_none_or(|terms| terms.iter().any(|term| holds(term, machine, labels)))
 }
 
-/// Whether a term holds; one that says nothing does not.
+/// Whether a term matches. An empty term matches nothing.
 fn holds(term: &Value, machine: &str, labels: &Labels) -> bool {
     let rules = |field| term.get(field).and_then(Value::as_array).into_iter().flatten();
     let by_label = rules("matchExpressions").map(|rule| {
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn machines_are_judged_as_for_pods() {
+    fn nodes_are_matched_by_pod_scheduling_rules() {
         let machine = |name: &str, labels: Value, taints: Value| -> Arc<Node> {
             let node = json!({ "metadata": { "name": name, "labels": labels }, "spec": { "taints": taints } });
             Arc::new(serde_json::from_value(node).unwrap())

@@ -1,8 +1,8 @@
-//! ⑤ The controller of operations that the hub does for the cluster, its DataLoads, DataMigrates and DataBackups: it is told of
-//! each, and says how that stands.
+//! ⑤ The controller for DataLoads, DataMigrates and DataBackups: registers each with the hub, which runs it, and copies
+//! its status back.
 //!
-//! Invariants: what has ended, and does not repeat, is not asked for again; an operation that is deleted ends, because the hub hears
-//! that it is gone ([`crate::inventory`]).
+//! Invariants: a finished one-off operation is not registered again; deleting an operation stops it, because
+//! [`crate::inventory`] deregisters it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,20 +22,20 @@ use crate::controller::{AT_ONCE, Context, Error, RETRY, now, waits};
 use crate::follow::{Known, Touched, resource};
 use crate::operations::turn;
 
-/// So often it is asked how an operation stands.
+/// Status poll interval.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// What the hub calls an operation of the cluster.
+/// An operation's hub name.
 pub(crate) fn called(object: &DynamicObject) -> Named {
     let uid = object.uid().unwrap_or_default();
     (object.namespace().unwrap_or_default(), operation::called(&object.name_any(), &uid))
 }
 
-/// Says of an operation that it does not run, and why.
+/// Sets the status of an operation that is not running, with the reason.
 fn idle<O: Offered>(operation: &mut O, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
     let status = operation.operation_status_mut();
     if (status.phase, status.reason.as_str(), status.message.as_str()) == (phase, reason, message) {
-        // One that repeats is looked at again: its end has a time already.
+        // Repeating operations are reconciled again; keep their existing finish time.
         return;
     }
     if phase.is_final() {
@@ -47,7 +47,7 @@ fn idle<O: Offered>(operation: &mut O, phase: OperationPhase, reason: &str, mess
     }
 }
 
-/// An operation of which the hub says `status`.
+/// The operation with the hub's `status`.
 fn with_status<O: Offered>(operation: &O, status: Value) -> Result<O, Error> {
     let mut object = operation.to_value()?;
     object["status"] = status;
@@ -87,7 +87,7 @@ impl Context {
             self.say(object, &own, next).await?;
             return Ok(Action::await_change());
         }
-        // The hub knows nothing of the one before.
+        // The hub does not know the `runAfter` dependency, so preserve that field.
         let waiting_for = next.operation_status_mut().waiting_for.take();
         let (namespace, dataset) = own.dataset_of();
         let known_as = if namespace == meta.namespace { self.known_as(namespace, dataset) } else { None };
@@ -124,7 +124,7 @@ impl Context {
         Ok(Action::requeue(again))
     }
 
-    /// Says how an operation stands, if that is news.
+    /// Writes an operation's status if it changed.
     async fn say<O: Offered>(&self, object: &DynamicObject, before: &O, mut next: O) -> Result<(), Error> {
         next.operation_status_mut().observed_generation = before.meta().generation;
         if next != *before {
@@ -134,7 +134,7 @@ impl Context {
     }
 }
 
-/// Looks after all operations of a kind, for as long as it is polled.
+/// Runs the controller for one operation kind.
 pub(crate) async fn run<O: Offered>(context: Arc<Context>, touched: Option<Touched<DynamicObject>>) {
     let (Some(operations), Some(touched)) = (context.operations.of(O::KIND).map(Known::store), touched) else { return };
     let controller = Controller::for_stream_with(touched, operations, resource(&O::INFO));
@@ -143,7 +143,7 @@ pub(crate) async fn run<O: Offered>(context: Arc<Context>, touched: Option<Touch
         let result = context.operate::<O>(&object).await;
         context.record_result(&resource(&O::INFO), &object, result).await
     };
-    // What went wrong is said there.
+    // The error policy logs failures.
     controller.run(look, waits(O::INFO.kind), context).for_each(|_| std::future::ready(())).await;
 }
 
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_goes_when_its_time_after_its_end_is_over() {
+    fn finished_operation_expires_after_its_ttl() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut load = DataLoad::new("n", "load", DataLoadSpec::default());
         idle(&mut load, OperationPhase::Failed, "Refused", "no", at(100));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_hub_has_not_looked_at_yet_is_pending() {
+    fn operation_without_hub_status_is_pending() {
         let load = DataLoad::new("n", "load", DataLoadSpec::default());
         assert_eq!(with_status(&load, Value::Null).unwrap().phase(), OperationPhase::Pending);
         assert_eq!(with_status(&load, json!({ "phase": "Executing" })).unwrap().phase(), OperationPhase::Executing);

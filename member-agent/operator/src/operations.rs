@@ -1,5 +1,4 @@
-//! ⑤ What the operations of a cluster have in common: where they are kept in memory, whose turn it is, and when one that has ended
-//! goes.
+//! ⑤ Shared by all operation kinds in a cluster: informer caches, `runAfter` dependencies and TTL expiry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use crate::controller::{Context, Error, now};
 use crate::follow::{Known, reference, resource};
 use crate::inventory::delete;
 
-/// The operations of the cluster, of the kinds that it has.
+/// The informer caches of the installed operation kinds.
 #[derive(Default)]
 pub(crate) struct Operations(BTreeMap<OperationKind, Known<DynamicObject>>);
 
@@ -27,7 +26,7 @@ impl Operations {
         self.0.get(&kind)
     }
 
-    /// Those that the hub does: all but processes, which run in the cluster.
+    /// The kinds that the hub runs: all except processes, which run in the cluster.
     pub(crate) fn offered(&self) -> impl Iterator<Item = &Known<DynamicObject>> {
         self.0.iter().filter(|(kind, _)| **kind != OperationKind::DataProcess).map(|(_, operations)| operations)
     }
@@ -40,7 +39,7 @@ pub(crate) fn expires(operation: &impl Operation) -> Option<Timestamp> {
     status.finished_time.filter(|_| status.phase.is_final())?.checked_add(lives).ok()
 }
 
-/// Whose turn it is, if an operation runs after another one: `find` knows those of its namespace.
+/// The state of an operation's `runAfter` dependency, if any. `find` looks up operations in its namespace.
 pub(crate) fn turn(
     kind: OperationKind,
     operation: &impl Operation,
@@ -53,7 +52,7 @@ pub(crate) fn turn(
 }
 
 impl Context {
-    /// Deletes an operation that has ended when its time is over; says when to look again.
+    /// Deletes a finished operation whose TTL has expired, or requeues it until then.
     pub(crate) async fn let_expire<O: Operation>(&self, operation: &O) -> Result<Action, Error> {
         let Some(expires) = expires(operation) else { return Ok(Action::await_change()) };
         let left = Duration::try_from(expires.duration_since(now())).unwrap_or_default();
@@ -66,7 +65,7 @@ impl Context {
         Ok(Action::await_change())
     }
 
-    /// What of an operation of the cluster others wait for.
+    /// Looks up an operation as a dependency of another.
     pub(crate) fn known_operation(&self, kind: OperationKind, namespace: &str, name: &str) -> Option<Before> {
         let store = self.operations.of(kind)?;
         match kind {

@@ -1,6 +1,7 @@
-//! ⑤ The controller of DataProcesses: each is run by a Job of the cluster, also those that the hub has asked for.
+//! ⑤ The DataProcess controller: runs each process as a Job, including those from the hub.
 //!
-//! Invariants: a process has one Job, which is suspended while it rests; if that is deleted, the process has failed, and is not run again; what has ended stays as it is.
+//! Invariants: a process has one Job, suspended while the process is paused; if the Job is deleted, the process fails
+//! and is not rerun; a finished process never changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::follow::{Known, Touched, resource};
 use crate::jobs::{ended, job, job_name, result as said, without_image};
 use crate::operations::turn;
 
-/// So often it is looked how a Job stands.
+/// Job status poll interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Context {
@@ -48,7 +49,7 @@ impl Context {
         Ok(if status.operation.phase.is_final() { Action::await_change() } else { Action::requeue(again) })
     }
 
-    /// Takes the next step, and says when the one after it is due.
+    /// Takes the next step and returns the requeue delay.
     async fn go_on(
         &self,
         process: &DataProcess,
@@ -65,7 +66,7 @@ impl Context {
                 return Ok(LOOK_EVERY);
             };
             if job.metadata.deletion_timestamp.is_none() {
-                // It is gone when its pods are.
+                // Foreground deletion keeps the Job until its pods are gone.
                 let stopped = jobs.delete(&name, &DeleteParams::foreground()).await;
                 stopped.map_err(Error::api("delete the Job of a DataProcess that is cancelled"))?;
             }
@@ -129,7 +130,7 @@ impl Context {
                 status.begin("", format!("by Job {name}"), now());
                 "Running".clone_into(&mut status.reason);
             }
-            // What the cluster does not take it will not take later either.
+            // These rejections are permanent.
             Err(kube::Error::Api(refused)) if [400, 403, 422].contains(&refused.code) => {
                 status.finish(Failed, "Refused", &refused.message, now());
             }
@@ -141,7 +142,7 @@ impl Context {
     /// The claim by which pods read a dataset, once it is there.
     fn claim_of(&self, process: &DataProcess, namespace: &str, dataset: &str) -> Option<String> {
         let named = (namespace.to_owned(), dataset.to_owned());
-        // The hub names datasets of the cluster in its own way.
+        // A process from the hub refers to the dataset by its hub name.
         let from_hub = process.metadata.labels.contains_key(FROM_HUB);
         let (_, name) = if from_hub { self.called().remove(&named).unwrap_or(named) } else { named };
         let claim = kube::runtime::reflector::ObjectRef::new(&name).within(namespace);
@@ -169,7 +170,7 @@ fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
     without_image(process).map(|field| ("Invalid", format!("{field}: required value: pods need an image")))
 }
 
-/// Looks after all DataProcesses, for as long as it is polled.
+/// Runs the DataProcess controller.
 pub(crate) async fn run(context: Arc<Context>, touched: Option<Touched<DynamicObject>>) {
     let (Some(processes), Some(touched)) =
         (context.operations.of(OperationKind::DataProcess).map(Known::store), touched)
@@ -182,6 +183,6 @@ pub(crate) async fn run(context: Arc<Context>, touched: Option<Touched<DynamicOb
         let result = context.process(&object).await;
         context.record_result(&resource(&DataProcess::INFO), &object, result).await
     };
-    // What went wrong is said there.
+    // The error policy logs failures.
     controller.run(look, waits("DataProcess"), context).for_each(|_| std::future::ready(())).await;
 }

@@ -1,8 +1,8 @@
-//! ⑤ What the clients of a runtime read of it. Pure.
+//! ⑤ Computes the status of runtime objects. Pure.
 //!
-//! The native engine has no pods of its own for a dataset: nodes hold the cache, and each mounts it for its own readers. So workers
-//! are the nodes that keep the dataset, as many as the runtime has replicas, or, if it does not say how many, those that hold
-//! something of it. Of masters and FUSE pods none is wanted and none is missing.
+//! The native engine has no per-dataset pods: nodes hold the cache and mount it for their own readers. "Workers" are
+//! therefore the nodes assigned the dataset, as many as the runtime's replicas or, if that is unset, those that cache
+//! any of it. Master and FUSE pod counts are always zero.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +19,13 @@ use serde_json::Value;
 
 use crate::agent::{Adopted, Standing};
 
-/// Fluid's conditions: who waits for one of them waits for the dataset.
+/// Fluid's conditions, which all mirror the dataset's readiness.
 const PARTS: [&str; 3] = ["MasterReady", "WorkersReady", "FusesReady"];
 
 /// The pods of the nodes that hold caches, for autoscalers.
 const SELECTOR: &str = "app.kubernetes.io/name=fluvial-node";
 
-/// What a runtime is to its dataset.
+/// Extracts the settings of a runtime that apply to its dataset.
 #[must_use]
 pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
     let said = |pointer: &str| runtime.data.pointer(pointer);
@@ -52,13 +52,13 @@ pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
     }
 }
 
-/// The runtime of a Dataset that Fluid serves. How many workers that has, and with how much room, is Fluid's matter.
+/// The runtime of a Fluid-served Dataset. Fluid manages its replicas and quota.
 #[must_use]
 pub fn adopted(kind: &str) -> BoundRuntime {
     BoundRuntime { kind: Some(kind.to_owned()), adopted: Some(true), ..BoundRuntime::default() }
 }
 
-/// What Fluid says of a Dataset that it serves by a runtime of this kind.
+/// Extracts Fluid's status for a Dataset served by this runtime kind.
 #[must_use]
 pub fn said_by_fluid(dataset: &Dataset, kind: &str) -> Adopted {
     let cached = dataset.status.as_ref().and_then(|status| status.cache_states.get("cached"));
@@ -77,14 +77,14 @@ pub struct Runtime<'a> {
     pub kind: &'a str,
     pub generation: i64,
     pub created: Option<Timestamp>,
-    /// What was said of it last.
+    /// Its current status.
     pub status: Option<&'a Value>,
 }
 
-/// What is to be said of the runtime of a dataset of which `dataset` is said, if that is news.
+/// Derives a runtime's status from the status of its `dataset`; `None` if unchanged.
 ///
 /// # Errors
-/// When what was said before is none of our statuses.
+/// If the current status cannot be decoded.
 pub fn status(
     runtime: &Runtime<'_>,
     dataset: &DatasetStatus,
@@ -164,7 +164,7 @@ fn next(
     }
 }
 
-/// How many nodes are to keep the dataset, and how many of them are there.
+/// The desired and present worker counts.
 fn workers(standing: Option<&Standing>) -> [i32; 2] {
     let Some(standing) = standing else { return [0; 2] };
     let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
@@ -175,7 +175,7 @@ fn workers(standing: Option<&Standing>) -> [i32; 2] {
     [number(nodes.collect::<BTreeSet<_>>().len()); 2]
 }
 
-/// The same in the words of a CacheRuntime.
+/// Converts a runtime status to CacheRuntime's format.
 fn of_cache_runtime(before: &CacheRuntimeStatus, said: RuntimeStatus) -> CacheRuntimeStatus {
     let part = |phase: Option<RuntimePhase>, [wanted, there]: [Option<i32>; 2]| {
         Some(CacheComponentStatus {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_as_ready_as_its_dataset_and_telling_again_is_no_news() {
+    fn runtime_readiness_follows_its_dataset_and_is_idempotent() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let usage = |node: &str| NodeUsage { node: node.into(), ..NodeUsage::default() };
         let held = CacheReport { nodes: vec![usage("a"), usage("b"), usage("a")], ..CacheReport::default() };
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn it_has_as_many_workers_as_replicas_if_so_many_nodes_are_there() {
+    fn worker_phase_compares_present_nodes_with_replicas() {
         let bound = dataset(DatasetPhase::Bound, ConditionStatus::True);
         for kind in [AlluxioRuntime::INFO.kind, CacheRuntime::INFO.kind] {
             let runtime = Runtime { kind, generation: 2, created: None, status: None };
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_and_quotas_are_where_each_kind_has_them() {
+    fn replicas_and_quotas_are_read_from_each_runtime_kind() {
         let tiers = json!({ "levels": [
             { "mediumtype": "MEM", "path": "/dev/shm", "quota": "1Gi", "high": "0.95" },
             { "mediumtype": "SSD", "path": "/a,/b", "quotaList": "1Gi,2Gi" },

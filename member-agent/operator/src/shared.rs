@@ -20,20 +20,20 @@ use crate::follow::reference;
 
 const SCHEME: &str = "dataset://";
 
-/// So often it is looked whether the other one is still there.
+/// Interval for rechecking the source Dataset.
 const LOOK_AGAIN: Duration = Duration::from_secs(30);
 
-/// Why a Dataset shows nothing of another one: a reason for programs, and one for people.
+/// Why a reference is not served: a condition reason and a message.
 pub type Refused = (&'static str, String);
 
-/// Who shows a dataset of the cluster under another name.
+/// A reference's target, and whether it is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Showing {
     pub(crate) of: Named,
     pub(crate) is_served: bool,
 }
 
-/// The other Dataset that this one is, if it is one.
+/// The Dataset that this one references, if any.
 #[must_use]
 pub fn refers_to(dataset: &Dataset) -> Option<Result<Named, Refused>> {
     let mounts = &dataset.spec.mounts;
@@ -53,15 +53,15 @@ pub fn refers_to(dataset: &Dataset) -> Option<Result<Named, Refused>> {
     }
 }
 
-/// Whether a Dataset of `namespace` may show this one.
+/// Whether a Dataset in `namespace` may reference `source`.
 fn is_shared(source: &Dataset, namespace: &str) -> bool {
     source.metadata.namespace == namespace || is_shared_with(&source.metadata, namespace)
 }
 
-/// What a Dataset of `namespace` shows of another one.
+/// The source's status, if a reference from `namespace` can be served.
 fn shown<'a>(source: Option<&'a Dataset>, of: &Named, namespace: &str) -> Result<&'a DatasetStatus, Refused> {
     let (its, name) = of;
-    // Whether there is such a Dataset is nobody else's business.
+    // Do not reveal whether an unshared Dataset exists.
     let Some(source) = source.filter(|source| is_shared(source, namespace)) else {
         let message = if its == namespace {
             format!("there is no Dataset \"{name}\" in this namespace")
@@ -84,7 +84,7 @@ fn not_bound((namespace, name): &Named) -> Refused {
     ("SourceNotBound", format!("\"{namespace}/{name}\" is not Bound"))
 }
 
-/// What is to be said of a Dataset that shows another one.
+/// Computes the status of a reference Dataset.
 fn status(
     dataset: &Dataset,
     shown: Result<&DatasetStatus, Refused>,
@@ -124,7 +124,7 @@ fn status(
 }
 
 impl Context {
-    /// Looks after a Dataset that shows another one, or should.
+    /// Reconciles a reference Dataset.
     pub(crate) async fn show(
         &self,
         object: &DynamicObject,
@@ -158,7 +158,7 @@ impl Context {
         Ok(Action::requeue(check_again(&binding).min(LOOK_AGAIN)))
     }
 
-    /// Remembers who shows what, and wakes the one that is shown if that is news: its status names them.
+    /// Records a reference and, if it changed, enqueues the source, whose status lists its references.
     async fn now_shown(&self, by: Named, showing: Showing) {
         let of = showing.of.clone();
         let before = self.showings().insert(by, showing.clone());
@@ -167,21 +167,21 @@ impl Context {
         }
     }
 
-    /// Whether a Dataset is still there, and still shows what it did.
+    /// Whether a Dataset still exists and references `of`.
     fn still_shows(&self, (namespace, name): &Named, of: &Named) -> bool {
         let object = self.datasets.get(&reference(&self.kind, namespace, name));
         let dataset = object.and_then(|object| read(&object).ok());
         dataset.and_then(|dataset| refers_to(&dataset)).is_some_and(|shown| shown.as_ref() == Ok(of))
     }
 
-    /// The other Dataset that this one shows.
+    /// The source of a served reference Dataset.
     pub(crate) fn shows(&self, namespace: &str, name: &str) -> Option<Named> {
         let by = (namespace.to_owned(), name.to_owned());
         let showing = self.showings().get(&by).filter(|showing| showing.is_served).cloned()?;
         self.still_shows(&by, &showing.of).then_some(showing.of)
     }
 
-    /// Those that show a Dataset, or wait for it, and whether they are served.
+    /// The Datasets that reference this one, and whether each is served.
     pub(crate) fn shown_by(&self, namespace: &str, name: &str) -> Vec<(Named, bool)> {
         let mut showings = self.showings();
         let is_its = |showing: &Showing| (&*showing.of.0, &*showing.of.1) == (namespace, name);
@@ -190,9 +190,9 @@ impl Context {
         its.map(|(by, showing)| (by.clone(), showing.is_served)).collect()
     }
 
-    /// Has the controller look at a Dataset.
+    /// Enqueues a Dataset.
     pub(crate) async fn wake(&self, (namespace, name): &Named) {
-        // Nobody listens any more when everything ends.
+        // The receiver is gone during shutdown.
         let _ = self.news.send(reference(&self.kind, namespace, name)).await;
     }
 }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_another_one_by_its_only_mount() {
+    fn reference_must_be_the_only_mount_and_well_formed() {
         let of = |mounts: &[&str]| refers_to(&dataset("a", "view", mounts));
         assert_eq!(of(&["s3://bucket/"]), None);
         assert_eq!(of(&[]), None);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn other_namespaces_see_what_is_shared_with_them_and_cannot_ask_what_there_is() {
+    fn cross_namespace_reference_needs_sharing_and_hides_existence() {
         let mut source = dataset("b", "set", &["s3://bucket/"]);
         source.status = Some(DatasetStatus { phase: DatasetPhase::Bound, ..DatasetStatus::default() });
         let of = ("b".to_owned(), "set".to_owned());
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_the_other_one_says_as_itself() {
+    fn reference_copies_the_source_status_with_its_own_mounts() {
         let view = dataset("a", "view", &["dataset://b/set"]);
         let source = DatasetStatus {
             phase: DatasetPhase::Bound,

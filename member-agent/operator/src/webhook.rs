@@ -1,10 +1,11 @@
-//! ⑤ The webhook of pods: the API server asks about every new pod that has a claim, and the pod is told where its data is.
+//! ⑤ The mutating webhook that steers new pods with dataset PVCs towards their data.
 //!
-//! [`affinity`] decides, by what [`crate::agent::Standing`] says of nodes and by the [`profile`] that is in force, which is read from
-//! a ConfigMap and followed; [`sidecar`], by whom the pod is given it. `certificate` has the API server believe us.
+//! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::Standing`] and the [`profile`], which is
+//! watched in a ConfigMap. [`sidecar`] chooses between the node agent and a sidecar. `certificate` provides the serving
+//! certificate.
 //!
-//! Invariants: no pod is ever refused, and an API server that does not reach us goes on without us; nothing is asked of the API
-//! server while it waits.
+//! Invariants: no pod is ever rejected, and the webhook fails open; no API server calls are made while handling a
+//! review.
 
 pub mod affinity;
 mod certificate;
@@ -40,22 +41,22 @@ use crate::controller::{Context, Error, by_us};
 use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::follow::Known;
 
-/// The name of the configuration that the API server has of us.
+/// The name of the MutatingWebhookConfiguration.
 pub const CONFIGURATION: &str = "fluvial-pods";
 const PATH: &str = "/pods";
 /// The key of the ConfigMap with the profile.
 const PROFILE: &str = "pluginsProfile";
-/// Fluid's label of pods by which a dataset is required: `fluid.io/dataset.NAME.sched: required`.
+/// Fluid's pod label that makes data locality mandatory: `fluid.io/dataset.NAME.sched: required`.
 const REQUIRED: (&str, &str, &str) = ("fluid.io/dataset.", ".sched", "required");
 /// Fluid's annotation of a pod with the datasets that it reads.
 const IN_USE: &str = "fluid.io/datasets-in-use";
-/// The largest object that an API server has, with what is around it.
+/// Body limit: the API server's largest object plus the review envelope.
 const MOST_BYTES: usize = 4 << 20;
-/// After this long the API server goes on without us.
+/// The webhook timeout, after which the pod is admitted unchanged.
 const PATIENCE_SECONDS: u32 = 2;
-/// So often the configuration is looked at again: somebody may have changed it.
+/// Interval for reapplying the configuration, in case it was edited.
 const LOOK_AGAIN: Duration = Duration::from_secs(600);
-/// How long API servers take to hear of a new certificate.
+/// Time for API servers to pick up a new CA bundle.
 const SETTLE: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -64,9 +65,9 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct Config {
     /// Where it listens.
     pub listen: SocketAddr,
-    /// How API servers reach that; by the address itself if not given.
+    /// How API servers reach it; defaults to the listen address.
     pub way: Option<Way>,
-    /// Namespace and name of the ConfigMap with the profile, in Fluid's format. Without it, what Fluid begins with counts.
+    /// Namespace and name of the ConfigMap with the profile, in Fluid's format. Fluid's defaults apply if it is absent.
     pub profile: (String, String),
 }
 
@@ -80,7 +81,7 @@ pub enum Way {
 }
 
 impl Way {
-    /// What they call it.
+    /// The host name that API servers connect to.
     fn host(&self) -> String {
         match self {
             Self::Address(address) => {
@@ -91,7 +92,7 @@ impl Way {
         }
     }
 
-    /// What they are told, with the certificates that they are to believe.
+    /// The webhook's `clientConfig`, with `known` as the CA bundle.
     fn client_config(&self, known: &str) -> Value {
         let known = BASE64_STANDARD.encode(known);
         match self {
@@ -103,7 +104,7 @@ impl Way {
     }
 }
 
-/// What the API server asks, as far as it matters.
+/// The relevant fields of an AdmissionReview.
 #[derive(Deserialize)]
 struct Review {
     request: Asked,
@@ -147,7 +148,7 @@ impl Webhook {
         self.nodes.get(&ObjectRef::new(node)).map(|node| node.labels().clone())
     }
 
-    /// What is held of the datasets that a pod reads, as far as they are here.
+    /// Cached bytes per node for those of a pod's datasets that have a cache here.
     fn data(&self, namespace: &str, pod: &Value, datasets: &BTreeSet<&str>) -> Vec<Data> {
         let standings = self.context.standings();
         let read = |name: &str| {
@@ -211,10 +212,10 @@ async fn answer(State(webhook): State<Arc<Webhook>>, Json(review): Json<Review>)
     Json(json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response }))
 }
 
-/// Answers API servers, for as long as it is polled.
+/// Serves the webhook.
 ///
 /// # Errors
-/// When the address is none of this machine, or another program has it.
+/// If the address cannot be bound.
 pub(crate) async fn run(context: Arc<Context>, nodes: Known<Node>, config: &Config) -> io::Result<()> {
     let listener = TcpListener::bind(config.listen)?;
     listener.set_nonblocking(true)?;
@@ -247,7 +248,7 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Known<Node>, config: &Conf
     }
 }
 
-/// Has the API server know us, and believe each new certificate before it is shown.
+/// Keeps the webhook registered, and adds each new certificate to the CA bundle before serving it.
 async fn introduce(client: &Client, way: &Way, mut shown: Certificate, tls: &RustlsConfig) {
     let mut next = None;
     loop {
@@ -297,7 +298,7 @@ async fn register(client: &Client, way: &Way, known: &str) -> Result<(), Error> 
     applied.map(drop).map_err(Error::api("register the webhook"))
 }
 
-/// Has the API server forget a webhook that is not there any more.
+/// Deletes the webhook configuration.
 pub(crate) async fn forget(client: &Client) -> Result<(), Error> {
     let configurations = Api::<MutatingWebhookConfiguration>::all(client.clone());
     match configurations.delete(CONFIGURATION, &DeleteParams::default()).await {

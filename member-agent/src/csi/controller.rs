@@ -1,4 +1,5 @@
-//! Volumes that are asked for by a StorageClass: its parameter `dataset` names one of this cluster.
+//! The CSI Controller service, for dynamic provisioning. The StorageClass parameter `dataset` names a dataset of this
+//! cluster.
 
 use fluvial_proto::csi::controller_server;
 use fluvial_proto::csi::controller_service_capability::{Rpc, rpc};
@@ -21,7 +22,7 @@ pub(super) struct Controller {
 }
 
 impl Controller {
-    /// Refuses a volume that is no dataset of this cluster.
+    /// Fails unless the volume is a dataset of this cluster.
     async fn known(&self, volume: &str) -> Result<(), Status> {
         let unknown =
             || Status::not_found(format!("volume {volume} is no dataset of this cluster: make a Placement for it"));
@@ -45,12 +46,12 @@ impl controller_server::Controller for Controller {
             return Err(Status::invalid_argument(message));
         };
         self.known(named).await?;
-        // A dataset is as large as it is, whatever was asked for.
+        // The requested capacity is ignored: a dataset's contents determine its size.
         let volume = Volume { volume_id: named.clone(), capacity_bytes: 0, volume_context: Default::default() };
         Ok(Response::new(CreateVolumeResponse { volume: Some(volume) }))
     }
 
-    /// The dataset stays: the volume was only a way to it.
+    /// A no-op: deleting a volume does not delete its dataset.
     async fn delete_volume(
         &self,
         request: Request<DeleteVolumeRequest>,

@@ -25,18 +25,18 @@ use crate::volumes::{Error, Volumes};
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) volumes: Volumes,
-    /// The folder of what pods write to.
+    /// Directory for writable mounts.
     pub(super) writable: PathBuf,
 }
 
-/// Whether a pod is to write.
+/// Whether the request asks for write access.
 fn writes(request: &NodePublishVolumeRequest) -> bool {
     let mode = request.volume_capability.as_ref().and_then(|capability| capability.access_mode.as_ref());
     let reads = [Mode::SingleNodeReaderOnly, Mode::MultiNodeReaderOnly, Mode::Unknown];
     !request.readonly && mode.is_some_and(|mode| !reads.contains(&mode.mode()))
 }
 
-/// What the caller is told of an error.
+/// Maps a volume error to a gRPC status.
 pub(super) fn refused(error: &Error) -> Status {
     let message = chain(error);
     match error {
@@ -48,13 +48,13 @@ pub(super) fn refused(error: &Error) -> Status {
     }
 }
 
-/// Looks at, or changes, what is mounted. A mount that nobody serves may keep it waiting: the caller comes again.
+/// Runs a mount query or change on a blocking thread. It can hang on an unserved mount; the caller retries.
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
     let done = tokio::task::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is ending"))?;
     done.map_err(|error| Status::internal(error.to_string()))
 }
 
-/// What is mounted at a directory; nothing if there is none.
+/// Returns the mount at a directory, if any.
 fn mounted(directory: &Path) -> io::Result<Option<MountLine>> {
     match mounts::named(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -62,12 +62,12 @@ fn mounted(directory: &Path) -> io::Result<Option<MountLine>> {
     }
 }
 
-/// The same, if it is one of ours.
+/// Returns the Fluvial mount at a directory, if any.
 fn ours(directory: &Path) -> io::Result<Option<MountLine>> {
     Ok(mounted(directory)?.filter(|line| line.fs_type == FS_TYPE))
 }
 
-/// Shows a staged volume at the directory of a pod.
+/// Bind-mounts a staged volume at a pod's target path.
 fn publish(staged: &Path, target: &Path) -> Result<(), Status> {
     let failed = |error: io::Error| Status::internal(format!("publish at {}: {error}", target.display()));
     let Some(volume) = ours(staged).map_err(failed)? else {
@@ -84,7 +84,7 @@ fn publish(staged: &Path, target: &Path) -> Result<(), Status> {
     std::fs::create_dir_all(target).and_then(|()| device::bind(staged, target)).map_err(failed)
 }
 
-/// Takes a volume from a pod, with the directory that was made for it.
+/// Unmounts a pod's target path and removes the directory.
 fn unpublish(target: &Path) -> io::Result<()> {
     while mounted(target)?.is_some() {
         device::unmount(target)?;
@@ -178,7 +178,7 @@ impl node_server::Node for Node {
             dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.standing(dataset, &line.source));
         let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
         let standing = standing.ok_or_else(missing)?;
-        // Where no process serves the mount, asking the file system would wait for one.
+        // `statvfs` would block while no process serves the mount.
         let usage = if standing.mounted {
             usage(&blocking(move || Ok(statvfs(&path)?)).await?)
         } else {

@@ -1,8 +1,7 @@
-//! Tells the kubelet of the driver: it looks for sockets in its folder, and asks each whose it is.
+//! Registers the driver with the kubelet, which probes every socket in its plugin registry directory.
 //!
-//! A kubelet names the socket's path as the `:authority` of these calls, which no HTTP authority may look like, so that our
-//! HTTP/2 library refuses them before anything can be said. [`mend`] passes the calls on with an authority that is one
-//! (docs/decisions/0026).
+//! The kubelet sends the socket path as `:authority`. That is invalid HTTP, so our HTTP/2 library rejects the request
+//! before any handler runs. [`mend`] rewrites the header to a valid authority (docs/decisions/0026).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,14 +19,14 @@ use tonic::{Request, Response, Status};
 
 use super::{DRIVER, Error, listen};
 
-/// What a kubelet calls a storage driver.
+/// The kubelet's plugin type for storage drivers.
 const KIND: &str = "CSIPlugin";
-/// The version of the Container Storage Interface that it speaks.
+/// The supported CSI version.
 const VERSION: &str = "1.0.0";
-/// Bytes on their way from one side to the other.
+/// Size of the proxy buffer.
 const BUFFER: usize = 16 * 1024;
 
-/// Where the kubelet asks whose socket it is.
+/// The kubelet plugin registration server.
 pub(super) struct Registration {
     listener: UnixListener,
     socket: PathBuf,
@@ -35,15 +34,15 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// Makes the socket, for a driver that answers at `endpoint`.
+    /// Binds the registration socket for the driver at `endpoint`.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// If the socket cannot be bound.
     pub(super) fn open(socket: &Path, endpoint: &Path) -> Result<Self, Error> {
         Ok(Self { listener: listen(socket)?, socket: socket.to_owned(), endpoint: endpoint.to_owned() })
     }
 
-    /// Answers until cancelled; then the kubelet forgets the driver.
+    /// Serves until cancelled, then deregisters the driver.
     pub(super) async fn run(self, cancel: CancellationToken) {
         let calls = UnixListenerStream::new(self.listener).map(|call| call.map(mended));
         let plugin = RegistrationServer::new(Plugin { endpoint: self.endpoint });
@@ -51,7 +50,7 @@ impl Registration {
         if let Err(error) = served.await {
             tracing::error!(error = &error as &dyn std::error::Error, "the kubelet is not told of the driver any more");
         }
-        // A socket without a listener would be asked again and again.
+        // The kubelet would keep retrying a stale socket.
         let _ = tokio::fs::remove_file(self.socket).await;
     }
 }
@@ -85,7 +84,7 @@ impl registration_server::Registration for Plugin {
     }
 }
 
-/// The connection with its calls mended. Ends when either side does.
+/// Proxies the connection, rewriting `:authority`, until either side closes.
 fn mended(call: UnixStream) -> DuplexStream {
     let (ours, theirs) = tokio::io::duplex(BUFFER);
     tokio::spawn(async move {
@@ -101,15 +100,14 @@ fn mended(call: UnixStream) -> DuplexStream {
     ours
 }
 
-/// The parts of HTTP/2 (RFC 9113) that matter here: the length of what a client says first, the length of a frame's head, the
-/// type of frames with headers, and their flags.
+/// HTTP/2 constants (RFC 9113): client preface length, frame header length, and the HEADERS frame type and flags.
 const PREFACE: usize = 24;
 const HEAD: usize = 9;
 const HEADERS: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED_OR_WITH_PRIORITY: u8 = 0x28;
 
-/// Passes on what a client says, with `localhost` for every authority.
+/// Forwards client frames, replacing every `:authority` with `localhost`.
 async fn mend(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut preface = [0; PREFACE];
     from.read_exact(&mut preface).await?;
@@ -128,7 +126,7 @@ async fn mend(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
         let mut payload = vec![0; length];
         from.read_exact(&mut payload).await?;
         if head[3] == HEADERS {
-            // Clients of gRPC send headers whole, and add nothing to them.
+            // gRPC clients send headers in a single frame, without padding or priority.
             if head[4] & END_HEADERS == 0 || head[4] & PADDED_OR_WITH_PRIORITY != 0 {
                 return Err(io::Error::other("headers in parts, or with more than headers"));
             }

@@ -1,6 +1,5 @@
-//! ① for a pod of a Kubernetes cluster, which is one of its machines to us, reads one dataset by itself, or has claims that the machines
-//! need: it joins by the agent that speaks for the cluster, which asks the API server whose pod it is
-//! ([`crate::platform::kubernetes::gate`]).
+//! ① for a Kubernetes pod (node agent, reader or PVC exporter). The pod joins through the cluster agent, which
+//! authenticates it with the API server ([`crate::platform::kubernetes::gate`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,39 +14,39 @@ use futures::future::BoxFuture;
 use super::{Error, Joined, Newcomer, ask, settle};
 use crate::connect;
 
-/// The pause before the next try: the cluster's agent may start later than its nodes.
+/// Retry delay: the cluster agent may start later than its nodes.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// What a pod calls itself that is no node: no machine is called so.
+/// Placeholder node name for pods that are not nodes. It cannot collide with a real one.
 const POD: &str = "(pod)";
 
-/// As what a pod joins.
+/// The role in which a pod joins.
 #[derive(Debug, Clone)]
 pub enum Joins {
-    /// The machine that it runs on.
+    /// The agent of the named node.
     Node(String),
-    /// A pod that reads the dataset of this claim of its namespace.
+    /// A reader of the dataset behind this PVC in the pod's namespace.
     Reader { claim: String },
-    /// A pod that gives the machines of the cluster the claims that it has.
+    /// A PVC exporter, which serves its PVCs to the cluster's nodes.
     Claims,
 }
 
-/// What a pod joins with.
+/// Parameters of a pod's join.
 #[derive(Debug, Clone)]
 pub struct PodConfig {
-    /// A folder with what the cluster gives the pod: `token`, of its service account, and, as its agent says them, `member`, where
-    /// that listens, `cluster`, `trust-domain` and `ca.pem`.
+    /// Directory of projected files: the service account `token` and, from the cluster agent, `member` (its address),
+    /// `cluster`, `trust-domain` and `ca.pem`.
     pub given: PathBuf,
     /// The data directory, empty or of the same node.
     pub data_dir: PathBuf,
     pub joins: Joins,
 }
 
-/// Joins anew, however often the pod was started, so that its certificate is good. Who has joined before begins without that
-/// where the agent does not answer; others try again until it does.
+/// Joins on every pod start, to get a fresh certificate. If the cluster agent is unreachable, a pod that has joined
+/// before continues with its old identity; a new pod keeps retrying.
 ///
 /// # Errors
-/// When it is refused, or cannot be tried; see [`Error`].
+/// If the join is refused or cannot be attempted; see [`Error`].
 pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>> {
     async move {
         let mut told = false;
@@ -85,7 +84,7 @@ async fn join(config: &PodConfig) -> Result<Joined, Error> {
     settle(newcomer, None, Some(member), answer)
 }
 
-/// The answer to who asks again whether it may go on: the same key, and whatever the pod may now.
+/// Repeats the join with the same key, to recheck what the pod is authorized for.
 ///
 /// # Errors
 /// See [`Error`].
@@ -94,7 +93,7 @@ pub async fn join_again(config: &PodConfig) -> Result<JoinResponse, Error> {
     Ok(answer)
 }
 
-/// Asks the agent of the cluster, whose address comes with its answer.
+/// Sends the join request to the cluster agent, and returns its address with the response.
 async fn let_in(PodConfig { given, data_dir, joins }: &PodConfig) -> Result<(Newcomer, String, JoinResponse), Error> {
     let (node, claim) = match joins {
         Joins::Node(name) => (name.as_str(), ""),

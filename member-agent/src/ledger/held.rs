@@ -1,6 +1,6 @@
-//! What the ledger holds, in memory as on disk: who only reads waits for no disk, and who follows it looks at what changed.
+//! The ledger's in-memory state, for reads without disk I/O and for change tracking.
 //!
-//! Pure: what a call comes to is a list of [`Change`]s, which are written to the disk first and then applied here.
+//! Pure: each write produces a list of [`Change`]s, which are persisted first and then applied here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -10,23 +10,23 @@ use fluvial_model::report::StoredReport;
 
 use super::{Assignment, Position};
 
-/// One thing that a call changes.
+/// A single ledger mutation.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
     Assign(Assignment),
-    /// What is said of an assignment from now on; the hub has not stored it.
+    /// Sets an assignment's latest report and marks it unsent.
     Say(String, StoredReport),
-    /// The hub has stored what is said of this one.
+    /// The hub has stored this assignment's latest report.
     Stored(String),
-    /// The hub may have lost all that it stored.
+    /// Marks all reports unsent, because the hub may have lost them.
     SayAgain,
     Forget(String),
     Position(Position),
-    /// The newest history of hubs that was met.
+    /// The highest hub epoch seen.
     NewestEpoch(u64),
 }
 
-/// An assignment, and what was said of it last.
+/// An assignment and its latest report.
 #[derive(Debug, Clone)]
 pub struct Entry {
     /// The assignment.
@@ -37,14 +37,14 @@ pub struct Entry {
     changed: u64,
 }
 
-/// What changed after a look.
+/// The changes after a cursor.
 #[derive(Debug, Clone, Default)]
 pub struct Changed {
-    /// What is there and was touched, the longest ago first.
+    /// Added or modified entries, oldest change first.
     pub entries: Vec<Entry>,
-    /// Whether something was forgotten.
+    /// Whether any entry was removed.
     pub forgotten: bool,
-    /// Where the next look goes on.
+    /// The cursor for the next call.
     pub mark: u64,
 }
 
@@ -53,10 +53,10 @@ pub(super) struct Held {
     entries: BTreeMap<String, Entry>,
     /// Ids by [`Entry::changed`].
     by_change: BTreeMap<u64, String>,
-    /// Of what is said and not stored by the hub.
+    /// Ids whose latest report the hub has not stored.
     unsent: BTreeSet<String>,
     changes: u64,
-    /// The number of the last change that forgot something.
+    /// The change number of the last removal.
     forgotten: u64,
     pub(super) position: Position,
     pub(super) newest_epoch: u64,
@@ -109,18 +109,18 @@ impl Held {
         self.entries.values()
     }
 
-    /// Those whose ids begin so, in their order.
+    /// Entries with this id prefix, in id order.
     pub(super) fn beginning<'a>(&'a self, with: &'a str) -> impl Iterator<Item = &'a Entry> {
         let from = (Bound::Included(with), Bound::Unbounded);
         self.entries.range::<str, _>(from).take_while(move |(id, _)| id.starts_with(with)).map(|(_, entry)| entry)
     }
 
-    /// Those of whose reports the hub has not stored the last.
+    /// Entries whose latest report the hub has not stored.
     pub(super) fn unsent(&self) -> impl Iterator<Item = &Entry> {
         self.unsent.iter().filter_map(|id| self.entries.get(id))
     }
 
-    /// What changed after a look that ended at `mark`; 0 is before everything.
+    /// Returns the changes after the cursor `mark` (0 for all).
     pub(super) fn changed_since(&self, mark: u64) -> Changed {
         let touched = self.by_change.range((Bound::Excluded(mark), Bound::Unbounded));
         Changed {

@@ -21,12 +21,12 @@ CREATE TABLE IF NOT EXISTS reports(
 DROP TABLE IF EXISTS pushed;
 ";
 
-/// Names of numbers in the table `state`.
+/// Keys of the `state` table.
 const EPOCH: &str = "epoch";
 const CURSOR: &str = "cursor";
 const NEWEST_EPOCH: &str = "newest-epoch";
 
-/// What went wrong, before it is known in which operation.
+/// An error that has no operation name attached yet.
 pub(super) enum Fault {
     Database(rusqlite::Error),
     Content(String, serde_json::Error),
@@ -47,8 +47,8 @@ impl Fault {
     }
 }
 
-/// SQLite counts in i64, the wire in u64: the bits are kept, so that every number comes back as it was. Generations and
-/// revisions count changes and stay far below the sign.
+/// Bit-casts the wire's u64 to SQLite's i64, so that every value round-trips. Generations and revisions stay far below
+/// the sign bit.
 fn stored(number: u64) -> i64 {
     number.cast_signed()
 }
@@ -116,7 +116,7 @@ fn reports(connection: &Connection, held: &mut Held) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Writes changes, all or none.
+/// Writes the changes atomically.
 pub(super) fn write(connection: &mut Connection, changes: &[Change]) -> Result<(), Fault> {
     let transaction = connection.transaction()?;
     changes.iter().try_for_each(|change| put(&transaction, change))?;

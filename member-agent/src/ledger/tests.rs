@@ -54,7 +54,7 @@ fn nobody() -> HashSet<String> {
 }
 
 #[test]
-fn what_was_accepted_survives_a_crash_before_anything_was_done_about_it() {
+fn accepted_assignments_survive_a_crash() {
     let (dir, ledger) = open();
     let (a, b) = (scan("a", 3, 1), scan("b", 4, 1));
     assert_eq!(ledger.assign(&a, true).unwrap(), Acceptance::Accept);
@@ -70,7 +70,7 @@ fn what_was_accepted_survives_a_crash_before_anything_was_done_about_it() {
 }
 
 #[test]
-fn an_assignment_never_goes_back_nor_changes_within_a_generation() {
+fn stale_and_conflicting_generations_are_rejected() {
     let (_dir, ledger) = open();
     let cases = [
         (scan("a", 3, 1), Acceptance::Accept),
@@ -86,7 +86,7 @@ fn an_assignment_never_goes_back_nor_changes_within_a_generation() {
 }
 
 #[test]
-fn a_late_message_does_not_bring_back_what_was_withdrawn() {
+fn late_message_does_not_revive_unassigned_work() {
     let (_dir, ledger) = open();
     let a = scan("a", 3, 1);
     ledger.assign(&a, true).unwrap();
@@ -100,7 +100,7 @@ fn a_late_message_does_not_bring_back_what_was_withdrawn() {
 }
 
 #[test]
-fn another_history_is_right_however_old_its_generations_are() {
+fn different_epoch_overrides_higher_generations() {
     let (_dir, ledger) = open();
     ledger.assign(&scan("a", 9, 2), true).unwrap();
     assert_eq!(ledger.assign(&scan("a", 3, 1), false).unwrap(), Acceptance::Accept);
@@ -109,12 +109,12 @@ fn another_history_is_right_however_old_its_generations_are() {
 }
 
 #[test]
-fn what_a_full_synchronisation_does_not_mention_is_withdrawn_when_it_is_complete() {
+fn completed_full_sync_unassigns_missing_entries() {
     let (dir, ledger) = open();
     let (a, b) = (scan("a", 1, 1), scan("b", 1, 1));
     ledger.assign(&a, true).unwrap();
     ledger.assign(&b, true).unwrap();
-    // A synchronisation that broke off half-way has withdrawn nothing.
+    // An interrupted sync unassigns nothing.
     drop(ledger);
     let ledger = Ledger::open(dir.path()).unwrap();
     assert_eq!(all(&ledger), [a.clone(), b.clone()]);
@@ -126,7 +126,7 @@ fn what_a_full_synchronisation_does_not_mention_is_withdrawn_when_it_is_complete
 }
 
 #[test]
-fn who_follows_is_told_what_changed_and_that_something_is_gone() {
+fn changed_since_reports_updates_and_removals() {
     let (dir, ledger) = open();
     let (a, b) = (scan("a", 1, 1), scan("b", 1, 1));
     let ids = |changed: &Changed| {
@@ -151,7 +151,7 @@ fn who_follows_is_told_what_changed_and_that_something_is_gone() {
 }
 
 #[test]
-fn a_position_that_is_known_is_not_written_again() {
+fn unchanged_position_is_not_rewritten() {
     let (dir, ledger) = open();
     let position = Position { epoch: 2, cursor: 5 };
     ledger.synced(position, None).unwrap();
@@ -162,7 +162,7 @@ fn a_position_that_is_known_is_not_written_again() {
 }
 
 #[test]
-fn a_secret_that_changed_is_kept_without_a_new_generation() {
+fn changed_secret_is_stored_without_a_new_generation() {
     let (_dir, ledger) = open();
     let old = scan("a", 1, 1);
     let new = Assignment { secrets: Secrets([("s".to_owned(), "v".to_owned())].into()), ..old.clone() };
@@ -172,7 +172,7 @@ fn a_secret_that_changed_is_kept_without_a_new_generation() {
 }
 
 #[test]
-fn a_second_agent_on_the_same_directory_is_refused_until_the_first_has_ended() {
+fn directory_lock_excludes_a_second_agent() {
     let (dir, ledger) = open();
     let clone = ledger.clone();
     drop(ledger);
@@ -182,7 +182,7 @@ fn a_second_agent_on_the_same_directory_is_refused_until_the_first_has_ended() {
 }
 
 #[test]
-fn nobody_else_may_read_the_ledger() {
+fn ledger_files_are_owner_only() {
     let (dir, ledger) = open();
     ledger.assign(&scan("a", 1, 1), true).unwrap();
     for entry in std::fs::read_dir(dir.path()).unwrap().map(Result::unwrap) {
@@ -192,7 +192,7 @@ fn nobody_else_may_read_the_ledger() {
 }
 
 #[test]
-fn a_report_is_to_be_sent_until_exactly_that_one_is_stored() {
+fn report_stays_unsent_until_its_sequence_is_stored() {
     let (_dir, ledger) = open();
     let a = scan("a", 1, 1);
     ledger.assign(&a, true).unwrap();
@@ -200,7 +200,7 @@ fn a_report_is_to_be_sent_until_exactly_that_one_is_stored() {
     let first = ledger.unsent(10, &nobody());
     assert_eq!(first.len(), 1);
     assert_eq!(ledger.unsent(10, &HashSet::from([a.id.clone()])), []);
-    // While the first is on its way there is a second.
+    // A second report is written while the first is in flight.
     ledger.report(&a.id, 1, &said("second")).unwrap();
     ledger.stored(&a.id, 1, first[0].sequence).unwrap();
     let second = ledger.unsent(10, &nobody());
@@ -213,7 +213,7 @@ fn a_report_is_to_be_sent_until_exactly_that_one_is_stored() {
 }
 
 #[test]
-fn a_task_of_an_older_generation_has_nothing_to_say() {
+fn reports_from_older_generations_are_ignored() {
     let (_dir, ledger) = open();
     let a = scan("a", 2, 1);
     ledger.assign(&a, true).unwrap();
@@ -245,7 +245,7 @@ proptest! {
 }
 
 #[test]
-fn the_newest_epoch_is_remembered_and_an_older_one_is_not_taken_for_it() {
+fn newest_epoch_is_persisted_and_never_decreases() {
     let dir = tempfile::tempdir().unwrap();
     {
         let ledger = Ledger::open(dir.path()).unwrap();

@@ -1,7 +1,7 @@
-//! One session with one node, from its hello to its end.
+//! A session between the cluster agent and one node.
 //!
-//! A pod that reads a dataset by itself has one too: it is told of that dataset and of the nodes, which have its bytes, and nobody
-//! counts what it holds. A pod that gives claims is told nothing, and the others are told of it.
+//! Pods have sessions too. A reader pod receives its dataset and the list of nodes to read from; its cache is not
+//! counted in reports. A PVC exporter receives no work, and is announced to the nodes.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -28,27 +28,26 @@ use crate::blocks;
 use crate::ledger::{Assignment, Secrets};
 use crate::reconciler::work::is_on_machines;
 
-/// Messages that are ready for one node.
+/// Outbound queue length per node.
 const OUTBOUND: usize = 16;
-/// A node says hello first, and soon.
+/// Timeout for the node's hello, which must be its first message.
 const HELLO: Duration = Duration::from_secs(10);
-/// A node that does not take a message for so long is gone.
+/// Send timeout, after which a node is considered dead.
 const STUCK: Duration = Duration::from_secs(15);
-/// How long after a node was told of the others it is told again, for each of them: with a thousand, that is 10 s, and 10 MB/s for
-/// all of them together.
+/// Minimum interval between peer list updates, per listed node. With 1,000 nodes that is 10 s, and 10 MB/s in total.
 const TELL_AGAIN: Duration = Duration::from_millis(10);
-/// How often it is looked whether secrets that the cluster keeps have changed.
+/// Poll interval for changes to the cluster's Secrets.
 const SECRETS_EVERY: Duration = Duration::from_secs(15);
-/// Most bytes that the nodes are told of claims, which any pod may say: a quarter of what they take in one message.
+/// Size limit for the exported PVC list, which any pod can add to: a quarter of a node's message size limit.
 const GIVERS_BYTES: usize = 1 << 20;
 
-/// Who of this cluster calls.
+/// An authenticated caller from this cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Caller {
     Node(String),
     /// A pod that reads the dataset with this uid.
     Reader(String),
-    /// A pod that gives claims of this namespace.
+    /// A PVC exporter for this namespace.
     Giver(String),
 }
 
@@ -64,7 +63,7 @@ fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
     }
 }
 
-/// The node of this cluster that calls.
+/// Returns the calling node's name, rejecting other callers.
 fn node<T>(cluster: &str, request: &Request<T>) -> Result<String, Status> {
     match caller(cluster, request)? {
         Caller::Node(name) => Ok(name),
@@ -109,7 +108,7 @@ impl AgentService for Nodes {
         Err(Status::unimplemented("a node gets its certificate from a hub, and a pod by joining again"))
     }
 
-    /// For the hub, to which a node has no way: it has listed folders of the cluster's machines.
+    /// Forwards the blocks from a node's scan of local folders to the hub, which nodes cannot reach.
     async fn put_blocks(
         &self,
         request: Request<Streaming<v1::Block>>,
@@ -168,15 +167,15 @@ impl AgentService for Nodes {
 struct Session {
     nodes: Nodes,
     caller: Caller,
-    /// What it is called.
+    /// The node name, or a description of the pod.
     node: String,
     out: mpsc::Sender<Result<v1::HubMessage, Status>>,
-    /// What the node was told: the generation and the secrets of each assignment.
+    /// The generation and secrets last sent, by assignment.
     sent: HashMap<String, (u64, Secrets)>,
     number: u64,
-    /// Whether it was told to list what is on all machines.
+    /// Whether this node was chosen to scan the folders common to all machines.
     scanned: bool,
-    /// Up to which change of the ledger it was told.
+    /// The ledger cursor up to which changes have been sent.
     seen: u64,
 }
 
@@ -185,7 +184,7 @@ impl Session {
         let ended = Box::pin(self.serve(inbound)).await;
         if let Err(status) = ended {
             tracing::info!(node = self.node, why = status.message(), "session with a node ends");
-            // If it does not leave in time, the end of the stream says enough.
+            // Best effort: closing the stream is signal enough.
             let _ = self.out.send_timeout(Err(status), Duration::from_secs(1)).await;
         }
         self.leave().await;
@@ -204,7 +203,7 @@ impl Session {
         let mut denied = shared.denied.changed();
         denied.mark_changed();
         let position = shared.ledger.position();
-        // A node compares generations only within one history: this is the hub's.
+        // Nodes compare generations only within an epoch, so pass on the hub's.
         self.tell(Told::Welcome(v1::Welcome {
             epoch: position.epoch,
             full: true,
@@ -213,7 +212,7 @@ impl Session {
         }))
         .await?;
         tracing::info!(node = self.node, "session with a node");
-        // Before it is told to keep anything.
+        // Send the peer list before any cache assignment.
         self.tell_nodes(&mut sharing).await?;
         let mut told = Instant::now();
         self.assign(true).await?;
@@ -254,7 +253,7 @@ impl Session {
         matches!(self.caller, Caller::Node(_))
     }
 
-    /// Takes the place of a node, unless another machine with its name has it, or of a pod that gives claims.
+    /// Registers the caller. Fails if another machine uses the node's name, or too many PVCs are exported.
     fn enter(&mut self, report: AgentReport) -> Result<(), Status> {
         let mut table = self.nodes.table();
         table.sessions += 1;
@@ -290,7 +289,7 @@ impl Session {
         Ok(())
     }
 
-    /// Gives the place up, if it has one that a later session of the node has not taken.
+    /// Deregisters the caller, unless a newer session has replaced this one.
     async fn leave(&self) {
         let said = {
             let mut table = self.nodes.table();
@@ -322,7 +321,7 @@ impl Session {
     }
 
     async fn tell_nodes(&self, sharing: &mut watch::Receiver<Vec<Node>>) -> Result<(), Status> {
-        // Pods are not told what other namespaces have.
+        // Pods must not see other namespaces' PVCs.
         let concerns = |node: &&Node| match self.caller {
             Caller::Node(_) => true,
             Caller::Reader(_) => node.claims.is_empty(),
@@ -333,14 +332,14 @@ impl Session {
         self.tell(Told::Nodes(nodes.into())).await
     }
 
-    /// Whether the node lists folders that all machines of the cluster have.
+    /// Whether this node scans the folders common to all machines of the cluster.
     fn scans(&self) -> bool {
         !self.nodes.shared.caches && self.nodes.first().as_ref() == Some(&self.node)
     }
 
-    /// What the node is to do of an assignment, if it has a part in it.
+    /// Returns the node's part of an assignment, if any.
     fn part(&self, assignment: &Assignment) -> Option<Assignment> {
-        // The agent that does not cache itself forgets a cache when nobody reads it any more: until then its nodes have it.
+        // A non-caching cluster agent keeps an unassigned cache until it has no readers, so its nodes keep it too.
         let is_kept = !self.nodes.shared.caches && matches!(assignment.work, Work::Cache(_));
         if assignment.withdrawn && !is_kept {
             return None;
@@ -352,7 +351,7 @@ impl Session {
         }
     }
 
-    /// Tells the node what is new among its assignments. With `all`, it is not only looked at those that have changed.
+    /// Sends the node its assignment updates. With `all`, rechecks unchanged ledger entries too.
     async fn assign(&mut self, all: bool) -> Result<(), Status> {
         let scans = self.scans();
         let since = if all || scans != self.scanned { 0 } else { self.seen };
@@ -379,7 +378,7 @@ impl Session {
                 && let Some(kubernetes) = &self.nodes.shared.kubernetes
                 && let Err(problem) = kubernetes.complete(&work, &mut secrets).await
             {
-                // What it was told before stands; it is looked again soon.
+                // The previously sent assignment stays in effect; this is retried soon.
                 tracing::warn!(id, node = self.node, reason = problem.reason, "{}", problem.message);
                 continue;
             }
@@ -429,7 +428,7 @@ impl Session {
     }
 }
 
-/// Returns when the list of nodes has changed, and it is time to tell of it again.
+/// Waits until the peer list has changed and the rate limit allows resending it.
 async fn others(list: &mut watch::Receiver<Vec<Node>>, told: Instant) -> Result<(), watch::error::RecvError> {
     let count = u32::try_from(list.borrow().len()).unwrap_or(u32::MAX);
     tokio::time::sleep_until(told + TELL_AGAIN * count).await;
@@ -441,8 +440,8 @@ fn read_report(json: &[u8]) -> Result<AgentReport, Status> {
         .map_err(|error| Status::invalid_argument(format!("the node's report cannot be read: {error}")))
 }
 
-/// What a pod is told that reads the dataset with this uid by itself: which version, and neither where that is from nor what opens
-/// it. Its bytes come from the nodes.
+/// Builds a reader pod's assignment for dataset `uid`: the version, without sources or credentials. The pod reads its
+/// data from the nodes.
 fn read_by_itself(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     match &assignment.work {
         Work::Cache(cache) if cache.dataset.uid == uid => {
@@ -464,11 +463,11 @@ fn read_by_itself(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     }
 }
 
-/// Whether a node has a part in the work; one of them `scans` what is on all machines.
+/// Whether the work involves this node. `scans` is set for the one node that scans common folders.
 fn concerns(work: &Work, node: &str, scans: bool) -> bool {
     match work.itself() {
         Work::Cache(_) => true,
-        // Others are done by Fluid.
+        // Fluid performs the loads of adopted datasets.
         Work::Load(load) => !load.adopted,
         Work::Mount(mount) => mount.node == node,
         Work::Scan(scan) => scans && is_on_machines(scan),

@@ -1,4 +1,4 @@
-//! A bare machine: its name, its cache tiers, what room there is.
+//! The host machine: its name, cache tiers and free space.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -22,7 +22,7 @@ pub struct TierConfig {
     pub dir: PathBuf,
     /// Most bytes in it; if not given, half of what is free there or used by the tier itself, at most 20 GiB.
     pub quota_bytes: Option<u64>,
-    /// When files are given up beforehand.
+    /// Eviction watermarks.
     pub marks: Marks,
 }
 
@@ -99,8 +99,7 @@ fn free(dir: &Path) -> io::Result<u64> {
     Ok(found.blocks_available().saturating_mul(found.fragment_size()))
 }
 
-/// What tells this machine, and what is seen of its mounts, from others: the boot and the mount namespace. Empty where
-/// the kernel tells neither.
+/// Identifies this machine and its view of mounts, by boot id and mount namespace. Empty if neither is available.
 #[must_use]
 pub fn machine() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn without_tiers_there_is_one_of_half_the_free_space_at_most_twenty_gibibytes() {
+    fn default_tier_is_half_the_free_space_up_to_20_gib() {
         let dir = tempfile::tempdir().unwrap();
         let found = tiers(&[], dir.path()).unwrap();
         let cache = dir.path().join("cache").canonicalize().unwrap();
@@ -146,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn tiers_that_contradict_each_other_are_refused() {
+    fn unknown_medium_and_duplicate_directory_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let tier = |medium: &str| TierConfig {
             medium: medium.into(),

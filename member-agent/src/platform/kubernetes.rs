@@ -1,8 +1,8 @@
-//! A Kubernetes cluster: what its operator asks of the agent, and the secrets that the cluster keeps. An agent that runs in the
-//! cluster itself belongs to an [`installation`], whose nodes join by its [`gate`].
+//! Kubernetes integration: the agent's interface to the operator, and access to the cluster's Secrets. An in-cluster
+//! agent belongs to an [`installation`], whose nodes join through its [`gate`].
 //!
-//! Invariants: a secret of the cluster opens only what a Dataset of the cluster opens with it, or a DataMigrate writes to, to the letter,
-//! whatever the hub asks for; it is read when it is needed, remembered for moments, and written nowhere.
+//! Invariants: whatever the hub asks for, a cluster Secret is used only for the exact endpoints that a local Dataset or
+//! DataMigrate uses it for; it is read on demand, cached briefly, and not persisted here.
 
 mod fluid;
 pub mod gate;
@@ -47,17 +47,17 @@ use crate::csi::DRIVER;
 use crate::ledger::{Entry, Ledger, Secrets};
 use crate::workers::{Unmet, Workers};
 
-/// The pause before an operator that could not work begins anew.
+/// Delay before restarting a failed operator.
 const AGAIN: Duration = Duration::from_secs(10);
-/// How long a secret is remembered that was read: every node of the cluster needs it.
+/// TTL of cached Secret values, which every node of the cluster needs.
 const REMEMBERED: Duration = Duration::from_secs(10);
 /// How long it is remembered that an object of the cluster opens a place with its secrets.
 const ALLOWED: Duration = Duration::from_secs(20);
-/// How often it is looked whether a cluster that is left is clear.
+/// Poll interval for cleanup while the cluster leaves the fleet.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long the hub may take to let the cluster go, before its agent takes itself away.
+/// How long to wait for the hub to release the cluster before the agent uninstalls itself.
 const FAREWELL: Duration = Duration::from_secs(40);
-/// A file of the data directory that says that the cluster is being left.
+/// Marker file in the data directory: the cluster is leaving the fleet.
 const LEAVING: &str = "leaving";
 
 /// How the cluster's API server is reached.
@@ -68,17 +68,17 @@ pub enum ApiServer {
     Kubeconfig(PathBuf),
 }
 
-/// A cluster whose Datasets an agent looks after.
+/// Configuration for managing a Kubernetes cluster's Datasets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Platform {
     pub api_server: ApiServer,
-    /// Where the API server asks about new pods, if it is to.
+    /// The pod admission webhook, if enabled.
     pub webhook: Option<webhook::Config>,
-    /// The agent runs in the cluster, as `fluvial member manifest` has it.
+    /// Whether the agent runs in-cluster, installed from `fluvial member manifest`.
     pub installed: bool,
-    /// The image for pods that read by themselves, where machines have no agent.
+    /// The sidecar image for reader pods on nodes without an agent.
     pub sidecar_image: Option<String>,
-    /// Who serves its Datasets.
+    /// Which system serves the cluster's Datasets.
     pub service: Service,
 }
 
@@ -95,10 +95,10 @@ impl Platform {
         fluvial_operator::client(config).map_err(|source| Error::Client(Box::new(source)))
     }
 
-    /// Fills the data directory of an agent that runs in its cluster with the identity that is kept there.
+    /// Restores an in-cluster agent's identity from its Secret into the data directory.
     ///
     /// # Errors
-    /// When there is none, and none can be had.
+    /// If there is no stored identity and joining fails.
     pub async fn identify(&self, data_dir: &Path) -> Result<(), Error> {
         if self.installed {
             Installation::new(self.client().await?).identify(data_dir).await?;
@@ -107,7 +107,7 @@ impl Platform {
     }
 }
 
-/// Why it cannot be.
+/// Errors from setting up cluster access.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("use {file}")]
@@ -124,11 +124,11 @@ pub enum Error {
     Installation(#[from] installation::Error),
 }
 
-/// What a secret is used for: who may read a place with it may not write there.
+/// The access that a secret is used for. Permission to read does not imply permission to write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum User {
     Reader,
-    /// Of what a DataMigrate of the cluster asks for.
+    /// Writing the target of one of the cluster's DataMigrates.
     Writer,
 }
 
@@ -141,11 +141,11 @@ struct Remembered {
     secrets: HashMap<Named, (Instant, BTreeMap<String, ByteString>)>,
 }
 
-/// The cluster. Clones are one.
+/// Handle to the Kubernetes cluster. Clones share state.
 #[derive(Clone)]
 pub struct Kubernetes {
     client: Client,
-    /// What the hub calls the cluster.
+    /// The cluster's name on the hub.
     cluster: String,
     ledger: Ledger,
     link: HubLink,
@@ -156,19 +156,19 @@ pub struct Kubernetes {
     service: Service,
     data_dir: PathBuf,
     remembered: Arc<Mutex<Remembered>>,
-    /// What Fluid says of the datasets that it serves, by what the hub calls them.
+    /// The status of the datasets that Fluid serves, by their name on the hub.
     adopted: Arc<Mutex<HashMap<Named, Adopted>>>,
-    /// Cancelled when the cluster is to be left.
+    /// Cancelled when the cluster starts leaving the fleet.
     leaving: CancellationToken,
-    /// Whether nothing that was made in the cluster is there any more.
+    /// Whether all objects created in the cluster have been removed.
     clear: watch::Sender<bool>,
 }
 
 impl Kubernetes {
-    /// Prepares calls; none is made.
+    /// Builds the client without contacting the API server.
     ///
     /// # Errors
-    /// When it is not known how to make any.
+    /// If the client cannot be configured.
     pub async fn new(
         platform: &Platform,
         cluster: &str,
@@ -212,7 +212,7 @@ impl Kubernetes {
         self.installation.as_ref().map(|_| gate::Gate::new(self.client.clone(), self.link.clone(), self.ledger.clone()))
     }
 
-    /// Runs the operator until the cluster is left, and clears up then.
+    /// Runs the operator until the cluster leaves the fleet, then cleans up.
     pub async fn operate(self) {
         let keep = async {
             match &self.installation {
@@ -233,14 +233,14 @@ impl Kubernetes {
         self.clear_up().await;
     }
 
-    /// Has the cluster be left, and returns when nothing that was made in it is there any more.
+    /// Starts leaving the fleet, and waits until all objects created in the cluster are removed.
     ///
     /// # Errors
-    /// When it cannot be written down.
+    /// If the marker file cannot be written.
     pub async fn leave(&self) -> std::io::Result<()> {
         tokio::fs::write(self.data_dir.join(LEAVING), "").await?;
         self.leaving.cancel();
-        // The sender is here: it does not end before.
+        // Cannot fail: `self` owns the sender.
         let _ = self.clear.subscribe().wait_for(|clear| *clear).await;
         Ok(())
     }
@@ -258,7 +258,7 @@ impl Kubernetes {
         }
         self.clear.send_replace(true);
         let Some(installation) = &self.installation else { return };
-        // The hub hears of it, sees the caches go, and withdraws the order last.
+        // The hub gets the report, waits for the caches to be removed, and unassigns the leave work last.
         let let_go = async {
             while !self.ledger.beginning("leave/").is_empty() {
                 tokio::time::sleep(LOOK_EVERY).await;
@@ -271,7 +271,7 @@ impl Kubernetes {
         }
     }
 
-    /// Runs the operator, anew whenever it cannot work.
+    /// Runs the operator, restarting it on failure.
     async fn look_after(&self) {
         let agent: Arc<dyn Agent> = Arc::new(self.clone());
         loop {
@@ -287,10 +287,10 @@ impl Kubernetes {
         }
     }
 
-    /// Adds the values of those secrets of a work that the cluster keeps.
+    /// Resolves the work's cluster-local secrets into `secrets`.
     ///
     /// # Errors
-    /// When one is not there, or nobody in the cluster opens such a place with it.
+    /// If a secret is missing, or no object in the cluster uses it for that endpoint.
     pub async fn complete(&self, work: &Work, secrets: &mut Secrets) -> Result<(), Problem> {
         let target = match work.itself() {
             Work::Migrate(migrate) => Some(&migrate.target),
@@ -380,7 +380,7 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Whether a DataMigrate of the cluster names a place, or brings something into one of these datasets that has it.
+    /// Whether a local DataMigrate references the endpoint, or targets a dataset in `filled` that contains it.
     async fn is_moved(&self, namespace: &str, place: &Endpoint, filled: &[Dataset]) -> Result<bool, Problem> {
         let has_it = |mount: &Endpoint| {
             mount.uri.contains(&place.uri) && (&mount.options, &mount.secrets) == (&place.options, &place.secrets)
@@ -399,12 +399,12 @@ fn problem(reason: &str, message: String, retrying: bool) -> Problem {
     Problem { reason: reason.to_owned(), message, retrying }
 }
 
-/// The API server does not answer, or refuses.
+/// Maps an API server error to a retryable problem.
 fn away(error: &kube::Error) -> Problem {
     problem("Unreachable", format!("ask the cluster's API server: {}", chain(error)), true)
 }
 
-/// The API server did not take what was to be made: it says the same again, unless it was away.
+/// Maps a failed write to a problem: permanent if it was rejected, retryable otherwise.
 fn refused(error: &kube::Error) -> Problem {
     match error {
         kube::Error::Api(status) if [400, 403, 404, 422].contains(&status.code) => {
@@ -414,7 +414,7 @@ fn refused(error: &kube::Error) -> Problem {
     }
 }
 
-/// Whether the hub will say the same again.
+/// Classifies a hub error as permanent or retryable.
 fn refusal(error: &blocks::Error) -> Refusal {
     use tonic::Code::{
         Aborted, AlreadyExists, FailedPrecondition, InvalidArgument, PermissionDenied, ResourceExhausted,

@@ -1,4 +1,4 @@
-//! What a process has written: one file, whose oldest part is given back to the disk. So every place in it stays where it is.
+//! A job's log: a single file, trimmed by punching a hole at the start so that offsets stay stable.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -8,12 +8,12 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::unistd::{Whence, lseek};
 
-/// Bytes that are kept at least.
+/// Minimum bytes retained.
 const KEPT: u64 = 64 << 20;
-/// Bytes that are given back at a time.
+/// Trim granularity.
 const STEP: u64 = 16 << 20;
 
-/// Gives back what is too old, from `begins` on; returns where the log begins then.
+/// Frees the oldest data of a log that starts at `begins`, and returns the new start offset.
 pub(super) fn trim(log: &File, begins: u64) -> io::Result<u64> {
     let size = log.metadata()?.len();
     let until = size.saturating_sub(KEPT) / STEP * STEP;
@@ -25,17 +25,18 @@ pub(super) fn trim(log: &File, begins: u64) -> io::Result<u64> {
     Ok(until)
 }
 
-/// At most `length` bytes from `offset` on, or from where the log begins, and where that is. Nothing if there is no more.
+/// Reads up to `length` bytes from `offset`, or from the first retained byte after it. Returns the actual offset and
+/// the data, which is empty at the end.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// If the file cannot be read.
 pub fn read(path: &Path, offset: u64, length: u32) -> io::Result<(u64, Vec<u8>)> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((offset, Vec::new())),
         opened => opened?,
     };
     let begins = match lseek(&file, i64::try_from(offset).unwrap_or(i64::MAX), Whence::SeekData) {
-        // There is nothing behind.
+        // No data at or after `offset`.
         Err(Errno::ENXIO) => return Ok((offset, Vec::new())),
         found => found?.cast_unsigned(),
     };
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_part_goes_and_the_rest_stays_where_it_is() {
+    fn trim_frees_old_data_and_preserves_offsets() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         assert_eq!(read(&path, 7, 10).unwrap(), (7, Vec::new()));

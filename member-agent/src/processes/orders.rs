@@ -1,6 +1,6 @@
-//! What the supervisor of a process is told: a DataProcess as a command of this machine. Pure.
+//! Converts a DataProcess to the host command that its supervisor runs. Pure.
 //!
-//! An image means nothing here: programs are those that the machine has. What only pods can have is refused.
+//! The image is ignored: programs come from the host. Pod-only features are rejected.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,30 +14,30 @@ use serde_json::{Map, Value};
 
 use crate::control_group::Limits;
 
-/// What a script is given to if it does not say.
+/// The default script interpreter.
 const SHELL: &str = "/bin/sh";
 
-/// What is to run, and how.
+/// The specification of a host job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orders {
-    /// The program and its arguments; a script is one more.
+    /// The program and its arguments. A script's path is appended.
     pub command: Vec<String>,
     pub script: Option<String>,
     pub environment: BTreeMap<String, String>,
-    /// Where it begins; in a folder of its own if nothing is said.
+    /// Defaults to the job's home directory.
     pub working_directory: Option<PathBuf>,
-    /// What it sees of datasets, and where.
+    /// Dataset bind mounts, as (source, target).
     pub shows: Vec<(PathBuf, PathBuf)>,
-    /// Where it sees its own folder.
+    /// The mount point of the job's home directory.
     pub own: PathBuf,
-    /// Its user and group; the agent's if nothing is said.
+    /// The uid and gid; defaults to the agent's.
     pub user: Option<(u32, u32)>,
     pub retries: u32,
     pub timeout_seconds: Option<u32>,
     pub limits: Limits,
 }
 
-/// Where processes see their own folders. Unlike what is beside the mounts of datasets, users without rights get there.
+/// Parent of the jobs' home directories. Unlike the dataset mount root, it is accessible to unprivileged users.
 const HOMES: &str = "/run/fluvial/homes";
 
 fn unsupported(field: &str, why: &str) -> Problem {
@@ -46,10 +46,10 @@ fn unsupported(field: &str, why: &str) -> Problem {
 }
 
 impl Orders {
-    /// What a process of this machine is told.
+    /// Builds the spec for a host job.
     ///
     /// # Errors
-    /// When it needs what only pods have.
+    /// If the job uses pod-only features.
     pub fn of(work: &ProcessWork, user: Option<(u32, u32)>) -> Result<Self, Problem> {
         let own = Path::new(HOMES).join(&work.operation);
         let part = |directory: &str, part: &str| match part {
@@ -129,7 +129,7 @@ impl Orders {
     }
 }
 
-/// Claims are datasets, which are shown; the machine's files are there anyway, and others a machine does not have.
+/// Allows only PVC volumes, which are datasets. Host files are visible anyway, and other volume types need a pod.
 fn check_volumes(field: &str, volumes: &[Value]) -> Result<(), Problem> {
     let other = volumes.iter().any(|volume| volume.get("persistentVolumeClaim").is_none());
     let why = "a process of a machine has none but the claims of datasets";
@@ -148,7 +148,7 @@ fn environment(field: &str, variables: &[EnvVar]) -> Result<BTreeMap<String, Str
     variables.iter().map(read).collect()
 }
 
-/// Other resources, as graphics processors, are the machine's, which the process sees anyway.
+/// Parses CPU and memory limits. Other resources, such as GPUs, are ignored: the job sees the host's.
 fn limits(field: &str, resources: Option<&ResourceRequirements>) -> Result<Limits, Problem> {
     let Some(limits) = resources.and_then(|resources| resources.0.get("limits")) else { return Ok(Limits::default()) };
     let amount = |name: &str, read: fn(&Quantity) -> Option<u64>| match limits.get(name) {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_and_a_container_are_commands() {
+    fn scripts_and_containers_convert_to_commands() {
         let script = json!({ "script": {
             "source": "print(1)", "command": ["python3"], "env": [{ "name": "A", "value": "b" }],
             "resources": { "limits": { "cpu": "500m", "memory": "1Gi", "nvidia.com/gpu": 1 } },
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_pods_have_is_refused_by_its_field() {
+    fn pod_only_features_are_rejected_naming_the_field() {
         let job = |pod: Value| json!({ "job": { "podSpec": pod } });
         let from = json!([{ "name": "A", "valueFrom": { "secretKeyRef": {} } }]);
         for (processor, field) in [

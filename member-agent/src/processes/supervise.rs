@@ -1,10 +1,10 @@
-//! The supervisor of one process: it starts it where it sees the dataset, and writes down how it ended.
+//! The supervisor of one job: runs it with its datasets mounted, and records the result.
 //!
-//! It outlives the agent. Its folder says all that an agent needs to know: `alive` is locked by it and by all that it has started, for
-//! as long as any of them lives; `runs` is how often it has begun, written before; `ended` is how it ended, written once.
+//! The supervisor outlives the agent, and keeps all state in its directory: `alive` is locked while it or any
+//! descendant lives; `runs` counts starts and is written before each; `ended` holds the result and is written once.
 //!
-//! Invariants: two processes of one operation never run at the same time; one that may have begun counts as begun; nothing that is
-//! started gains privileges, whatever the dataset hides of the machine's files.
+//! Invariants: two runs of one operation never overlap; a run that may have started counts as started; no child can
+//! gain privileges, whichever host files the dataset mount shadows.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
@@ -34,44 +34,44 @@ pub(super) const ALIVE: &str = "alive";
 pub(super) const ENDED: &str = "ended.json";
 pub(super) const LOG: &str = "log";
 pub(super) const RUNS: &str = "runs";
-/// There while it is to rest.
+/// Marker file that exists while the job is paused.
 pub(super) const PAUSE: &str = "pause";
-/// What somebody wants of it.
+/// File holding a stop request and its reason.
 pub(super) const STOP: &str = "stop";
-/// Its own folder, on the machine.
+/// The job's home directory on the host.
 const OWN: &str = "own";
 const SCRIPT: &str = "script";
 const RESULT: &str = "result";
-/// Where a machine has its control groups.
+/// The cgroup root.
 pub(super) const GROUPS: &str = "/sys/fs/cgroup";
 
-/// Between two looks.
+/// Poll interval.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How long the lock is waited for.
+/// Timeout for acquiring the lock.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long a process that is told to end may take.
+/// Grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
-/// The first pause before another run; each is twice as long as the one before.
+/// Initial retry backoff; doubles after each run.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_LONGEST: Duration = Duration::from_secs(300);
 
-/// The report of a process that did not come to a good end.
+/// Builds the report of a failed job.
 fn failed(reason: &str, message: String) -> ProcessReport {
     let problem = Problem { reason: reason.to_owned(), message: message.clone(), retrying: false };
     ProcessReport { phase: ProcessPhase::Failed, message, problem: Some(problem), ..ProcessReport::default() }
 }
 
-/// Why it is to stop.
+/// The reason for a stop request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// Nobody wants it any more.
+    /// The job was cancelled or unassigned.
     Cancelled,
-    /// The machine's agent ends, and leaves nothing behind.
+    /// The agent is shutting down with full cleanup.
     Interrupted,
 }
 
 impl Stop {
-    /// What is written of it.
+    /// The text written to the stop file.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Cancelled => "cancelled",
@@ -90,27 +90,27 @@ pub(super) fn group(folder: &Path) -> String {
     format!("fluvial-process-{}", folder.file_name().unwrap_or_default().display())
 }
 
-/// Writes a file as a whole, and returns when it is on disk. Nobody else may read it: orders may have what is secret.
+/// Writes a file atomically and durably. Owner-only, because job specs may contain secrets.
 pub(super) fn write(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     write_secret(&folder.join(name), &SecretString::from(text)).map_err(io::Error::other)
 }
 
-/// How often it has begun.
+/// The number of runs started.
 pub(super) fn runs(folder: &Path) -> u32 {
     fs::read_to_string(folder.join(RUNS)).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Does what the orders of a folder say, until that has ended. Blocks.
+/// Runs the job specified in `folder` to completion. Blocks.
 ///
 /// # Errors
-/// When the folder cannot be read or written.
+/// If the directory cannot be read or written.
 pub fn supervise(folder: &Path) -> io::Result<()> {
     let alive = File::options().create(true).append(true).open(folder.join(ALIVE))?;
     let patience = Instant::now() + PATIENCE;
     loop {
         match alive.try_lock() {
             Ok(()) => break,
-            // Whoever only looks lets go at once; else another one does it.
+            // A liveness probe holds the lock only briefly. If it stays locked, the job is already running.
             Err(TryLockError::WouldBlock) if Instant::now() < patience => std::thread::sleep(LOOK_EVERY),
             Err(TryLockError::WouldBlock) => return Ok(()),
             Err(TryLockError::Error(error)) => return Err(error),
@@ -119,7 +119,7 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
     if folder.join(ENDED).exists() {
         return Ok(());
     }
-    // All that is started holds the lock, too: it says that something of it lives although this process does not.
+    // Children inherit the lock, so it stays held if they outlive the supervisor.
     fcntl(&alive, FcntlArg::F_SETFD(FdFlag::empty()))?;
     let orders: Orders = serde_json::from_slice(&fs::read(folder.join(ORDERS))?)?;
     let ended = follow(folder, &orders)
@@ -130,7 +130,7 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs it, again if it fails and may. Nothing if it was interrupted.
+/// Runs the job with retries. Returns `None` if it was interrupted.
 fn follow(folder: &Path, orders: &Orders) -> io::Result<Option<ProcessReport>> {
     let mut begun = runs(folder);
     if begun > orders.retries {
@@ -207,7 +207,7 @@ fn result(folder: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())
 }
 
-/// Why it has not ended by itself.
+/// Why the supervisor terminated the job.
 enum Over {
     Stopped(Stop),
     Late,
@@ -225,13 +225,14 @@ fn describe(status: ExitStatus, runs: u32) -> String {
     }
 }
 
-/// Has this process, and all that it starts, see the dataset and its own folder, and nobody else.
+/// Enters a new mount namespace with the datasets and the home directory, visible only to this process and its
+/// children.
 fn enter(folder: &Path, orders: &Orders) -> io::Result<()> {
     let said = |what: &str, error: nix::Error| io::Error::other(format!("{what}: {error}"));
     let none: Option<&Path> = None;
     unshare(CloneFlags::CLONE_NEWNS)
         .map_err(|error| said("have mounts of its own, for which the agent must be the superuser", error))?;
-    // What the machine unmounts goes here as well: otherwise no disk of it would be free before this process ends.
+    // Propagate host unmounts; otherwise this namespace would pin every host disk until the job ends.
     mount(none, Path::new("/"), none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
         .map_err(|error| said("keep its mounts to itself", error))?;
     let own = folder.join(OWN);
@@ -261,7 +262,7 @@ fn enter(folder: &Path, orders: &Orders) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs it once.
+/// Runs one attempt.
 fn once(
     folder: &Path,
     orders: &Orders,
@@ -272,7 +273,7 @@ fn once(
     let script: Option<PathBuf> = orders.script.as_ref().map(|_| orders.own.join(SCRIPT));
     let mut command = Command::new(program);
     command.args(arguments).args(script).env_clear();
-    // What the agent knows is not for it.
+    // The job must not inherit the agent's environment.
     command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).env("HOME", &orders.own);
     command.env("FLUVIAL_RESULT", orders.own.join(RESULT));
     command.envs(&orders.environment);
@@ -304,20 +305,20 @@ fn once(
         }
         std::thread::sleep(LOOK_EVERY);
     };
-    // What it has left behind.
+    // Kill any leftover children.
     signal(&child, Signal::SIGKILL);
     Ok(ended)
 }
 
 fn signal(child: &Child, signal: Signal) {
-    // Nobody may be there any more.
+    // The process group may be gone already.
     let _ = killpg(Pid::from_raw(child.id().cast_signed()), signal);
 }
 
-/// Has it end, in order if it can.
+/// Terminates the job, gracefully if possible.
 fn end(child: &mut Child) -> io::Result<()> {
     signal(child, Signal::SIGTERM);
-    // What rests hears of it when it goes on.
+    // A stopped process handles SIGTERM only after it resumes.
     signal(child, Signal::SIGCONT);
     let patience = Instant::now() + GRACE;
     while Instant::now() < patience {

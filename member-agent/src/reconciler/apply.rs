@@ -12,8 +12,8 @@ use super::plan::{Doing, Running, Step};
 use super::rotation::Rotation;
 use super::work::Works;
 
-/// How long tasks may take to stop at the end of the agent, before they are dropped where they are. They stop at the next
-/// await; only a blocking call on a slow disk takes longer.
+/// How long shutdown waits before aborting tasks. They stop at the next await; only blocking I/O on a slow disk takes
+/// longer.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Task {
@@ -26,7 +26,7 @@ struct Task {
 pub(super) enum Outcome {
     /// There is nothing left to do for this generation.
     Settled,
-    /// It was told to stop.
+    /// The task was cancelled.
     Stopped,
 }
 
@@ -37,13 +37,13 @@ pub struct Runner {
     tasks: JoinSet<Outcome>,
     /// By assignment: each has one task at most.
     running: HashMap<String, Task>,
-    /// Whose tasks these are.
+    /// The assignment id of each task.
     assignments: HashMap<Id, String>,
     ended: Ended,
 }
 
 impl Runner {
-    /// With what the tasks work with.
+    /// Creates a runner with the tasks' shared context.
     #[must_use]
     pub fn new(works: Works) -> Self {
         let (running, assignments, ended) = Default::default();
@@ -51,13 +51,13 @@ impl Runner {
         Self { works: Arc::new(works), rotation, tasks: JoinSet::new(), running, assignments, ended }
     }
 
-    /// What ended by itself.
+    /// The tasks that ran to completion.
     #[must_use]
     pub fn ended(&self) -> &Ended {
         &self.ended
     }
 
-    /// What runs of what is looked at.
+    /// The running tasks among the assignments in `due`.
     #[must_use]
     pub fn running(&self, due: &Due) -> Vec<Running> {
         let tasks: Vec<&Task> = match due {
@@ -118,13 +118,13 @@ impl Runner {
         self.running.insert(id, Task { running, cancel });
     }
 
-    /// Waits until a task has ended, and says what is to be looked at then; for ever if there is none.
+    /// Waits for a task to exit and returns the assignments to reconcile. Pends forever if there are no tasks.
     pub async fn one_ended(&mut self) -> Due {
         let Some(joined) = self.tasks.join_next_with_id().await else { return std::future::pending().await };
         let (task, outcome) = match joined {
             Ok((task, outcome)) => (task, outcome),
             Err(error) => {
-                // A panic would come again: the work is not tried again at this generation.
+                // A panic would recur, so do not retry at this generation.
                 tracing::error!(%error, "a piece of work broke down");
                 (error.id(), Outcome::Settled)
             }
@@ -132,7 +132,7 @@ impl Runner {
         let ended = self.assignments.remove(&task).and_then(|id| self.running.remove(&id));
         let Some(Task { running, .. }) = ended else { return Due::All };
         let due = if running.doing == Doing::Cleaning {
-            // There may be room now for what did not fit.
+            // Cleanup may have freed space for caches that did not fit.
             self.ended.retain(|id, _| !id.starts_with("cache/"));
             Due::All
         } else {

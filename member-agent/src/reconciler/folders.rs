@@ -1,7 +1,7 @@
-//! ⑤ Which folders of its machines a cluster shows: all that the agent reaches, or those below one.
+//! ⑤ Optionally restricts the host directories that datasets may use to those under one root.
 //!
-//! Whoever may make a Dataset in a Kubernetes cluster names a folder, and the nodes there see everything of their machines. So what
-//! is not below the one that was allowed is refused, wherever its links lead.
+//! Anyone who can create a Dataset in a Kubernetes cluster can name a directory, and node agents see the whole host.
+//! Paths that resolve outside the allowed root, including through symlinks, are therefore rejected.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -9,7 +9,8 @@ use fluvial_model::desired::Work;
 use fluvial_model::report::Problem;
 use fluvial_model::uri::Uri;
 
-/// Why a work that names folders of machines is not done here; nothing if it is. `caches` says whether this is one of them.
+/// Returns why the work's host directories cannot be used here, or `None`. `caches` is whether this agent runs on a
+/// caching node.
 pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Option<Problem> {
     let problem = |reason: &str, message: String| Problem { reason: reason.to_owned(), message, retrying: false };
     let is_hidden = |uri: &&Uri| allowed.is_some_and(|allowed| !is_below(Path::new(uri.path()), allowed));
@@ -22,7 +23,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     if caches || matches!(work, Work::Cache(_)) {
         return None;
     }
-    // Its machines read for it, and write nothing.
+    // Nodes read on this agent's behalf, but do not write for it.
     let mut others = work.endpoints().skip(work.sources().len()).map(|endpoint| &endpoint.uri);
     let uri = others.find(|uri| uri.is_folder())?;
     let message = format!(
@@ -31,7 +32,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     Some(problem("Unreachable", message))
 }
 
-/// Whether a path leads below a folder; what is not there yet counts as it is written.
+/// Whether `path` resolves to a location under `folder`. Components that do not exist yet are taken literally.
 pub(crate) fn is_below(path: &Path, folder: &Path) -> bool {
     let real = |path: &Path| -> PathBuf {
         let there = path.ancestors().find_map(|part| Some((part.canonicalize().ok()?, path.strip_prefix(part).ok()?)));
@@ -50,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_shown_but_what_is_below_the_folder() {
+    fn paths_outside_the_allowed_folder_are_rejected() {
         let bed = tempfile::tempdir().unwrap();
         let (allowed, other) = (bed.path().join("allowed"), bed.path().join("other"));
         fs::create_dir_all(allowed.join("set")).unwrap();

@@ -1,4 +1,4 @@
-//! What the ledger asks for, reduced to what the plan decides on.
+//! Reduces ledger entries to the plan's inputs.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,20 +8,20 @@ use fluvial_model::report::{LoadPhase, MigratePhase, Problem, ProcessPhase, Repo
 use super::plan::{Assigned, Doing};
 use crate::ledger::{Entry, Ledger};
 
-/// Work that ended by itself in this process: generation and what was being done, by id.
+/// The generation and kind of each task that completed in this process, by assignment id.
 pub type Ended = HashMap<String, (u64, Doing)>;
 
-/// What a round looks at, by id.
+/// The assignments that a pass reconciles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Due {
-    /// All that there is.
+    /// All assignments.
     All,
-    /// What has changed: a round costs the same however much is at rest.
+    /// Only these ids, so that the cost of a pass does not grow with idle assignments.
     These(BTreeSet<String>),
 }
 
 impl Due {
-    /// The same, and these.
+    /// Adds more ids.
     #[must_use]
     pub fn and(self, more: impl IntoIterator<Item = String>) -> Self {
         match self {
@@ -66,8 +66,8 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
     }
 }
 
-/// Whether a report is the last word on its generation, also after a restart. A cache is looked after for as long as it is
-/// wanted: what it holds is looked at again at every start.
+/// Whether a report is final for its generation, even across restarts. Cache reports never are: caches are rechecked at
+/// every start.
 fn finished(report: &Report) -> bool {
     let given_up = |problem: &Option<Problem>| problem.as_ref().is_some_and(|problem| !problem.retrying);
     match report {

@@ -1,4 +1,4 @@
-//! ⑤ Loads on request: the engine brings the files, the cache work of the same dataset has prepared it.
+//! ⑤ Prefetch (DataLoad) work. The engine fetches the files once the dataset's cache work has prepared the version.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use super::locate;
 use super::report::Trouble;
 use super::work::{Works, ticker};
 
-/// How often it is looked whether the cache has been told of the version. The hub tells both, or withdraws the load.
+/// Poll interval while waiting for the cache to get the version. The hub either assigns both or unassigns the load.
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 
 impl Works {
-    /// Has this node's part of a load done, if the node keeps the dataset, or else as soon as it takes the place of one that does.
+    /// Runs this node's part of a load, waiting until the node is one of the dataset's workers.
     pub(super) async fn load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, Trouble> {
         let cache = self.cache_of(&work.dataset)?;
         let quota = cache.and_then(|cache| cache.quota_bytes);
@@ -32,7 +32,7 @@ impl Works {
             let idle = LoadReport { idle: true, root: work.root.clone(), ..LoadReport::default() };
             self.tell(id, generation, Report::Load(idle)).await?;
             if !self.peers.caches {
-                // Its turn does not come.
+                // A non-caching agent never becomes a worker.
                 std::future::pending::<()>().await;
             }
             workers.until_kept(uid, true).await;
@@ -90,7 +90,7 @@ impl Works {
         Ok(Report::Load(last))
     }
 
-    /// The work of the cache that a load is for: it may not have been begun yet, for both come at the same time.
+    /// Returns the load's cache work from the ledger. It may not have started, since both are assigned together.
     fn cache_of(&self, dataset: &DatasetKey) -> Result<Option<CacheWork>, Trouble> {
         let cache = self.ledger.assignment(&dataset.cache_id());
         let Some(Work::Cache(cache)) = cache.map(|assignment| assignment.work) else { return Ok(None) };
@@ -103,7 +103,7 @@ impl Works {
         Ok(Some(cache))
     }
 
-    /// The report of a load that met a problem: as far as it was.
+    /// Builds a load's failure report, keeping its last progress.
     pub(super) fn load_failed(&self, id: &str, work: &LoadWork, problem: Problem) -> Report {
         let last = self.peers.nodes.own_load(id).unwrap_or_default();
         let phase = if problem.retrying { LoadPhase::Loading } else { LoadPhase::Failed };

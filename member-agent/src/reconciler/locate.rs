@@ -1,4 +1,4 @@
-//! From an endpoint, which names its secrets, to a location, which holds them.
+//! Resolves endpoints, which reference secrets, to locations, which contain their values.
 
 use fluvial_model::desired::Endpoint;
 use fluvial_model::manifest::{PathError, RelativePath};
@@ -38,10 +38,10 @@ pub fn location(endpoint: &Endpoint, secrets: &Secrets) -> Result<Location, Erro
     Ok(location)
 }
 
-/// The location of an endpoint at its place in the dataset.
+/// Resolves an endpoint together with its path in the dataset.
 ///
 /// # Errors
-/// As [`location`], and for a path that is none.
+/// As [`location`], or if the path is invalid.
 pub fn mount(endpoint: &Endpoint, secrets: &Secrets) -> Result<SourceMount, Error> {
     let path = path(&endpoint.path).map_err(|source| Error::Path { uri: endpoint.uri.to_string(), source })?;
     Ok(SourceMount { path, location: location(endpoint, secrets)? })
@@ -55,7 +55,7 @@ pub fn mounts(endpoints: &[Endpoint], secrets: &Secrets) -> Result<Vec<SourceMou
     endpoints.iter().map(|endpoint| mount(endpoint, secrets)).collect()
 }
 
-/// What a writable mount writes to, but for these paths, with what opens it.
+/// Resolves a writable mount's homes with their credentials, marking those in `read_only_paths` read-only.
 ///
 /// # Errors
 /// As [`location`].
@@ -74,10 +74,10 @@ pub fn homes(endpoints: &[Endpoint], read_only_paths: &[String], secrets: &Secre
     endpoints.iter().map(home).collect()
 }
 
-/// A path in a dataset as users write it, with or without slashes around it.
+/// Parses a dataset path, ignoring leading and trailing slashes.
 ///
 /// # Errors
-/// When it leads nowhere in a dataset.
+/// If the path is invalid.
 pub fn path(text: &str) -> Result<RelativePath, PathError> {
     let text = text.trim_matches('/');
     if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) }
@@ -92,7 +92,7 @@ mod tests {
     use fluvial_model::uri::Uri;
 
     #[test]
-    fn a_secret_comes_with_the_work_or_is_missed_by_name() {
+    fn secret_is_resolved_or_named_in_the_error() {
         let reference =
             SecretKeySelector { namespace: "team".into(), name: "keys".into(), key: "id".into(), ..Default::default() };
         let endpoint = Endpoint {

@@ -1,25 +1,25 @@
-//! What to start, stop, clean up and forget. Pure: the same input gives the same steps, and once they are done there are
-//! none.
+//! Decides what to start, stop, clean up and forget. Pure and idempotent: after its steps are applied, the plan is
+//! empty.
 //!
-//! | assignment | runs | step |
+//! | assignment | running task | step |
 //! |---|---|---|
-//! | wanted, not settled | nothing | start |
-//! | wanted, settled | nothing | |
-//! | wanted | work of this generation, or a clean-up | (it goes on; afterwards the next round decides) |
-//! | wanted | work of another generation | stop, then start |
-//! | withdrawn, leaves traces | nothing | clean, then forget |
-//! | withdrawn, leaves none or was cleaned | nothing | forget |
-//! | withdrawn | work | stop |
-//! | none | anything | stop |
+//! | assigned, not settled | none | start |
+//! | assigned, settled | none | |
+//! | assigned | this generation, or a cleanup | (continue; replan when it ends) |
+//! | assigned | another generation | stop, then start |
+//! | unassigned, needs cleanup | none | clean, then forget |
+//! | unassigned, nothing to clean up | none | forget |
+//! | unassigned | work | stop |
+//! | absent | any | stop |
 
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a task does for an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Doing {
-    /// What was asked for.
+    /// Performing the assigned work.
     Working,
-    /// Removing the traces of what is no longer asked for.
+    /// Cleaning up after unassigned work.
     Cleaning,
 }
 
@@ -28,11 +28,11 @@ pub enum Doing {
 pub struct Assigned {
     pub id: String,
     pub generation: u64,
-    /// Taken back.
+    /// Whether the hub has unassigned it.
     pub withdrawn: bool,
-    /// Whether taking it back leaves something to remove.
+    /// Whether unassigning it requires cleanup.
     pub leaves_traces: bool,
-    /// Nothing is left to be done for this generation; of a withdrawn one: nothing is left to clean up.
+    /// Whether this generation's work, or its cleanup if unassigned, is finished.
     pub settled: bool,
 }
 
@@ -42,7 +42,7 @@ pub struct Running {
     pub id: String,
     pub generation: u64,
     pub doing: Doing,
-    /// It was told to stop.
+    /// Whether the task has been cancelled.
     pub stopping: bool,
 }
 
@@ -59,7 +59,7 @@ pub enum Step {
     Forget { id: String, generation: u64 },
 }
 
-/// The steps from what runs to what is assigned; stops first, else in the order of ids.
+/// Returns the steps that converge `running` on `assigned`: stops first, each kind in id order.
 #[must_use]
 pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
     let tasks: BTreeMap<&str, &Running> = running.iter().map(|task| (task.id.as_str(), task)).collect();
@@ -77,7 +77,7 @@ pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
     steps
 }
 
-/// The step for an assignment whose task is there.
+/// The step for an assignment with a running task.
 fn beside(assigned: &Assigned, task: &Running) -> Option<Step> {
     let stop = match (task.stopping, task.doing) {
         (true, _) | (false, Doing::Cleaning) => false,
@@ -154,7 +154,7 @@ mod tests {
         }
     }
 
-    /// Carries steps out on paper.
+    /// Simulates applying the steps.
     fn done(steps: &[Step], assigned: &mut Vec<Assigned>, running: &mut Vec<Running>) {
         for step in steps {
             match step.clone() {
@@ -209,7 +209,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_is_started_beside_a_task_of_the_same_id((assigned, running) in worlds()) {
+        fn an_assignment_never_gets_two_tasks((assigned, running) in worlds()) {
             for step in plan(&assigned, &running) {
                 if let Step::Start { id, .. } | Step::Clean { id, .. } | Step::Forget { id, .. } = step {
                     prop_assert!(!running.iter().any(|task| task.id == id));
@@ -218,7 +218,7 @@ mod tests {
         }
 
         #[test]
-        fn rounds_come_to_an_end_with_exactly_what_is_wanted((mut assigned, mut running) in worlds()) {
+        fn repeated_passes_converge_on_desired_state((mut assigned, mut running) in worlds()) {
             for _ in 0..4 {
                 let steps = plan(&assigned, &running);
                 done(&steps, &mut assigned, &mut running);

@@ -1,4 +1,4 @@
-//! ⑤ Processes: each is looked at until it has ended, here or, of a Kubernetes cluster, there.
+//! ⑤ Jobs: polled until they finish, on this host or in the Kubernetes cluster.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use fluvial_model::report::{Problem, ProcessPhase, ProcessReport, Report};
 use super::report::Trouble;
 use super::work::Works;
 
-/// Between two looks.
+/// Poll interval for host jobs.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Where that is a question to an API server.
+/// Poll interval for Kubernetes jobs.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Works {
-    /// Has a process run, and follows it to its end.
+    /// Runs a job and reports its status until it finishes.
     pub(super) async fn process(&self, id: &str, generation: u64, work: &ProcessWork) -> Result<Report, Trouble> {
         let pause = if self.peers.kubernetes.is_some() { ASK_EVERY } else { LOOK_EVERY };
         let mut told = self.last_process(id);
@@ -32,7 +32,7 @@ impl Works {
         }
     }
 
-    /// What was said of it last, also by the agent before this one.
+    /// The job's latest report, which may predate an agent restart.
     fn last_process(&self, id: &str) -> Option<ProcessReport> {
         match self.ledger.last_report(id)?.report {
             Report::Process(last) => Some(last),
@@ -50,7 +50,7 @@ impl Works {
         looked.map_err(Trouble::Problem)
     }
 
-    /// Has a process rest.
+    /// Pauses a job.
     pub(super) async fn pause_process(&self, work: &ProcessWork) -> Result<(), Trouble> {
         if let Some(kubernetes) = &self.peers.kubernetes {
             return kubernetes.pause_process(work).await.map_err(Trouble::Problem);
@@ -61,7 +61,7 @@ impl Works {
         paused.map_err(|error| Trouble::new("Internal", &error, true))
     }
 
-    /// Stops a process that is not wanted any more, and forgets its log.
+    /// Stops an unassigned job and deletes its log.
     pub(super) async fn remove_process(&self, work: &ProcessWork) -> Result<(), Trouble> {
         if let Some(kubernetes) = &self.peers.kubernetes {
             return kubernetes.remove_process(work).await.map_err(Trouble::Problem);
@@ -73,7 +73,7 @@ impl Works {
     }
 }
 
-/// The report of a process that met a problem.
+/// Builds a job's failure report.
 pub(super) fn failed(problem: Problem) -> Report {
     let phase = if problem.retrying { ProcessPhase::Waiting } else { ProcessPhase::Failed };
     Report::Process(ProcessReport { phase, problem: Some(problem), ..ProcessReport::default() })

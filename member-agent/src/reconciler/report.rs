@@ -1,7 +1,7 @@
-//! ⑦ What came of the work, in the words of the model.
+//! ⑦ Converts work results to the model's report types.
 //!
-//! [`Trouble`] is the one place where errors become reasons, and where it is decided whether the agent goes on trying by
-//! itself: what may pass by waiting is tried again, what somebody has to change ends the work.
+//! [`Trouble`] is the only place where errors are mapped to reasons and classified for retry: transient errors are
+//! retried, and those that need user action end the work.
 
 use std::error::Error as StdError;
 
@@ -18,12 +18,12 @@ use super::locate;
 use crate::mounts::{self, MountState};
 use crate::{blocks, ledger};
 
-/// Why a piece of work did not come to its end this time.
+/// Why an attempt did not complete.
 #[derive(Debug)]
 pub enum Trouble {
-    /// It was told to stop.
+    /// The work was cancelled.
     Cancelled,
-    /// Something is in the way.
+    /// The work failed.
     Problem(Problem),
 }
 
@@ -128,7 +128,7 @@ impl From<blocks::Error> for Trouble {
     fn from(error: blocks::Error) -> Self {
         match &error {
             blocks::Error::Ending { .. } => Self::Cancelled,
-            // Whatever the hub says, the blocks must get there, or the work has no end: it is asked again.
+            // Retry on any hub error: the work cannot finish without the block transfer.
             blocks::Error::Hub { .. } | blocks::Error::OtherBytes { .. } => Self::new("Unreachable", &error, true),
             blocks::Error::Missing { .. } | blocks::Error::Decode { .. } | blocks::Error::Store(_) => {
                 Self::new("Internal", &error, false)
@@ -147,7 +147,7 @@ impl From<ledger::Error> for Trouble {
     fn from(error: ledger::Error) -> Self {
         match &error {
             ledger::Error::Ending { .. } => Self::Cancelled,
-            // A full disk may have room again; nothing was lost.
+            // Retry: disk space may be freed, and nothing was lost.
             _ => Self::new("Internal", &error, true),
         }
     }
@@ -171,13 +171,13 @@ pub fn lacks_blocks(error: &EngineError) -> bool {
     matches!(error, EngineError::Manifest { source, .. } if matches!(**source, ReadError::Missing { .. }))
 }
 
-/// Sums, as reports have them.
+/// Converts manifest totals for a report.
 #[must_use]
 pub fn totals(totals: fluvial_model::manifest::Totals) -> Totals {
     Totals { files: totals.files, directories: totals.dirs, bytes: totals.bytes }
 }
 
-/// The phase of a copy, as reports have it.
+/// Converts a copy phase for a report.
 #[must_use]
 pub fn phase(phase: Phase) -> MigratePhase {
     match phase {
@@ -187,7 +187,7 @@ pub fn phase(phase: Phase) -> MigratePhase {
     }
 }
 
-/// A copy that is complete, as reports have it.
+/// Builds the report of a completed copy.
 #[must_use]
 pub fn copied(copied: &CopyReport) -> MigrateReport {
     let totals = totals(copied.totals);
@@ -208,7 +208,7 @@ pub fn copied(copied: &CopyReport) -> MigrateReport {
     }
 }
 
-/// How far a copy is, as reports have it.
+/// Converts copy progress for a report.
 #[must_use]
 pub fn progress(progress: &Progress) -> kinds::Progress {
     kinds::Progress {
@@ -220,7 +220,7 @@ pub fn progress(progress: &Progress) -> kinds::Progress {
         eta_seconds: progress.eta_seconds,
     }
 }
-/// How a mount stands.
+/// Builds a mount's status report.
 pub(super) fn mount(root: &str, state: &MountState) -> MountReport {
     let problem = state.problem.clone().map(|message| Problem { reason: "Mount".to_owned(), message, retrying: true });
     let (passthrough, without_passthrough) = match &state.slot.mode {

@@ -1,9 +1,9 @@
-//! What the tasks do: which piece of work is whose, what is said of it, and what is cleaned up after it. Scans are here, the others
-//! in modules of their own, loads in [`super::load`].
+//! Task bodies: dispatch by work type, reporting and cleanup. Scans are implemented here, loads in [`super::load`], and
+//! the rest in their own modules.
 //!
-//! Every attempt reads its assignment from the ledger anew, so that a secret that changed is used; every result is in the
-//! ledger before the task ends. What may pass is tried again after a pause that grows to [`RETRY_LONGEST`], for ever, and
-//! says so; what somebody has to change ends the work with a problem.
+//! Each attempt rereads its assignment from the ledger to pick up changed secrets, and each result is in the ledger
+//! before the task ends. Transient failures are reported and retried indefinitely, with backoff up to
+//! [`RETRY_LONGEST`]; failures that need user action end the work.
 
 mod adopted;
 mod backup;
@@ -51,47 +51,47 @@ use crate::workers::Workers;
 const SCANS: usize = 4;
 /// Cache fills at a time; the engine bounds their memory together.
 const LOADS: usize = 4;
-/// The first pause before another attempt.
+/// Initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-/// The longest.
+/// Maximum retry backoff.
 const RETRY_LONGEST: Duration = Duration::from_secs(30);
 /// Attempts of a migration or backup that may end with a changing source before it fails.
 const CHANGED_ATTEMPTS: u32 = 3;
-/// At most so often it is said how far a piece of work is.
+/// Minimum interval between progress reports.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
-/// How other agents are reached, and reach this one.
+/// The tasks' environment: other agents, resource limits and the platform.
 #[derive(Clone)]
 pub struct Peers {
-    /// Calls them.
+    /// Connects to other agents.
     pub dialler: Dialler,
-    /// What is served to them.
+    /// Sources served to other agents.
     pub relays: Relays,
-    /// Answers them, and knows which of their connections are waited for.
+    /// Handles other agents' requests and expected reverse connections.
     pub front: AgentFront,
-    /// The other machines of this cluster; none know of others.
+    /// The cluster's other machines. Empty on a node agent.
     pub nodes: Nodes,
-    /// This machine's name among them, and whether its agent speaks for the cluster.
+    /// This machine's node name; `leads` is set on the cluster agent.
     pub node: String,
     pub leads: bool,
     /// Whether this machine caches, or leaves that to the others.
     pub caches: bool,
-    /// Which nodes keep what, and how they are asked for it.
+    /// Which nodes cache each dataset; `share` reads from them.
     pub workers: Arc<Workers>,
     pub share: Arc<Sharing>,
-    /// The only folder of its machines that the cluster shows, if there is one.
+    /// The root that host directories are restricted to, if any.
     pub folder: Option<PathBuf>,
-    /// What it may take of the ways to other clusters.
+    /// Rate allocations on Links to other clusters.
     pub rates: Rates,
-    /// What it may have in memory.
+    /// The agent's memory limit.
     pub memory: MemoryLimit,
-    /// What runs over datasets on this machine.
+    /// Jobs on this machine.
     pub processes: Processes,
     /// The cluster's API server, which has secrets of its own.
     pub kubernetes: Option<Kubernetes>,
 }
 
-/// What the tasks work with.
+/// The context shared by all tasks.
 pub struct Works {
     pub(super) ledger: Ledger,
     blocks: BlockStore,
@@ -104,7 +104,7 @@ pub struct Works {
     scans: Semaphore,
     copies: Semaphore,
     loads: Semaphore,
-    /// Cloned by everyone who follows a cache, to know how many they are.
+    /// The reference count tracks how many caches are being monitored.
     followed: Arc<()>,
 }
 
@@ -182,7 +182,7 @@ impl Works {
         }
     }
 
-    /// Removes what a withdrawn assignment left, then forgets it.
+    /// Cleans up after unassigned work, then removes it from the ledger.
     pub(super) async fn clean(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut pause = RETRY_FIRST;
         loop {
@@ -209,7 +209,7 @@ impl Works {
         Outcome::Settled
     }
 
-    /// Forgets a withdrawn assignment.
+    /// Removes an unassigned entry.
     pub(super) async fn forget(&self, id: &str, generation: u64) {
         self.peers.nodes.forget(id);
         let owned = id.to_owned();
@@ -235,7 +235,7 @@ impl Works {
         cancel: &CancellationToken,
     ) -> Result<(), (Option<Work>, Trouble)> {
         let assignment = self.ledger.assignment(id);
-        // It has changed since the plan: the next one decides.
+        // If the assignment changed since planning, leave it to the next pass.
         let Some(assignment) = assignment.filter(|a| a.generation == generation && !a.withdrawn) else {
             return Err((None, Trouble::Cancelled));
         };
@@ -249,7 +249,7 @@ impl Works {
             return Err((Some(work), Trouble::Problem(problem)));
         }
         if let Work::Paused(PausedWork { paused }) = &work {
-            // Whoever did it has stopped by now, resumably.
+            // The previous task has already stopped in a resumable state.
             let rests = if let Work::Process(process) = &**paused { self.pause_process(process).await } else { Ok(()) };
             return rests.map_err(|trouble| (Some(work), trouble));
         }
@@ -284,7 +284,7 @@ impl Works {
         told.map_err(|trouble| (Some(work), trouble))
     }
 
-    /// The report of a work that met a problem.
+    /// Builds the failure report for a piece of work.
     async fn failure(&self, id: &str, work: &Work, problem: Problem) -> Report {
         match work.itself() {
             Work::Scan(scan) => {
@@ -332,7 +332,7 @@ impl Works {
         }
     }
 
-    /// How far the work was when it was told last.
+    /// The last reported progress.
     fn last_progress(&self, id: &str) -> kinds::Progress {
         match self.ledger.last_report(id) {
             Some(StoredReport { report: Report::Backup(last), .. }) => last.progress,
@@ -363,7 +363,7 @@ impl Works {
         }))
     }
 
-    /// Waits for what a node says of a folder that all machines of the cluster have, and this one does not.
+    /// Waits for a node's scan of a directory that the cluster's nodes have but this agent does not.
     async fn scan_elsewhere(&self, id: &str, generation: u64) -> Result<Report, Trouble> {
         let nodes = &self.peers.nodes;
         let mut changed = nodes.changed();
@@ -388,7 +388,7 @@ impl Works {
         }
     }
 
-    /// Takes away what was made in the cluster's API server, if it has one.
+    /// Removes the objects created in the Kubernetes cluster, if any.
     async fn leave(&self) -> Result<Report, Trouble> {
         if let Some(kubernetes) = &self.peers.kubernetes {
             kubernetes.leave().await.map_err(|error| Trouble::new("Internal", &error, true))?;
@@ -406,8 +406,8 @@ impl Works {
             Work::Migrate(work) | Work::Restore(RestoreWork { copy: work, .. }) => {
                 let last = self.ledger.last_report(id);
                 let done = last.as_ref().and_then(copy_of).is_some_and(|copy| copy.phase == MigratePhase::Done);
-                // A finished copy is a home by now: it is the hub's to remove. Its journal stays: it is what answers
-                // for the copy if the same operation is ever asked for again.
+                // A finished copy is now a home, so the hub decides on its removal. Its journal stays, to answer a
+                // repeat of the same operation.
                 if !done {
                     let mut secrets = assignment.secrets.clone();
                     if let Some(kubernetes) = &self.peers.kubernetes {
@@ -419,7 +419,7 @@ impl Works {
             }
             Work::Process(work) => self.remove_process(work).await?,
             Work::Load(work) if work.adopted => self.remove_adopted_load(work).await?,
-            // Its node takes it away.
+            // The mount's node unmounts it.
             Work::Mount(work) if self.peers.leads && !work.node.is_empty() && work.node != self.peers.node => {}
             Work::Mount(work) => {
                 let directory = mounts::resolve(Path::new(&work.directory)).await?;
@@ -451,12 +451,12 @@ async fn without_empty_prefixes(work: &ScanWork, mounts: Vec<OpenMount>) -> Vec<
     kept
 }
 
-/// Whether a dataset has folders of machines.
+/// Whether any source is a host directory.
 pub(crate) fn is_on_machines(work: &ScanWork) -> bool {
     work.sources.iter().any(|source| source.uri.is_folder())
 }
 
-/// What a report says of a copy, if it is one of a copy.
+/// The copy status in a migrate or restore report.
 fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
     match &stored.report {
         Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }) => Some(copy),
@@ -470,9 +470,9 @@ pub(super) fn ticker() -> tokio::time::Interval {
     tick
 }
 
-/// Waits between attempts, each time longer; false if it was cancelled.
+/// Sleeps with exponential backoff. Returns false if cancelled.
 async fn wait(pause: &mut Duration, cancel: &CancellationToken) -> bool {
-    // Half of it is random: what failed together does not come back together.
+    // Jitter, so that tasks that failed together do not retry together.
     let now = pause.mul_f64(rand::random_range(0.5..1.0));
     *pause = (*pause * 2).min(RETRY_LONGEST);
     tokio::select! {

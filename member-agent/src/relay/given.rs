@@ -1,7 +1,6 @@
-//! The reading side of what others of the cluster give: a folder of its machines, read by one of them, or a PersistentVolumeClaim, read by
-//! a pod that has it.
+//! Reads storage exported within the cluster: a host directory through a node, or a PVC through an exporter pod.
 //!
-//! Either may go at any time: who reads waits for the next one.
+//! An exporter can disappear at any time; readers wait for a replacement.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +18,22 @@ use tokio::time::Instant;
 use super::RelayPlace;
 use crate::share::{SILENT_FOR, Sharing};
 
-/// How long a reader waits for somebody who gives it.
+/// How long a reader waits for an exporter.
 const PATIENCE: Duration = Duration::from_secs(60);
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// A folder that another machine or pod of this cluster reads.
+/// A directory exported by another node or pod of this cluster.
 pub struct GivenPlace {
     name: String,
-    /// Of a folder of machines its whole path, of one of a claim `CLAIM/DIR`.
+    /// The absolute path of a host directory, or `CLAIM/DIR` for a PVC.
     path: String,
-    /// Of a claim.
+    /// The PVC's namespace; `None` for a host directory.
     namespace: Option<String>,
     sharing: Arc<Sharing>,
 }
 
 impl GivenPlace {
-    /// What `uri` says of a claim of the namespace.
+    /// The PVC directory that `uri` names in the namespace.
     #[must_use]
     pub fn claim(sharing: Arc<Sharing>, namespace: &str, uri: &Uri) -> Self {
         let path = format!("{}{}", uri.authority(), uri.path());
@@ -47,7 +46,7 @@ impl GivenPlace {
         Self { name: format!("{uri} of the cluster's machines"), path: uri.path().to_owned(), namespace: None, sharing }
     }
 
-    /// Who gives it now, by name, and the way there.
+    /// Returns the current exporter's name and a relay to it.
     fn relay(&self) -> Result<(String, RelayPlace), TransferError> {
         let (giver, none) = match &self.namespace {
             Some(namespace) => (
@@ -65,7 +64,7 @@ impl GivenPlace {
         Ok((giver, RelayPlace::new(channel, self.name.clone(), &self.path, 0)))
     }
 
-    /// Asks until there is an answer other than that nobody is there.
+    /// Retries a request while no exporter is reachable, up to the timeout.
     async fn ask<T, F: Future<Output = Result<T, TransferError>> + Send>(
         &self,
         ask: impl Fn(RelayPlace) -> F + Send + Sync,
@@ -98,7 +97,7 @@ impl Source for GivenPlace {
     }
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        // What was listed cannot be taken back, and who lists tries again.
+        // No retry here: sent entries cannot be recalled, so the caller restarts the listing.
         self.relay()?.1.list(detail, found).await
     }
 

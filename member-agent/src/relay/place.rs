@@ -1,4 +1,4 @@
-//! The reading side of a relay: a source at which another agent reads.
+//! The client side of a relay: a source read through another agent.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ use tonic::{Code, Status, Streaming};
 
 use super::from_wire;
 
-/// How long the other agent may take for one answer: a chunk of 1 MiB from a slow disk over a slow line, or a look.
+/// Timeout for one response: a stat, or a 1 MiB chunk from a slow disk over a slow link.
 const ANSWER: Duration = Duration::from_secs(30);
-/// How long it may take for the next page of a listing: a page of a large directory tree.
+/// Timeout for the next listing page, which can be slow in a large tree.
 const NEXT_PAGE: Duration = Duration::from_secs(120);
 
 /// One source of a migration, read through another agent.
@@ -31,7 +31,7 @@ pub struct RelayPlace {
 }
 
 impl RelayPlace {
-    /// Source number `source` of `operation`, which has this name for people.
+    /// Source number `source` of `operation`, with `name` for display.
     #[must_use]
     pub fn new(channel: Channel, name: String, operation: &str, source: u32) -> Self {
         Self { name, client: RelayServiceClient::new(channel), operation: operation.to_owned(), source }
@@ -59,7 +59,7 @@ impl RelayPlace {
         TransferError::Server { op, place: self.name.clone(), path: path.to_string(), status: 400, code }
     }
 
-    /// One call and its first answer, in time.
+    /// Waits for a call's first response, with a timeout.
     async fn call<T>(
         &self,
         op: &'static str,
@@ -81,7 +81,7 @@ impl RelayPlace {
         next.map_err(|status| self.failed(op, path, &status))
     }
 
-    /// At most `length` bytes, and what was looked at if that was asked for.
+    /// Returns up to `length` bytes, and the file's metadata if requested.
     async fn read_all(
         &self,
         path: &RelativePath,

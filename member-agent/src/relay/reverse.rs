@@ -1,11 +1,12 @@
-//! Relays where the source's agent cannot be dialled: it dials the target's, and answers on that connection.
+//! Reverse connections, for when the source agent cannot be dialled: it dials the target agent and serves over that
+//! connection.
 //!
-//! The target's agent waits for such a connection only while it needs one, for one operation and one cluster ([`Awaited`]);
-//! any other is closed. The source's agent dials again and again for as long as the operation is assigned to it
-//! ([`keep_dialling`]): it does not know whether it is dialled itself.
+//! The target accepts such a connection only while it expects one for that cluster and operation ([`Awaited`]), and
+//! closes any other. The source keeps redialling while the operation is assigned ([`keep_dialling`]), since it cannot
+//! know whether it is reachable directly.
 //!
-//! Invariants: what may be asked on such a connection is what may be asked at the port; nobody takes a connection of another
-//! cluster, or for another operation, than he waits for.
+//! Invariants: reverse connections have the same access rules as the port; a waiter never gets a connection for another
+//! cluster or operation.
 
 use std::collections::HashMap;
 use std::io;
@@ -24,17 +25,17 @@ use crate::connect;
 use crate::dial::{self, Dialler};
 use crate::listener::AgentFront;
 
-/// The first pause before the other agent is dialled again.
+/// Initial redial backoff.
 const DIAL_FIRST: Duration = Duration::from_millis(500);
-/// The longest: a TLS handshake in ten seconds, where the other agent needs no connection.
+/// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
 const DIAL_LONGEST: Duration = Duration::from_secs(10);
-/// How long one attempt to connect waits to be dialled: longer than the pauses of who dials.
+/// Timeout for an incoming reverse connection. Exceeds the dialler's maximum backoff.
 const DIALLED_WITHIN: Duration = Duration::from_secs(15);
 
 /// A cluster, and the operation for which its agent dials.
 type Key = (String, String);
 
-/// The connections that this agent waits for. Clones are one.
+/// The reverse connections that this agent expects. Clones share state.
 #[derive(Clone)]
 pub struct Awaited {
     waiting: Arc<Mutex<HashMap<Key, oneshot::Sender<DuplexStream>>>>,
@@ -48,7 +49,7 @@ impl Default for Awaited {
     }
 }
 
-/// Takes out of a map who waits no more; dropped after what it waited with.
+/// Removes closed waiters from the map on drop. Must be dropped after the receiver.
 struct NoMore<'a>(&'a Awaited);
 
 impl Drop for NoMore<'_> {
@@ -58,7 +59,7 @@ impl Drop for NoMore<'_> {
 }
 
 impl Awaited {
-    /// None; without a port nobody is ever waited for.
+    /// Creates an empty registry. Without a port, waiting fails immediately.
     #[must_use]
     pub fn new(port: bool) -> Self {
         Self { waiting: Arc::default(), port }
@@ -75,25 +76,25 @@ impl Awaited {
         }
         let _no_more = NoMore(self);
         let (sender, receiver) = oneshot::channel();
-        // Who waited before waits no more: one operation has one channel.
+        // Replaces any earlier waiter: an operation has one channel.
         self.all().insert((cluster.to_owned(), operation.to_owned()), sender);
         let dialled = tokio::time::timeout(DIALLED_WITHIN, receiver).await;
         let message = || io::Error::other(format!("the agent of {cluster} did not dial within {DIALLED_WITHIN:?}"));
         dialled.ok().and_then(Result::ok).ok_or_else(message)
     }
 
-    /// The end of a connection, if it is waited for.
+    /// Returns a stream to the matching waiter, if there is one.
     pub(crate) fn take(&self, cluster: &str, operation: &str) -> Option<DuplexStream> {
         let sender = self.all().remove(&(cluster.to_owned(), operation.to_owned()))?;
         let (ours, theirs) = tokio::io::duplex(reverse::BUFFER);
         sender.send(ours).ok().map(|()| theirs)
     }
 
-    /// A channel to the agent of `cluster` for one operation: it is dialled at `address`, unless that is empty; if that
-    /// fails, it is waited for. It connects when it is first used, and again whenever the connection is lost.
+    /// Returns a lazily connecting, self-reconnecting channel to the agent of `cluster` for one operation. Dials
+    /// `address`; if it is empty or dialling fails, waits for a reverse connection.
     ///
     /// # Errors
-    /// When the address is none.
+    /// If the address is invalid.
     pub fn channel(
         &self,
         dialler: &Dialler,
@@ -157,7 +158,7 @@ pub async fn keep_dialling(dialler: &Dialler, front: &AgentFront, cluster: &str,
             Ok(false) => tracing::debug!(cluster, operation, "nobody waits for this connection"),
             Err(error) => tracing::debug!(cluster, operation, %error, "the agent that reads cannot be dialled"),
         }
-        // Half of it is random: what failed together does not come back together.
+        // Jitter, so that agents that failed together do not retry together.
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         pause = (pause * 2).min(DIAL_LONGEST);
     }
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_is_taken_by_who_waits_for_it_and_by_nobody_else() {
+    async fn reverse_connection_goes_only_to_the_matching_waiter() {
         let awaited = Awaited::default();
         assert!(awaited.take("a", "op").is_none(), "nobody waits");
         let waiting = tokio::spawn({
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_agent_without_a_port_waits_for_nobody() {
+    async fn waiting_without_a_port_fails_immediately() {
         let start = tokio::time::Instant::now();
         let refused = Awaited::new(false).next("a", "op").await.unwrap_err();
         assert!(refused.to_string().contains("no port") && start.elapsed().is_zero());

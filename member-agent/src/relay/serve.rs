@@ -25,9 +25,9 @@ use super::to_wire;
 use crate::memory::MemoryLimit;
 use crate::reconciler::folders::is_below;
 
-/// Bytes of one answer of a read.
+/// Bytes per read response.
 pub(crate) const CHUNK: u64 = 1 << 20;
-/// Entries of one answer of a listing, of some 200 bytes each.
+/// Entries per listing page, at about 200 bytes each.
 const PAGE: usize = 1000;
 
 /// What is served for one migration.
@@ -37,10 +37,10 @@ struct Serving {
     over: CancellationToken,
 }
 
-/// What a pod gives of its PersistentVolumeClaims.
+/// The PVCs that a pod exports.
 #[derive(Debug, Clone)]
 pub struct Claims {
-    /// The folder with the claims, each by its name.
+    /// The directory under which each PVC is mounted by name.
     pub folder: PathBuf,
     /// `CLAIM` or `CLAIM/DIR`.
     pub given: BTreeSet<String>,
@@ -60,12 +60,12 @@ impl Claims {
     }
 }
 
-/// What is served without an assignment, to whoever may call: each folder as the operation that is called like it.
+/// Directories exported without an assignment to any authorized caller. Requests put the path in the operation field.
 #[derive(Debug, Clone, Default)]
 pub enum Given {
     #[default]
     Nothing,
-    /// A machine's folders, or those below one, by their whole paths.
+    /// Host directories by absolute path, optionally restricted to one root.
     Folders(Option<PathBuf>),
     Claims(Claims),
 }
@@ -83,7 +83,7 @@ impl Given {
     }
 }
 
-/// Everything that is served. Clones are one.
+/// The relay service. Clones share state.
 #[derive(Clone)]
 pub struct Relays {
     given: Given,
@@ -115,7 +115,7 @@ impl Drop for Served {
 }
 
 impl Relays {
-    /// With so many chunks that are read from disk or store at a time, for all peers together.
+    /// Creates the service, with at most `chunks` concurrent reads across all peers.
     #[must_use]
     pub fn new(chunks: usize, given: Given) -> Self {
         Self { given, serving: Arc::default(), reads: Arc::new(Semaphore::new(chunks)) }
@@ -145,7 +145,7 @@ impl Relays {
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let caller = peer.map(|verified| &verified.identity);
         let serving = self.all().get(operation).cloned();
-        // Also said to who may not know: that it is not served to him.
+        // Unauthorized callers get the same error, so they cannot tell whether the operation exists.
         let none = || Status::unavailable(format!("operation {operation} is not served to this caller (yet)"));
         let serving = serving.ok_or_else(none)?;
         if !matches!(caller, Some(Identity::Cluster { name }) if *name == serving.peer) {
@@ -165,7 +165,7 @@ struct Source {
 }
 
 impl Source {
-    /// Runs a call on the place for as long as it is served.
+    /// Runs a backend call, aborting it if serving stops.
     async fn during<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Status> {
         tokio::select! {
             biased;
@@ -180,7 +180,7 @@ impl Source {
     }
 }
 
-/// What an error of the place is on the wire; the other side makes the same error of it.
+/// Maps a backend error to a gRPC status, which the client maps back.
 fn status(error: &TransferError) -> Status {
     let message = chain(error);
     match error {
@@ -201,7 +201,7 @@ fn path(text: &str) -> Result<RelativePath, Status> {
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// A read on its way.
+/// The state of an in-flight read.
 struct Reading {
     source: Source,
     path: RelativePath,

@@ -1,8 +1,8 @@
-//! ⑥ The agent of a pod that reads one dataset by itself, where its machine has no agent: it shows the dataset in a volume of the
-//! pod.
+//! ⑥ The sidecar agent of a reader pod on a node without an agent. It mounts one dataset into a pod volume.
 //!
-//! The volume is an empty folder that the containers of the pod share. The dataset is mounted over a folder in it, which the others are
-//! given when they start. An end in order takes the mount away; what a container that was killed left there, the next one does.
+//! The volume is an empty directory shared by the pod's containers. The dataset is mounted on a subdirectory, which the
+//! other containers get when they start. A graceful shutdown unmounts it; after a kill, the restarted sidecar removes
+//! the stale mount.
 
 use std::io;
 use std::path::Path;
@@ -16,11 +16,11 @@ use super::RunningAgent;
 use crate::mounts;
 use crate::volumes::Error;
 
-/// How long the agent of the cluster may take to say which version it is.
+/// Timeout for the cluster agent to assign the dataset version.
 const TOLD_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Changes what is mounted over a folder.
+/// Unmounts any Fluvial mounts at `folder`, then runs `how`.
 async fn change(folder: &Path, how: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) -> Result<(), Error> {
     let owned = folder.to_owned();
     let done = tokio::task::spawn_blocking(move || {
@@ -34,10 +34,10 @@ async fn change(folder: &Path, how: impl FnOnce(&Path) -> io::Result<()> + Send 
 }
 
 impl RunningAgent {
-    /// Shows the dataset of a pod's agent as this folder of a volume of the pod. `staged` is a folder of the agent's own.
+    /// Mounts the pod's dataset at `staged`, a directory of the agent, and binds it to `folder` in the pod volume.
     ///
     /// # Errors
-    /// When the agent is none of a pod, is not told of the dataset in time, or cannot mount it.
+    /// If this is not a reader pod, the dataset is not assigned in time, or mounting fails.
     pub async fn show(&self, staged: &Path, folder: &Path) -> Result<(), Error> {
         let Some(DatasetKey { namespace, name, .. }) = &self.agent.reads else { return Err(Error::NoPod) };
         let dataset = (namespace.as_str(), name.as_str());
@@ -54,10 +54,10 @@ impl RunningAgent {
         change(folder, show).await
     }
 
-    /// Takes it from the pod.
+    /// Unmounts the dataset from the pod volume.
     ///
     /// # Errors
-    /// When it does not go.
+    /// If unmounting fails.
     pub async fn hide(&self, folder: &Path) -> Result<(), Error> {
         change(folder, |_| Ok(())).await
     }

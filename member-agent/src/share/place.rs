@@ -1,7 +1,7 @@
-//! A dataset as the nodes of the cluster have it: the source of who reaches, and may open, no other.
+//! A source backed by the cluster's nodes, for readers with no access to the dataset's real sources.
 //!
-//! What files there are is known from the version; only their bytes are asked for. A node that does not answer is left out for a
-//! while, and another one is asked in its place.
+//! Metadata comes from the version's manifest; only file data is requested. An unresponsive node is excluded for a
+//! while and another is tried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub struct NodesPlace {
 }
 
 impl NodesPlace {
-    /// The version whose blocks are at hand.
+    /// Opens a version whose manifest blocks are stored locally.
     #[must_use]
     pub fn new(sharing: Arc<Sharing>, blocks: BlockStore, dataset: &DatasetKey, root: Root) -> Self {
         let name = format!("dataset {}/{} at the nodes of the cluster", dataset.namespace, dataset.name);
@@ -52,7 +52,7 @@ impl NodesPlace {
         Ok(item.ok_or_else(missing)?.entry())
     }
 
-    /// A range of whole parts, from whichever node gives it.
+    /// Reads a part-aligned range, retrying across nodes.
     async fn ask(&self, range: &SharedRange) -> Result<Bytes, TransferError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -74,7 +74,7 @@ fn found(path: RelativePath, entry: Entry) -> Found {
         Entry::File(file) => Entry::File(File { digest: None, ..file }),
         entry => entry,
     };
-    // There is one version of it in one version of the dataset.
+    // No version token is needed: a file is immutable within a dataset version.
     Found { path, entry, tag: Tag(String::new()) }
 }
 
@@ -111,7 +111,7 @@ impl Source for NodesPlace {
     ) -> Result<Bytes, TransferError> {
         let Entry::File(file) = self.entry(path)? else { return Ok(Bytes::new()) };
         let end = offset.saturating_add(length).min(file.size);
-        // Nodes give whole parts.
+        // Nodes serve only whole parts.
         let first = offset / PART_BYTES * PART_BYTES;
         let last = end.next_multiple_of(PART_BYTES).min(file.size);
         let (mut at, mut data) = (first, BytesMut::new());

@@ -1,4 +1,4 @@
-//! Questions of the hub, answered at once and kept nowhere.
+//! Hub queries, which are answered immediately and not persisted.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use crate::processes::{self, Processes};
 use crate::reconciler::locate;
 use crate::reconciler::report::Trouble;
 
-/// Bytes of one answer at most.
+/// Maximum reply size in bytes.
 pub const LONGEST_READ: u32 = 1 << 20;
 /// How long reading may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Shorter than the hub waits for an answer, so that a silent store is reported as such.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Who has what processes have written.
+/// Access to job logs.
 #[derive(Clone)]
 pub struct Logs {
     pub processes: Processes,
-    /// The cluster whose pods they are, if it is one.
+    /// Set if jobs run as Kubernetes pods.
     pub kubernetes: Option<Kubernetes>,
 }
 
@@ -33,12 +33,12 @@ fn problem(reason: &str, message: String) -> Problem {
     Problem { reason: reason.to_owned(), message, retrying: false }
 }
 
-/// The answer to a question that is not taken up, because too many are.
+/// The reply to a query rejected because too many are in flight.
 pub(super) fn busy(ask: &Ask) -> AskReply {
     reply(ask.id, Err(problem("Unreachable", "answer: the agent has too many questions at once; ask again".to_owned())))
 }
 
-/// The answer of the agent whose process is called `process`.
+/// Answers a query. `process` identifies this agent process.
 pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs) -> AskReply {
     let answer = match ask.question {
         Some(Question::ReadFile(question)) => {
@@ -65,10 +65,10 @@ fn reply(id: u64, answer: Result<Bytes, Problem>) -> AskReply {
     }
 }
 
-/// Where it begins, and then the text.
+/// Returns the start offset (big-endian u64) followed by the log data.
 async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) -> Result<Bytes, Problem> {
     let failed = |why: String| problem("Internal", format!("read log: {why}"));
-    // It becomes a part of a path.
+    // Validate the operation id, which becomes part of a path.
     if !operation.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-') {
         return Err(problem("Invalid", "read log: that is no operation".to_owned()));
     }

@@ -1,7 +1,7 @@
-//! Where a node's session goes, and how it gets its certificate: both from a hub.
+//! A node's calls to the hub: discovering its cluster agent and renewing its certificate.
 //!
-//! A node knows where the agent of its cluster listened last, so that it finds it again while no hub is reached. A pod that is no
-//! machine reaches that agent alone.
+//! A node persists the cluster agent's last address, so it can reconnect while no hub is reachable. Reader and PVC
+//! exporter pods talk only to the cluster agent.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ enum Question {
     Renew(String),
 }
 
-/// What it is answered.
+/// The hub's response.
 enum Answer {
     Member(String),
     Certificate(v1::RenewResponse),
@@ -60,7 +60,7 @@ async fn ask_hub(uplink: &Uplink, hub: &str, question: &Question) -> Result<Answ
     }
 }
 
-/// The address of the agent that speaks for the node's cluster.
+/// Returns the cluster agent's address.
 pub(super) async fn member(uplink: &mut Uplink) -> Result<String, Lost> {
     if uplink.pod.is_some() {
         return uplink.agent.member.clone().ok_or(Lost::Homeless);

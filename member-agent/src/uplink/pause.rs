@@ -1,20 +1,20 @@
-//! How long to wait before the next attempt. Pure: chance is an argument, from 0 to 1.
+//! Reconnect backoff. Pure: the random value, from 0 to 1, is an argument.
 
 use std::time::Duration;
 
-/// The shortest pause.
+/// Minimum backoff.
 const SHORTEST: Duration = Duration::from_millis(200);
-/// The longest.
+/// Maximum backoff.
 const LONGEST: Duration = Duration::from_secs(15);
 
-/// The pause after so many failures in a row: anything up to a bound that doubles, never below the shortest.
+/// Exponential backoff with full jitter after `failures` consecutive failures, never below the minimum.
 #[must_use]
 pub fn after(failures: u32, chance: f64) -> Duration {
     let doubled = 2u32.checked_pow(failures).and_then(|factor| SHORTEST.checked_mul(factor));
     doubled.unwrap_or(LONGEST).min(LONGEST).mul_f64(chance.clamp(0.0, 1.0)).max(SHORTEST)
 }
 
-/// A pause, a quarter shorter or longer by chance.
+/// Applies ±25% jitter.
 #[must_use]
 pub fn spread(pause: Duration, chance: f64) -> Duration {
     pause.mul_f64(0.75 + 0.5 * chance.clamp(0.0, 1.0))
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_a_bound_and_fill_the_whole_range_below_it() {
+    fn backoff_is_capped_and_fully_jittered() {
         let longest: Vec<_> = [0, 1, 3, 6, 7, 40, u32::MAX].map(|failures| after(failures, 1.0).as_millis()).to_vec();
         assert_eq!(longest, [200, 400, 1600, 12_800, 15_000, 15_000, 15_000]);
         assert_eq!(after(7, 0.5), Duration::from_millis(7500));

@@ -14,7 +14,7 @@ use crate::identity;
 /// How long the hub may take.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why there is no new certificate yet.
+/// Why renewal failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("renew certificate: use identity files")]
@@ -27,8 +27,8 @@ pub(crate) enum Error {
     Ending,
 }
 
-/// When the certificate in force is due, and how long to wait after a failure: a twentieth of what is left to it, so that
-/// there are many attempts, but seconds at least.
+/// Returns the time until renewal is due, and the retry interval: a twentieth of the remaining validity, to allow many
+/// attempts, clamped to 2–600 s.
 pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<(Duration, Duration), Error> {
     let current = uplink.credentials.current();
     let leaf = identity::verified(&current.bundle, &uplink.agent.trust_domain).map_err(Error::Identity)?;
@@ -47,9 +47,9 @@ pub(super) fn has_expired(uplink: &Uplink) -> bool {
     leaf.is_ok_and(|leaf| leaf.not_after <= Timestamp::now())
 }
 
-/// Fetches a certificate, writes it down and puts it in force.
+/// Fetches, persists and activates a new certificate.
 ///
-/// `channel` is the hub's, for the agent that speaks for a cluster; a node asks the hubs itself.
+/// The cluster agent passes its hub `channel`; a node connects to the hubs separately.
 pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(), Error> {
     let dir = uplink.dir.clone();
     let csr = {

@@ -1,8 +1,8 @@
-//! One session with one hub, from the first word to the last.
+//! One session with one hub.
 //!
-//! The agent says who it is and up to where it knows what is wanted; the hub welcomes it, sends what is new, says when that
-//! was all, and goes on. Each assignment is in the ledger before it is acknowledged. Of every assignment at most one report
-//! is on its way, so that an acknowledgement, which names only id and generation, can mean no other than that one.
+//! The agent sends a hello with its position. The hub sends a welcome, the changes since then and a sync marker, and
+//! then streams updates. Each assignment is in the ledger before it is acknowledged. At most one report per assignment
+//! is in flight, so an ack, which carries only id and generation, is unambiguous.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -28,20 +28,20 @@ use super::{Ended, Lost, Uplink, UplinkState, ask, renew};
 use crate::connect;
 use crate::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
 
-/// A hub that says nothing for so long (three heartbeats) is gone.
+/// Idle timeout (three heartbeats), after which the hub is considered dead.
 const SILENCE: Duration = Duration::from_secs(15);
 /// How long a hub may take to open the session.
 const OPENING: Duration = Duration::from_secs(10);
-/// Messages on their way out: reports of some KiB, answers of up to 1 MiB of which there are [`ASKS`] at most.
+/// Outbound queue length. Reports are a few KiB; replies are up to 1 MiB, and there are at most [`ASKS`] of them.
 const OUTBOUND: usize = 64;
-/// Reports on their way.
+/// Maximum in-flight reports.
 const REPORTS: usize = 32;
-/// A report that was not acknowledged for so long is sent again.
+/// Timeout after which an unacknowledged report is resent.
 const REPORT_AGAIN: Duration = Duration::from_secs(30);
-/// Questions that are being answered: 8 × 1 MiB.
+/// Maximum concurrent queries: 8 × 1 MiB.
 const ASKS: usize = 8;
 
-/// Why something was not done that a hub said which has not caught up.
+/// The reason given for refusing a change from a recovering hub.
 const KEPT: &str = "it is kept as it is until the restored hub has caught up";
 
 struct Session<'a> {
@@ -49,18 +49,18 @@ struct Session<'a> {
     address: &'a str,
     out: mpsc::Sender<AgentMessage>,
     welcomed: Option<Welcome>,
-    /// Ids heard of in a full synchronisation that is not complete.
+    /// Ids received so far in an unfinished full sync.
     mentioned: Option<HashSet<String>>,
     /// Whether generations can be compared with those in the ledger.
     same_history: bool,
-    /// The hub was restored and has not caught up: what is held stays as it is, and nothing is taken away.
+    /// The hub is recovering from a restore: caches and mounts stay unchanged, and nothing is unassigned.
     keeping: bool,
-    /// Reports on their way, by assignment: their sequence, and since when.
+    /// Sequence and send time of in-flight reports, by assignment.
     reports: HashMap<String, (u64, Instant)>,
     heartbeats: u64,
-    /// When the hub wants a new certificate to be asked for.
+    /// The hub's requested delay until certificate renewal.
     renew_after: Option<Duration>,
-    /// Only there until it is over.
+    /// In-flight queries, aborted when the session ends.
     asks: JoinSet<fluvial_proto::v1::AskReply>,
 }
 
@@ -107,7 +107,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Lo
     session.run(channel, heard).await
 }
 
-/// Whether `held` stays as it is although a hub that has not caught up wants something else in its place.
+/// Whether to keep `held` when a recovering hub offers different work for its id.
 fn keeps(held: &Assignment, offered: &Assignment) -> bool {
     !held.withdrawn && held.work != offered.work && matches!(held.work, Work::Cache(_) | Work::Mount(_))
 }
@@ -215,7 +215,7 @@ impl Session<'_> {
                 fluvial_seams::blocking(move || denials.add(&denied)).await.map_err(|_| Lost::Closed)?;
             }
             Some(Heard::Nodes(nodes)) => match serde_json::from_slice::<Vec<Node>>(&nodes) {
-                // Only a node is told by others which nodes there are.
+                // Only nodes accept a node list from upstream.
                 Ok(nodes) if self.uplink.agent.node.is_some() => {
                     self.uplink.sharing.send_if_modified(|known| {
                         let changed = *known != nodes;
@@ -226,11 +226,11 @@ impl Session<'_> {
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "the list of nodes cannot be read"),
             },
-            // Of a newer hub.
+            // An unknown message type from a newer hub.
             None => {}
             Some(_) if !welcomed => return Err(Lost::Protocol("the hub did not begin with a welcome")),
             Some(Heard::Assign(assign)) => self.assign(assign).await?,
-            // What goes, goes when the hub has caught up.
+            // Defer unassignment until the hub has recovered.
             Some(Heard::Withdraw(withdraw)) if self.keeping => {
                 self.acknowledge(withdraw.id, withdraw.generation, KEPT.to_owned()).await?;
             }
@@ -282,7 +282,7 @@ impl Session<'_> {
         }
         if welcome.full {
             self.mentioned = Some(HashSet::new());
-            // A hub that does not know where this agent stands may not know what it said either.
+            // A hub that lost this agent's position may have lost its reports too.
             self.ledger(|ledger| ledger.say_again()).await?;
         }
         self.learn_hubs(&welcome.hubs);
@@ -299,7 +299,7 @@ impl Session<'_> {
         self.send_reports().await
     }
 
-    /// Remembers where hubs are; a list that cannot be written is known until the agent ends.
+    /// Updates the hub list. If persisting fails, it still applies until the agent exits.
     fn learn_hubs(&mut self, hubs: &[String]) {
         let good: Vec<String> = hubs.iter().filter_map(|hub| connect::address(hub).ok()).collect();
         if good.is_empty() || good == self.uplink.agent.hubs {
@@ -314,7 +314,7 @@ impl Session<'_> {
     async fn assign(&mut self, assign: Assign) -> Result<(), Lost> {
         let Assign { id, generation, work, secrets } = assign;
         if let Some(mentioned) = &mut self.mentioned {
-            // Also what is refused is wanted: it must not be withdrawn for that.
+            // A refused assignment is still desired, so the sync must not unassign it.
             mentioned.insert(id.clone());
         }
         let work = match serde_json::from_slice::<Work>(&work) {
@@ -355,7 +355,7 @@ impl Session<'_> {
 
     async fn synced(&mut self, revision: u64) -> Result<(), Lost> {
         if self.keeping {
-            // Not noted: the next welcome sends everything once more, and what it does not mention goes then.
+            // Do not advance the position, so that the next session does a full sync and removes stale assignments.
             return Ok(());
         }
         let epoch = self.welcomed.as_ref().map_or(0, |welcome| welcome.epoch);
@@ -366,7 +366,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Sends what is to be said and not on its way.
+    /// Sends the pending reports that are not in flight.
     async fn send_reports(&mut self) -> Result<(), Lost> {
         if self.welcomed.is_none() {
             return Ok(());

@@ -1,8 +1,8 @@
-//! ⑥ Datasets that are loaded before pods begin ([`LABEL`](fluvial_model::upkeep::first::LABEL)): a volume is not there before its
-//! bytes are.
+//! ⑥ Prefetch before pod start ([`LABEL`](fluvial_model::upkeep::first::LABEL)): staging succeeds only once the data is
+//! cached.
 //!
-//! The load goes on between the calls of a kubelet, which come again and show how far it is in the pod's events. What cannot be loaded
-//! keeps no pod from running: it is read as it is needed.
+//! The load continues between the kubelet's retries, whose errors show its progress in the pod's events. Data that
+//! cannot be loaded does not block the pod and is read on demand.
 
 use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
@@ -18,11 +18,11 @@ use tokio::time::Instant;
 
 use super::{AGAIN, Error, Volumes};
 
-/// Loads that go on for pods that wait, by the uid of their dataset: the version, and how it stands. What was loaded for earlier pods
-/// may have been given up since.
+/// Version and status of running loads, by dataset uid. Finished loads are not kept, because their data may be evicted
+/// before the next pod starts.
 pub(super) type Loads = BTreeMap<String, (Root, watch::Receiver<Standing>)>;
 
-/// How such a load stands.
+/// The progress of a pre-start load.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Standing {
     over: bool,
@@ -35,10 +35,10 @@ impl Volumes {
         self.shared.loads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns as soon as a dataset is loaded, if its pods are not to begin before.
+    /// Waits for the dataset to load, if it must be loaded before pods start.
     ///
     /// # Errors
-    /// When it is not by `until`; it is still loaded.
+    /// If it is not loaded by `until`. Loading continues.
     pub(super) async fn until_loaded(&self, dataset: &DatasetKey, until: Instant) -> Result<(), Error> {
         let Some((root, tier)) = self.wanted_first(dataset) else { return Ok(()) };
         let mut standing = {
@@ -63,12 +63,12 @@ impl Volumes {
         })
     }
 
-    /// The version that is to be loaded first, and how near, if any is.
+    /// The version and tier to load before pods start, if any.
     fn wanted_first(&self, dataset: &DatasetKey) -> Option<(Root, LoadTier)> {
         let (CacheWork { load_first: Some(tier), root, .. }, _) = self.shared.cache_work(dataset)? else {
             return None;
         };
-        // One that is none is told where the version is shown.
+        // An invalid root is reported by the code that mounts the version.
         root.parse().ok().map(|root| (root, tier))
     }
 

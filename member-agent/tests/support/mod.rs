@@ -1,4 +1,4 @@
-//! A small real hub: tonic over mutual TLS, with a list of wishes, and a memory of what it was told.
+//! A minimal hub for tests: tonic over mTLS, with desired assignments and a record of received messages.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -37,12 +37,12 @@ use tonic::{Request, Response, Status, Streaming};
 pub const CLUSTER: &str = "edge";
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// What the hub wants and what it heard.
+/// The hub's desired state and received messages.
 pub struct Memory {
     pub epoch: u64,
     pub recovering: bool,
     pub revision: u64,
-    /// By id: the revision of the last change, and the wish, none if withdrawn.
+    /// By id: the revision of the last change, and the assignment, or `None` if unassigned.
     pub wishes: BTreeMap<String, (u64, Option<(u64, Work)>)>,
     pub refuse: Option<Status>,
     pub store_reports: bool,
@@ -106,7 +106,7 @@ impl Hub {
         hub
     }
 
-    /// Starts serving, after a death on the same address.
+    /// Starts serving, on the same address after a restart.
     pub async fn serve(&mut self) {
         let listener = TcpListener::bind(self.address).await.unwrap();
         self.address = listener.local_addr().unwrap();
@@ -136,7 +136,7 @@ impl Hub {
         }));
     }
 
-    /// Dies, with every connection.
+    /// Simulates a crash, ending all sessions.
     pub async fn die(&mut self) {
         let server = self.server.take().unwrap();
         server.abort();

@@ -16,7 +16,7 @@ pub struct BlockStore {
     directory: PathBuf,
 }
 
-/// Makes the names of unfinished files of one process unique.
+/// Counter for unique temporary file names.
 static UNFINISHED: AtomicU64 = AtomicU64::new(0);
 
 impl BlockStore {
@@ -94,7 +94,7 @@ impl BlockStore {
         fs::File::open(directory)?.sync_all()
     }
 
-    /// The closure that the readers of manifests ask for. A block that is damaged is one that is missing.
+    /// A block lookup closure for manifest readers. Corrupt blocks are treated as missing.
     pub fn getter(&self) -> impl Fn(&BlockHash) -> Option<Bytes> + Clone + use<> {
         let store = self.clone();
         move |hash| {
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_comes_back_and_a_damaged_one_does_not() {
+    fn blocks_round_trip_and_corruption_is_detected() {
         let directory = tempfile::tempdir().unwrap();
         let store = BlockStore::open(directory.path()).unwrap();
         let hash = store.put(b"block").unwrap();

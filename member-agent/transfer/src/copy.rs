@@ -1,15 +1,15 @@
-//! One complete, verified, resumable copy of a dataset's tree.
+//! A complete, verified, resumable copy of a dataset's tree.
 //!
-//! A round lists the source, copies what is not done, and lists the source again; what changed is copied in the next
-//! round. Then the target is listed and must have exactly the source's manifest; then it is committed.
+//! Each round lists the source, copies what is missing, and lists the source again; changes are copied in the next
+//! round. The target is then listed, checked against the source's manifest, and committed.
 //!
-//! Memory: data in flight take `streams × part_size` bytes at most, held as permits of 64 KiB by every read from the
-//! source and every read back (defaults: 8 × 8 MiB = 64 MiB), one extra buffer per local read back excepted; listings
-//! and the journal are on disk, a page of 1,000 entries at a time in memory.
+//! Memory: in-flight data is at most `streams × part_size` bytes (default 8 × 8 MiB = 64 MiB), plus one buffer per
+//! local read-back. Every source read and read-back holds 64 KiB permits. Listings and the journal are on disk, paged
+//! 1,000 entries at a time.
 //!
-//! Invariants: a target is never half visible; a file is read as one version; nothing counts as done before the target's
-//! bytes were compared, by a checksum at the target or by reading them back. The steps of one file are in [`mod@file`], what
-//! makes them durable in [`record`].
+//! Invariants: a target is never partially visible; each file is read at a single version; nothing counts as done until
+//! verified by a target-side checksum or a read-back. [`mod@file`] copies one file, and [`record`] makes progress
+//! durable.
 
 mod directories;
 mod file;
@@ -39,7 +39,7 @@ use crate::{BlockStore, Journal, TransferError};
 pub const DEFAULT_STREAMS: usize = fluvial_model::migration::DEFAULT_STREAMS as usize;
 /// The default of [`CopyJob::part_size`].
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
-/// Most streams of a job: connections of one agent to one server.
+/// Maximum streams per job, which bounds one agent's connections to a server.
 const MAX_STREAMS: usize = 256;
 /// Largest part: a multiple of it must fit in memory.
 const MAX_PART_SIZE: u64 = 1 << 30;
@@ -47,7 +47,7 @@ const MAX_PART_SIZE: u64 = 1 << 30;
 /// How the bytes at the target are compared with those that were read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Verify {
-    /// By the target, where it compares what arrives with a checksum and says so; by reading back elsewhere.
+    /// By checksum where the target confirms that it verified one; otherwise by reading back.
     #[default]
     Checksum,
     /// By reading every byte back.
@@ -57,7 +57,7 @@ pub enum Verify {
 /// What to copy.
 #[derive(Debug, Clone)]
 pub struct CopyJob {
-    /// Names the job in the journal: the same id continues it.
+    /// The job's journal key. Reusing an id resumes the job.
     pub id: String,
     /// Where the data are.
     pub sources: Vec<SourceMount>,
@@ -65,9 +65,9 @@ pub struct CopyJob {
     pub source_root: Option<Root>,
     /// The directory or prefix of the new copy, owned by this job.
     pub target: Location,
-    /// How many parts are under way at once, as far as memory allows.
+    /// Maximum in-flight parts, subject to the memory limit.
     pub streams: usize,
-    /// Most bytes in memory, but one part always; if not given, a part for each stream.
+    /// The memory limit, raised to at least one part. Defaults to one part per stream.
     pub memory: Option<u64>,
     /// Bytes of a part: a power of two. Files with too many parts for the target get larger ones.
     pub part_size: u64,
@@ -113,14 +113,14 @@ impl CopyJob {
     }
 }
 
-/// What a copy works with.
+/// A copy's dependencies.
 #[derive(Clone)]
 pub struct CopyContext {
-    /// What was done before, and is done now.
+    /// Persists progress across runs.
     pub journal: Journal,
     /// Gets the blocks of the copy's manifest.
     pub blocks: BlockStore,
-    /// Is told how far the copy is.
+    /// Receives progress updates.
     pub progress: watch::Sender<Progress>,
     /// Stops the copy, resumably.
     pub cancel: CancellationToken,
@@ -141,16 +141,16 @@ impl CopyContext {
     }
 }
 
-/// What a finished copy was.
+/// The result of a finished copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
     /// The manifest of source and copy, with digests.
     pub root: Root,
-    /// Its sums.
+    /// The manifest's totals.
     pub totals: Totals,
     /// Bytes that the last run brought to the target.
     pub bytes_copied: u64,
-    /// Those among them that the store copied by itself.
+    /// The portion of `bytes_copied` that was copied server-side.
     #[serde(default)]
     pub bytes_server_side: u64,
     /// Bytes that the last run took from the previous copy of its series.
@@ -158,14 +158,14 @@ pub struct CopyReport {
     pub bytes_unchanged: u64,
     /// Bytes that earlier runs had copied.
     pub bytes_reused: u64,
-    /// Parts of unfinished files among them.
+    /// Parts of unfinished files reused from earlier runs.
     pub parts_reused: u64,
 }
 
-/// Copies, or continues copying. A finished job answers with its report again.
+/// Starts or resumes a copy. A finished job returns its report again.
 ///
 /// # Errors
-/// See [`TransferError`]; whatever it is, the same call continues and [`discard`] cleans up.
+/// See [`TransferError`]. After any error, the same call resumes and [`discard`] cleans up.
 pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
         job.check()?;
@@ -176,7 +176,7 @@ pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyRep
     .boxed()
 }
 
-/// [`copy()`] with places that are open already.
+/// [`copy()`] with already opened backends.
 ///
 /// # Errors
 /// As [`copy()`].
@@ -221,7 +221,7 @@ async fn run(
                 return Ok(report);
             }
         }
-        // Killed between the rename and the note of it.
+        // Killed after the rename but before it was journaled.
         Some((_, _, Stage::Committing(json))) if state == TargetState::Visible => {
             if let Ok(report) = serde_json::from_str(json) {
                 ctx.journal.set_stage(&job.id, &Stage::Done(json.clone()))?;

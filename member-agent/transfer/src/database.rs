@@ -1,33 +1,33 @@
-//! ⑤ SQLite databases that one process has to itself.
+//! ⑤ SQLite databases owned exclusively by one process.
 //!
-//! Invariant: nothing of such a database is mapped. SQLite maps the index of a shared log, and a write to a page for which a
-//! full disk has no block ends the process by a signal; that of a log of one's own is in memory.
+//! Invariant: nothing is memory-mapped. SQLite maps a shared WAL index, and writing to a mapped page on a full disk
+//! kills the process with a signal. In exclusive mode the index is on the heap.
 
 use std::path::Path;
 use std::time::Duration;
 
 use rusqlite::Connection;
 
-/// How long is waited for another process to end, the one before this one.
+/// How long to wait for the previous process to release the database.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// When a transaction is on the disk.
+/// When a transaction becomes durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// When it has ended.
+    /// At commit.
     Full,
-    /// Some time later; a power cut takes the last ones, and leaves no half of one.
+    /// Eventually. Power loss can drop the latest transactions, but never part of one.
     Later,
 }
 
-/// Opens a database, making it when it does not exist; as long as it is open, nobody else can read it.
+/// Opens or creates a database, locking it exclusively until closed.
 ///
 /// # Errors
-/// When it cannot be opened, is no database, or is another process' for five seconds.
+/// If it cannot be opened, is not a database, or stays locked for five seconds.
 pub fn open_own(file: &Path, durability: Durability) -> rusqlite::Result<Connection> {
     let connection = Connection::open(file)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
-    // Before the log is looked at for the first time: after that it is shared.
+    // Must precede the first WAL access, or the index is put in shared memory.
     connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
     connection.pragma_update(None, "journal_mode", "WAL")?;
     let synchronous = match durability {
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_beside_the_log_is_made_and_so_nothing_is_mapped() {
+    fn no_shared_memory_file_is_created() {
         let folder = tempfile::tempdir().unwrap();
         let connection = open_own(&folder.path().join("db"), Durability::Full).unwrap();
         connection.execute_batch("CREATE TABLE t (a); INSERT INTO t VALUES (1)").unwrap();

@@ -26,7 +26,7 @@ fn subtree(size: u64, part_size: u64, values: &[ChainingValue]) -> ChainingValue
     merge_subtrees_non_root(&subtree(left, part_size, first), &subtree(size - left, part_size, second), Mode::Hash)
 }
 
-/// Of more than one part, the left subtree is a whole number of parts: both are powers of two.
+/// Splits the part values at the left subtree, which is a whole number of parts because both sizes are powers of two.
 fn split(left: u64, part_size: u64, values: &[ChainingValue]) -> (&[ChainingValue], &[ChainingValue]) {
     let parts = usize::try_from(left / part_size).expect("the number of parts fits in memory");
     values.split_at(parts)

@@ -1,4 +1,4 @@
-//! What can go wrong while data are listed, read, written and compared. Every variant names the place and the path.
+//! Errors from listing, reading, writing and verifying data. Variants name the backend and the path.
 
 use std::io;
 
@@ -12,7 +12,7 @@ pub enum TransferError {
     UnsupportedScheme {
         /// The scheme.
         scheme: String,
-        /// Those that are.
+        /// The supported schemes.
         supported: &'static str,
     },
     /// A location that cannot be understood.
@@ -28,9 +28,9 @@ pub enum TransferError {
     NotFound {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
-        /// The path below it, empty for the place itself.
+        /// The relative path; empty for the backend's root.
         path: String,
     },
     /// The bucket does not exist.
@@ -43,22 +43,22 @@ pub enum TransferError {
         /// The server.
         endpoint: String,
     },
-    /// The place does not accept who asks.
+    /// The backend rejected the credentials.
     #[error("{op} {place}: the credentials were refused ({code})")]
     CredentialsRefused {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
-        /// The server's word for it.
+        /// The server's error code.
         code: String,
     },
-    /// The place knows who asks and forbids it.
+    /// The caller is authenticated but not authorized.
     #[error("{op} {place}: access to {path:?} is denied")]
     Denied {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
@@ -68,7 +68,7 @@ pub enum TransferError {
     Refused {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
@@ -77,22 +77,22 @@ pub enum TransferError {
         /// What to do about it.
         advice: &'static str,
     },
-    /// The place can be read but not written.
+    /// The backend is read-only.
     #[error("{op} {place}: it is read-only (at {path:?})")]
     ReadOnly {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
     },
-    /// The place is full.
+    /// The backend is full.
     #[error("{op} {place}: no space left (at {path:?})")]
     NoSpace {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
@@ -102,29 +102,29 @@ pub enum TransferError {
     Unreachable {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The last failure.
         why: String,
     },
-    /// The bytes arrived at the server otherwise than they were sent, by its checksum.
+    /// The server's checksum showed that the data was corrupted in transit.
     #[error("{op} {place}: {path:?} arrived damaged ({code})")]
     Damaged {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
-        /// The server's word for it.
+        /// The server's error code.
         code: String,
     },
-    /// Another answer of a server.
+    /// Any other error response.
     #[error("{op} {place}: the server answered {status} {code} for {path:?}")]
     Server {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
@@ -133,30 +133,30 @@ pub enum TransferError {
         /// The server's code, empty when it gave none.
         code: String,
     },
-    /// Another failure of the file system.
+    /// Any other file system error.
     #[error("{op} {place}: {path:?}")]
     Io {
         /// What was being done.
         op: &'static str,
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
     /// An entry that a dataset cannot hold.
     #[error("list {place}: {name:?} cannot be part of a dataset: {why}")]
     BadEntry {
-        /// The place.
+        /// The storage backend.
         place: String,
         /// Its name, escaped.
         name: String,
         /// What is wrong with it.
         why: String,
     },
-    /// Two mounts of one dataset that cannot both be there.
+    /// Two mounts of a dataset provide the same path.
     #[error("list mounts: {path:?} comes from two mounts")]
     MountConflict {
         /// The path that both have.
@@ -165,7 +165,7 @@ pub enum TransferError {
     /// The object was replaced between listing and reading.
     #[error("read {place}: {path:?} changed since it was listed")]
     Changed {
-        /// The place.
+        /// The storage backend.
         place: String,
         /// The path below it.
         path: String,
@@ -212,18 +212,18 @@ pub enum TransferError {
         /// The target's root.
         found: Root,
     },
-    /// There is something where the copy should go.
+    /// The target already exists.
     #[error("copy to {place}: it exists already and this job did not make it")]
     TargetExists {
         /// The target.
         place: String,
     },
-    /// A job of this id went somewhere else.
+    /// A job with this id was started with different parameters.
     #[error("copy: job {job:?} was started with another {what}; discard it first")]
     JobDiffers {
         /// The job.
         job: String,
-        /// What is another one.
+        /// The parameter that differs.
         what: &'static str,
     },
     /// A parameter that cannot be used.
@@ -245,7 +245,7 @@ pub enum TransferError {
         op: &'static str,
         /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: rusqlite::Error,
     },
@@ -256,7 +256,7 @@ pub enum TransferError {
         op: &'static str,
         /// The file.
         file: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -265,14 +265,14 @@ pub enum TransferError {
     Manifest {
         /// What was being done.
         op: &'static str,
-        /// Why.
+        /// The cause.
         #[source]
         source: ReadError,
     },
     /// The manifest could not be built.
     #[error("build manifest: {why}")]
     Build {
-        /// Why.
+        /// The cause.
         why: String,
     },
 }
@@ -316,13 +316,13 @@ impl TransferError {
         matches!(self, Self::Server { status, code, .. } if *status == 429 || code == "SlowDown")
     }
 
-    /// Whether parts of an upload are not what was confirmed, or not yet: a server may still be busy with the same part as
-    /// an abandoned run sent it.
+    /// Whether the server rejected an acknowledged part. It may still be processing the same part from an abandoned
+    /// run.
     pub(crate) fn lost_part(&self) -> bool {
         matches!(self, Self::Server { code, .. } if code == "InvalidPart" || code == "NoSuchUpload")
     }
 
-    /// An I/O error as the thing that it means.
+    /// Maps an I/O error to the matching variant.
     #[must_use]
     pub fn io(op: &'static str, place: &str, path: &str, source: io::Error) -> Self {
         let (place, path) = (place.to_owned(), path.to_owned());

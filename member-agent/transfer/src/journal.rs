@@ -1,7 +1,7 @@
-//! What copies have done so far, on disk: a SQLite file in WAL mode, synced at every commit.
+//! The copy progress journal: a SQLite file in WAL mode, synced on every commit.
 //!
-//! A row is written only after what it tells of is durable at the target, so that a row never promises too much; what
-//! is at the target without a row is written again. One file per agent; jobs are rows.
+//! A row is written only after its data is durable at the target; target data without a row is copied again. One file
+//! holds all of an agent's jobs.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -42,7 +42,7 @@ pub(crate) struct DoneFile {
     pub(crate) target_tag: Tag,
 }
 
-/// A file in parts that was started.
+/// An in-flight multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Upload {
     pub(crate) path: RelativePath,
@@ -60,7 +60,7 @@ pub(crate) struct DonePart {
     pub(crate) receipt: String,
 }
 
-/// Something that is done.
+/// A completed file or part.
 #[derive(Debug)]
 pub(crate) enum Done {
     File(DoneFile),
@@ -128,7 +128,7 @@ impl Journal {
         })
     }
 
-    /// Where and from what the job was started and how far it is; `None` for a new one.
+    /// A job's target, source root and stage, or `None` if it is new.
     pub(crate) fn job(&self, job: &str) -> Result<Option<(String, Option<Root>, Stage)>, TransferError> {
         self.with("read job", |connection| {
             connection
@@ -165,7 +165,7 @@ impl Journal {
         })
     }
 
-    /// Forgets a job, or, with `keep_job`, only what it has done.
+    /// Deletes a job or, with `keep_job`, only its progress.
     pub(crate) fn forget(&self, job: &str, keep_job: bool) -> Result<(), TransferError> {
         self.with("forget job", |connection| {
             let transaction = connection.transaction()?;
@@ -290,7 +290,7 @@ impl Journal {
         })
     }
 
-    /// Records a file in parts that was started, forgetting the parts of an earlier start.
+    /// Records a new multipart upload, discarding the parts of any earlier one.
     pub(crate) fn begin(&self, job: &str, upload: &Upload) -> Result<(), TransferError> {
         self.with("record upload", |connection| {
             let transaction = connection.transaction()?;
@@ -311,7 +311,7 @@ impl Journal {
         })
     }
 
-    /// Every file in parts that was started and is not complete.
+    /// The job's unfinished multipart uploads.
     pub(crate) fn uploads(&self, job: &str) -> Result<Vec<Upload>, TransferError> {
         self.with("read uploads", |connection| {
             connection
@@ -321,7 +321,7 @@ impl Journal {
         })
     }
 
-    /// The file in parts that was started at `path`.
+    /// The unfinished multipart upload for `path`.
     pub(crate) fn upload(&self, job: &str, path: &RelativePath) -> Result<Option<Upload>, TransferError> {
         self.with("read upload", |connection| {
             connection

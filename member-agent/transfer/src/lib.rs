@@ -1,10 +1,11 @@
-//! Moving a dataset's tree between places, verified and resumable (⑤ on the path: what the reconciler applies).
+//! Verified, resumable transfer of a dataset's tree between storage backends (⑤, applied by the reconciler).
 //!
-//! The seam is [`place::Place`]: something that lists, reads and writes a tree. [`scan()`] names what is there without
-//! reading contents; [`copy()`] makes a complete, verified copy whose manifest root equals the source's;
-//! [`Journal`] remembers what is done, so that any kind of end is continued; [`BlockStore`] keeps manifest blocks.
+//! [`place::Place`] is the backend trait, for listing, reading and writing a tree. [`scan()`] builds a manifest without
+//! reading contents; [`copy()`] makes a complete, verified copy whose manifest root equals the source's; [`Journal`]
+//! records progress, so a copy resumes after any interruption; [`BlockStore`] stores manifest blocks.
 //!
-//! Deliberately absent: deciding what goes where (the hub), what a transfer may take of a link (the hub; `place::limited` holds to it), caches (engine).
+//! Deliberately absent: placement (the hub), Link rate allocation (the hub; `place::limited` enforces it), and caches
+//! (the engine).
 
 pub mod blocks;
 pub mod copy;

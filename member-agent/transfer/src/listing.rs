@@ -1,6 +1,6 @@
-//! What mounts hold at one moment, in path order: a SQLite file, so that memory does not grow with the tree.
+//! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
 //!
-//! It is also the table of source tags that is kept beside a manifest, for telling later what changed.
+//! It is also kept next to a manifest as its table of source version tokens, for detecting changes later.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +21,7 @@ use crate::{BlockStore, TransferError};
 /// Entries that are read or written together: a few hundred KiB.
 const PAGE: usize = 1000;
 
-/// A place at a path of the dataset.
+/// An opened backend and its path in the dataset.
 #[derive(Clone)]
 pub struct OpenMount {
     /// Where its tree appears.
@@ -41,11 +41,11 @@ impl std::fmt::Debug for OpenMount {
 pub struct Listed {
     /// The path in the dataset.
     pub path: RelativePath,
-    /// What it is, without digest.
+    /// The entry's metadata, without a digest.
     pub entry: Entry,
-    /// Which version.
+    /// The version token.
     pub tag: Tag,
-    /// Which of the mounts it comes from.
+    /// The index of its mount.
     pub mount: usize,
 }
 
@@ -76,7 +76,7 @@ impl Listing {
         }
         let listing = Self::open(file)?;
         listing.with("create listing", |connection| {
-            // Lost in a crash, it is made again: no syncing.
+            // No syncing: a listing lost in a crash is rebuilt.
             connection.execute_batch(
                 "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;
                  CREATE TABLE entries (
@@ -124,7 +124,7 @@ impl Listing {
     /// Lists all mounts into a new listing.
     ///
     /// # Errors
-    /// What the places report; [`TransferError::MountConflict`].
+    /// Backend errors, or [`TransferError::MountConflict`].
     pub fn of<'a>(
         file: &'a Path,
         mounts: &'a [OpenMount],
@@ -287,11 +287,11 @@ impl Listing {
         })
     }
 
-    /// Paths (at most `limit`) that `other` has with another tag, or that only one of the two has. Directories count by
-    /// being there, not by their tags.
+    /// Returns up to `limit` paths that have a different version token in `other`, or are in only one listing.
+    /// Directories are compared by existence only.
     ///
     /// # Errors
-    /// When one of the files cannot be read.
+    /// If either file cannot be read.
     pub fn changed(&self, other: &Listing, limit: usize) -> Result<Vec<RelativePath>, TransferError> {
         let (mut left, mut right) = (Rows::of(self), Rows::of(other));
         let (mut a, mut b) = (left.next()?, right.next()?);
@@ -446,7 +446,7 @@ pub(crate) fn columns(entry: &Entry) -> (i64, i64, i64, u32, &str) {
     }
 }
 
-/// The entry of five columns from `at` on.
+/// Decodes an entry from the five columns starting at `at`.
 pub(crate) fn entry_at(row: &Row<'_>, at: usize, digest: Option<Digest>) -> rusqlite::Result<Entry> {
     Ok(match row.get::<_, i64>(at)? {
         FILE => Entry::File(File {
@@ -460,7 +460,7 @@ pub(crate) fn entry_at(row: &Row<'_>, at: usize, digest: Option<Digest>) -> rusq
     })
 }
 
-/// The path of a column: it was one when it was written.
+/// Decodes a path column, which was valid when written.
 pub(crate) fn path_at(row: &Row<'_>, at: usize) -> rusqlite::Result<RelativePath> {
     RelativePath::try_from(row.get::<_, String>(at)?)
         .map_err(|error| rusqlite::Error::FromSqlConversionFailure(at, rusqlite::types::Type::Text, Box::new(error)))

@@ -34,11 +34,11 @@ pub const SCHEMES: &str = "file, s3, oss, gs, azblob, webhdfs, http, https";
 /// the secrets `password` or `token`.
 #[derive(Clone, Default)]
 pub struct Location {
-    /// Scheme and place.
+    /// The URI, including its scheme.
     pub uri: String,
-    /// Options that may be shown.
+    /// Non-secret options.
     pub options: BTreeMap<String, String>,
-    /// Options that may not.
+    /// Secret options.
     pub secrets: BTreeMap<String, SecretString>,
 }
 
@@ -53,7 +53,7 @@ impl fmt::Debug for Location {
     }
 }
 
-/// What a place is needed for.
+/// The access needed to a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Listing and reading.
@@ -72,7 +72,7 @@ pub struct SourceMount {
 }
 
 impl SourceMount {
-    /// Opens the place; nothing is contacted yet.
+    /// Opens the backend without contacting it.
     ///
     /// # Errors
     /// As [`Location::open`].
@@ -126,7 +126,7 @@ impl Location {
         TransferError::BadLocation { uri: self.shown(), why: why.into() }
     }
 
-    /// Opens the place; nothing is contacted yet.
+    /// Opens the backend without contacting it.
     ///
     /// # Errors
     /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
@@ -145,7 +145,7 @@ impl Location {
         }
     }
 
-    /// Opens the place as one that a copy is written to: invisible until [`Place::commit`].
+    /// Opens the backend as a copy target, invisible until [`Place::commit`].
     ///
     /// # Errors
     /// As [`Location::open`].
@@ -175,10 +175,10 @@ impl Location {
     }
 }
 
-/// Checks that a location can be used.
+/// Checks that a location is usable.
 ///
 /// # Errors
-/// What is wrong, as precisely as the place tells: not found, refused, read-only, no such bucket, unreachable.
+/// The most specific error that the backend gives: not found, refused, read-only, no such bucket, unreachable.
 pub fn probe<'a>(location: &'a Location, access: Access) -> BoxFuture<'a, Result<(), TransferError>> {
     async move { location.open()?.probe(access).await }.boxed()
 }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_scheme_is_refused_with_those_supported() {
+    fn unknown_scheme_error_lists_supported_schemes() {
         let message = Location::new("ftp://host/dir").open().err().map(|error| error.to_string());
         assert_eq!(
             message.as_deref(),

@@ -1,7 +1,7 @@
-//! The seam: a tree that can be listed, read and written, wherever it is.
+//! The storage backend trait: a tree that can be listed, read and written.
 //!
-//! One contract suite (`tests/contract.rs`) runs over every implementation. Paths are relative to the place; entries
-//! never carry digests; a [`Tag`] names one version of one file, so that two versions are never mixed.
+//! One contract suite (`tests/contract.rs`) covers every implementation. Paths are relative to the backend's root;
+//! entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never mixed.
 
 mod calls;
 mod dal;
@@ -24,54 +24,54 @@ use tokio::sync::mpsc;
 use crate::TransferError;
 use crate::location::Access;
 
-/// Names one version of one file at one place: ETag and size, or size, times and inode.
+/// A file's backend-specific version token: ETag and size, or size, times and inode.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Tag(pub String);
 
-/// What is known of a file that was written.
+/// The result of writing a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
     /// The version that is there now.
     pub tag: Tag,
-    /// The place compared what arrived with a checksum of what was sent, said so, and is known to refuse what differs:
-    /// reading back would tell nothing new.
+    /// Whether the backend confirmed the upload's checksum and is known to reject mismatches, which makes a read-back
+    /// unnecessary.
     pub checked: bool,
 }
 
 /// One entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// Where.
+    /// The relative path.
     pub path: RelativePath,
-    /// What, without digest.
+    /// The entry's metadata, without a digest.
     pub entry: Entry,
-    /// Which version.
+    /// The version token.
     pub tag: Tag,
 }
 
-/// How much a listing has to know.
+/// How much metadata a listing must include.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
     /// Everything.
     Full,
-    /// Paths, sizes and tags; kind, mode and mtime may be those of a plain file.
+    /// Paths, sizes and version tokens. Type, mode and mtime may be regular-file defaults.
     Tags,
 }
 
-/// Listed entries that wait to be stored: some pages of an S3 listing (1,000 entries of about 200 bytes each).
+/// Listing channel capacity: a few S3 pages (1,000 entries of about 200 bytes each).
 pub const LISTING_QUEUE: usize = 4096;
 
-/// Something that holds a tree.
+/// A storage backend holding a file tree.
 #[async_trait]
 pub trait Place: Send + Sync + 'static {
-    /// The place in messages, without secrets.
+    /// A display name without secrets.
     fn name(&self) -> &str;
 
-    /// Checks that the place can be used.
+    /// Checks that the backend allows this access.
     async fn probe(&self, access: Access) -> Result<(), TransferError>;
 
-    /// Sends every entry, in any order, parents of entries not necessarily among them. A place that does not exist is
-    /// [`TransferError::NotFound`]. Ends without an error when the receiver is gone.
+    /// Sends every entry in any order, possibly omitting parent directories. A missing root is
+    /// [`TransferError::NotFound`]. Returns `Ok` early if the receiver is dropped.
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
 
     /// What listings have left out since the last call, because a dataset cannot hold it.
@@ -94,25 +94,25 @@ pub trait Place: Send + Sync + 'static {
         None
     }
 
-    /// One entry, in full. What is not there is [`TransferError::NotFound`]; a directory that no entry of its own stands
-    /// for may be said not to be there.
+    /// Returns an entry's full metadata, or [`TransferError::NotFound`]. Implicit directories may be reported as not
+    /// found.
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
 
-    /// A whole file of about `size` bytes, with what [`Place::stat`] says of exactly the version that was read.
+    /// Reads a whole file of about `size` bytes, with the [`Place::stat`] result for exactly that version.
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), 0, size).await?;
         Ok((found, data))
     }
 
-    /// What a listing of a source has to know: [`Detail::Tags`] where [`Place::read_listed`] tells the rest with the data,
-    /// in the same request.
+    /// The detail needed when listing a source: [`Detail::Tags`] if [`Place::read_listed`] returns the remaining
+    /// metadata in the same request as the data.
     fn source_detail(&self) -> Detail {
         Detail::Full
     }
 
-    /// The whole of a file that was listed with `tag` and `size` bytes, and what it is. Another version is
-    /// [`TransferError::Changed`].
+    /// Reads the data and metadata of a file listed with `tag` and `size`. Fails with [`TransferError::Changed`] if the
+    /// version differs.
     async fn read_listed(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<(Entry, Bytes), TransferError> {
         let found = self.stat(path).await?;
         if found.tag != *tag {
@@ -121,7 +121,7 @@ pub trait Place: Send + Sync + 'static {
         Ok((found.entry, self.read(path, Some(tag), 0, size).await?))
     }
 
-    /// `length` bytes of a file from `offset`, fewer at its end. With a tag, exactly that version is read, otherwise
+    /// Reads `length` bytes from `offset`; fewer at end of file. With a `tag`, any other version fails with
     /// [`TransferError::Changed`].
     async fn read(
         &self,
@@ -131,27 +131,27 @@ pub trait Place: Send + Sync + 'static {
         length: u64,
     ) -> Result<Bytes, TransferError>;
 
-    /// What a listing for verification needs: where a tag says everything of what was written, only tags.
+    /// The detail needed for verification: only version tokens, if they identify everything written.
     fn verify_detail(&self) -> Detail;
 
-    /// The smallest part, the largest number of parts, and their order, of a file written in parts.
+    /// Multipart upload constraints: minimum part size, maximum count and ordering.
     fn part_limits(&self) -> PartLimits;
 
-    /// Writes a small file at once. It is there completely or not at all (for a target: once it is committed).
+    /// Writes a small file atomically (for a copy target, as of the commit).
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError>;
 
-    /// As [`Place::put`], and whether the place itself saw to it that the bytes are those that were sent.
+    /// Like [`Place::put`], and also reports whether the backend verified the data.
     async fn put_checked(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Written, TransferError> {
         Ok(Written { tag: self.put(path, file, data).await?, checked: false })
     }
 
-    /// This place, if it is one of S3: two of one store can be copied between by the store itself.
+    /// Downcasts to an S3 backend, for server-side copies within one store.
     fn as_s3(&self) -> Option<&s3::S3Place> {
         None
     }
 
-    /// Has the store copy a file that it holds in another of its places too, where it is listed as `below` with `tag` and
-    /// is what `file` says, digest included. `None`, and nothing written, where that cannot be.
+    /// Copies a file server-side from another backend in the same store, where it is listed at `below` with `tag` and
+    /// matches `file`, including its digest. Returns `None`, without writing, if that is not possible.
     async fn copy_inside(
         &self,
         _path: &RelativePath,
@@ -163,7 +163,7 @@ pub trait Place: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Starts a file in parts and names the upload.
+    /// Starts a multipart upload and returns its id.
     async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError>;
 
     /// Whether an upload that was started can still be continued.
@@ -179,7 +179,7 @@ pub trait Place: Send + Sync + 'static {
         data: Bytes,
     ) -> Result<String, TransferError>;
 
-    /// Completes a file from the receipts of all its parts in order.
+    /// Completes a multipart upload, given all part receipts in order.
     async fn complete(
         &self,
         path: &RelativePath,
@@ -188,7 +188,7 @@ pub trait Place: Send + Sync + 'static {
         receipts: &[String],
     ) -> Result<Tag, TransferError>;
 
-    /// As [`Place::complete`], and whether the place itself saw to it that the bytes of all parts are those that were sent.
+    /// Like [`Place::complete`], and also reports whether the backend verified every part.
     async fn complete_checked(
         &self,
         path: &RelativePath,
@@ -199,17 +199,17 @@ pub trait Place: Send + Sync + 'static {
         Ok(Written { tag: self.complete(path, upload, file, receipts).await?, checked: false })
     }
 
-    /// Gives up a file in parts; it is no error when there is none.
+    /// Aborts a multipart upload. Succeeds if it does not exist.
     async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError>;
 
-    /// Makes a directory; `empty` tells whether anything will be in it.
+    /// Creates a directory. `empty` means that it will have no entries.
     async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError>;
 
     /// Makes a symbolic link.
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError>;
 
-    /// [`Place::make_symlink`], and whether it is known that the link is the one that was asked for. If not, a read of the
-    /// path gives its target.
+    /// Like [`Place::make_symlink`], and also reports whether the link is verified. If not, reading the path returns
+    /// its target.
     async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         Ok(Written { tag: self.make_symlink(path, target).await?, checked: true })
     }
@@ -220,33 +220,33 @@ pub trait Place: Send + Sync + 'static {
     /// Removes one file, link or empty directory; it is no error when there is none.
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError>;
 
-    /// Removes the whole tree and the place itself; it is no error when there is none.
+    /// Removes the whole tree, including its root. Succeeds if it does not exist.
     async fn remove_all(&self) -> Result<(), TransferError>;
 
-    /// What a target is at the moment.
+    /// Returns a copy target's current state.
     async fn target_state(&self) -> Result<TargetState, TransferError>;
 
     /// Makes everything durable and visible at once.
     async fn commit(&self) -> Result<(), TransferError>;
 }
 
-/// What [`Place::part_limits`] tells.
+/// The multipart constraints from [`Place::part_limits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartLimits {
     /// Smallest part in bytes, the last one excepted.
     pub smallest: u64,
     /// Largest number of parts.
     pub most: u64,
-    /// Parts come one after the other, each once.
+    /// Parts must be written sequentially, once each.
     pub in_order: bool,
 }
 
-/// What is at a target.
+/// The state of a copy target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TargetState {
     /// Nothing.
     Absent,
-    /// Something that is not visible yet, or, where there is no such difference, something.
+    /// Uncommitted data, or any data on a backend without a commit step.
     Partial,
     /// A committed tree.
     Visible,
@@ -260,10 +260,10 @@ fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, Transfer
     }
 }
 
-/// Whether a link stays inside the tree, by its text alone, wherever the tree is.
+/// Checks lexically that a symlink stays inside the tree.
 ///
 /// # Errors
-/// Why it cannot be part of a dataset.
+/// The reason why a dataset cannot hold the link.
 pub fn check_link(link: &RelativePath, target: &str) -> Result<(), String> {
     if target.is_empty() || target.contains('\0') || target.len() > MAX_TARGET_BYTES {
         return Err(format!("the target of the link must have 1 to {MAX_TARGET_BYTES} bytes and no NUL"));

@@ -6,10 +6,10 @@ use fluvial_model::manifest::RelativePath;
 use crate::TransferError;
 use crate::location::{Location, SourceMount};
 
-/// Up to `length` bytes of the file `path` of a dataset whose data are at `sources` (a home is one mount at the root).
+/// Reads up to `length` bytes of `path` in the dataset at `sources` (a home is a single mount at the root).
 ///
 /// # Errors
-/// When no mount has the path, or what its place reports.
+/// If no mount contains the path, or the backend fails.
 pub async fn read_range(
     sources: &[SourceMount],
     path: &RelativePath,
@@ -26,12 +26,12 @@ pub async fn read_range(
     mount.open()?.place.read(&below, None, offset, length).await
 }
 
-/// Removes the tree at a location, and nothing else. It is no error when there is none.
+/// Removes the tree at a location. Succeeds if it does not exist.
 ///
 /// # Errors
-/// What the place reports; a whole bucket or file system is refused.
+/// If the backend fails, or the location is a whole bucket or file system.
 pub async fn remove_tree(location: &Location) -> Result<(), TransferError> {
-    // Opening as a target refuses a location that has no name of its own.
+    // Opening as a target rejects the file system root.
     location.open_target()?;
     location.open()?.remove_all().await
 }

@@ -1,4 +1,4 @@
-//! Naming what mounts hold, without reading contents.
+//! Builds a manifest of a dataset's sources without reading file contents.
 
 use std::path::PathBuf;
 
@@ -18,11 +18,11 @@ use crate::{BlockStore, TransferError};
 pub struct Scan {
     /// The manifest, whose blocks are in the store.
     pub root: Root,
-    /// Its sums.
+    /// The manifest's totals.
     pub totals: Totals,
     /// Whether the files have digests: never, contents are not read.
     pub digested: bool,
-    /// The tags of the files, a [`Listing`], kept in the block store's directory.
+    /// The path of a [`Listing`] with the files' version tokens, in the block store's directory.
     pub tags: PathBuf,
     /// What the sources have and the manifest does not.
     pub skipped: Skipped,
@@ -31,7 +31,7 @@ pub struct Scan {
 /// Lists the mounts and stores their manifest, without digests.
 ///
 /// # Errors
-/// What the places report; entries that a dataset cannot hold; [`TransferError::Cancelled`].
+/// Backend errors, entries that a dataset cannot hold, or [`TransferError::Cancelled`].
 pub fn scan<'a>(
     mounts: &'a [OpenMount],
     blocks: &'a BlockStore,

@@ -1,4 +1,4 @@
-//! Whole copies to and from Azure Blob Storage, and what is said when it does not go well.
+//! End-to-end copies to and from Azure Blob Storage, and their error handling.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -16,13 +16,13 @@ use support::sas::account_token;
 use support::*;
 use tokio_util::sync::CancellationToken;
 
-/// The tree of every kind of entry, but for the names that this store does not take.
+/// Creates the test tree, without the names that Azure rejects.
 fn make_source(bench: &Bench) {
     make_tree_without(bench, &[" leading and trailing ", "back\\slash"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_goes_to_azure_to_azure_and_back_without_a_difference() {
+async fn tree_round_trips_through_azure() {
     let azurite = Azurite::start();
     let bench = Bench::new();
     make_source(&bench);
@@ -30,7 +30,7 @@ async fn a_tree_goes_to_azure_to_azure_and_back_without_a_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_to_azure_dropped_thirty_times_is_finished_and_equal() {
+async fn azure_copy_survives_thirty_interruptions() {
     let azurite = Azurite::start();
     let bench = Bench::new();
     make_source(&bench);
@@ -38,14 +38,14 @@ async fn a_copy_to_azure_dropped_thirty_times_is_finished_and_equal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn listings_of_several_pages_are_whole() {
+async fn paginated_listings_are_complete() {
     let azurite = Azurite::start();
     let bench = Bench::new();
     for number in 0..210u64 {
         write(&bench.path("source"), &format!("d/{number}"), &number.to_le_bytes(), 0o644, number);
     }
     let there = copy(job("1", local(&bench.path("source")), azurite.location("x")), bench.context()).await.unwrap();
-    // A page has 5,000 blobs, or as many as are asked for: a token, unlike the key, does not sign what is asked.
+    // Shrink pages from 5,000 blobs. This needs a SAS token, which unlike the account key does not sign the query.
     let proxy = Proxy::start(azurite.port, |asked| Act::Ask(asked.target.replace("maxresults=5000", "maxresults=50")));
     let mut location = azurite.unsigned(proxy.port, "x");
     location.secrets.insert("sas_token".into(), account_token(ACCOUNT, KEY).into());
@@ -56,7 +56,7 @@ async fn listings_of_several_pages_are_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listing_that_cannot_be_ended_is_no_shorter_tree() {
+async fn failed_listing_is_an_error_not_a_truncated_tree() {
     let azurite = Azurite::start();
     let bench = Bench::new();
     make_source(&bench);
@@ -73,12 +73,12 @@ async fn a_listing_that_cannot_be_ended_is_no_shorter_tree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_kind_of_request_is_tried_again() {
+async fn every_request_type_is_retried() {
     let azurite = Azurite::start();
     let bench = Bench::new();
     make_source(&bench);
     let seen = Mutex::new(BTreeSet::new());
-    // The first request of each kind about each blob fails, and every other one for a page of a listing.
+    // Fail the first request of each type per blob, and every second listing page.
     let pages = AtomicUsize::new(0);
     let proxy = Proxy::start(azurite.port, move |asked| {
         let fails = if asked.target.contains("comp=list&") {
@@ -101,7 +101,7 @@ async fn every_kind_of_request_is_tried_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_damaged_on_its_way_is_not_taken_for_a_copy() {
+async fn corruption_in_transit_is_detected() {
     for damaged in ["comp=block&", "plain.txt", "bin/link"] {
         let azurite = Azurite::start();
         let bench = Bench::new();
@@ -119,7 +119,7 @@ async fn what_is_damaged_on_its_way_is_not_taken_for_a_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_probe_says_what_is_wrong_and_no_secret() {
+async fn probe_errors_are_specific_and_hide_secrets() {
     let azurite = Azurite::start();
     probe(&azurite.location("x"), Access::Write).await.unwrap();
     probe(&azurite.location(""), Access::Read).await.unwrap();
@@ -160,7 +160,7 @@ async fn a_probe_says_what_is_wrong_and_no_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_that_would_become_others_are_refused() {
+async fn names_that_the_store_would_alter_are_rejected() {
     let azurite = Azurite::start();
     let place = azurite.location("x").open().unwrap();
     let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
@@ -169,7 +169,7 @@ async fn names_that_would_become_others_are_refused() {
         let refused = place.put(&path, &file, Bytes::from_static(b"1")).await;
         assert!(matches!(refused, Err(TransferError::BadEntry { .. })), "{name:?} {refused:?}");
     }
-    // A part that does not follow the one before it is no part of the file.
+    // Out-of-order parts are rejected.
     let path = RelativePath::parse("large").unwrap();
     let upload = place.begin(&path, &file).await.unwrap();
     let refused = place.put_part(&path, &upload, 1, 1 << 20, Bytes::from_static(b"1")).await;
@@ -177,7 +177,7 @@ async fn names_that_would_become_others_are_refused() {
 }
 
 #[test]
-fn options_that_cannot_be_used_are_named() {
+fn invalid_options_are_named_in_errors() {
     let cases: [(&[&str], &str); 5] = [
         (&[], "option `account_name` or `endpoint` is needed"),
         (

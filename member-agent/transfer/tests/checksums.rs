@@ -1,4 +1,4 @@
-//! Checksums that uploads carry: a store that compares them is not read back, every other one is.
+//! Upload checksums: data is read back unless the store verifies them.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -10,8 +10,8 @@ use support::*;
 
 const SUM: &str = "x-amz-checksum-crc64nvme";
 
-/// Copies a tree to a store whose requests and answers are as `rule` has them; then reads it from the store itself.
-/// Returns the report and the number of objects that were read back.
+/// Copies a tree through a proxy that applies `rule`, then verifies it directly from the store. Returns the report and
+/// the number of read-backs.
 async fn copied(
     minio: &Minio,
     verify: Verify,
@@ -30,7 +30,7 @@ async fn copied(
     Ok((report, reads))
 }
 
-/// Files of the tree, and parts of those in parts, at 5 MiB, S3's smallest.
+/// The tree's file and part counts, given S3's minimum part size of 5 MiB.
 const FILES: usize = 54;
 const PARTS: usize = FILES - 1 + 2;
 /// Links of the tree: objects that hold their targets.
@@ -41,7 +41,7 @@ fn leave_out(wanted: &'static str) -> Act {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_compares_checksums_is_not_read_back_unless_that_is_asked_for() {
+async fn verified_uploads_skip_read_back_unless_requested() {
     let minio = Minio::start();
     let (first, reads) = copied(&minio, Verify::Checksum, |_| Act::Pass).await.unwrap();
     assert_eq!(reads, 0);
@@ -53,9 +53,9 @@ async fn a_store_that_compares_checksums_is_not_read_back_unless_that_is_asked_f
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_store_does_not_confirm_is_read_back() {
+async fn unconfirmed_uploads_are_read_back() {
     let minio = Minio::start();
-    // The header is absent from every third answer: each object is judged by its own.
+    // Drop the header from every third response: confirmation is per object.
     let count = AtomicUsize::new(0);
     let (_, reads) = copied(&minio, Verify::Checksum, move |asked| {
         let third = asked.method == "PUT" && asked.has(SUM) && count.fetch_add(1, Ordering::Relaxed).is_multiple_of(3);
@@ -67,10 +67,10 @@ async fn what_a_store_does_not_confirm_is_read_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_gives_checksums_back_unread_is_found_out() {
+async fn store_that_only_echoes_checksums_is_detected() {
     let minio = Minio::start();
     let (_, reads) = copied(&minio, Verify::Checksum, |asked| match asked.value(SUM) {
-        // As such a store would take it.
+        // Accept the probe's wrong checksum, as such a store would.
         Some(sum) if asked.target.contains(".fluvial-probe-") => Act::Answer(format!("200 OK\r\n{SUM}: {sum}")),
         _ => Act::Pass,
     })
@@ -80,7 +80,7 @@ async fn a_store_that_gives_checksums_back_unread_is_found_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_takes_no_checksums_is_written_without_and_read_back() {
+async fn store_without_checksum_support_falls_back_to_read_back() {
     let minio = Minio::start();
     for status in ["501 Not Implemented", "400 Bad Request"] {
         let (_, reads) = copied(&minio, Verify::Checksum, move |asked| {
@@ -95,13 +95,13 @@ async fn a_store_that_takes_no_checksums_is_written_without_and_read_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_that_are_damaged_on_the_way_are_refused_and_sent_again() {
+async fn corrupted_uploads_are_rejected_and_retried() {
     let minio = Minio::start();
     let damaged = std::sync::Arc::new(AtomicUsize::new(0));
     let count = damaged.clone();
     let (_, reads) = copied(&minio, Verify::Checksum, move |asked| {
         let body = asked.method == "PUT" && asked.value("content-length").is_some_and(|length| length != "0");
-        // Every fifth, but no object twice in a row: with what is sent again, that is a number without a common factor.
+        // Corrupt every fifth upload, a period that does not hit an object's retry too.
         let hit = body && !asked.target.contains("probe") && count.fetch_add(1, Ordering::Relaxed).is_multiple_of(5);
         if hit { Act::DamageRequest } else { Act::Pass }
     })
@@ -112,7 +112,7 @@ async fn bytes_that_are_damaged_on_the_way_are_refused_and_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_checksum_in_the_answer_is_a_mismatch() {
+async fn different_checksum_in_response_is_a_mismatch() {
     let minio = Minio::start();
     let refused = copied(&minio, Verify::Checksum, |asked| {
         if asked.method == "PUT" && asked.target.contains("plain.txt") {
@@ -130,7 +130,7 @@ async fn another_checksum_in_the_answer_is_a_mismatch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_that_is_damaged_on_the_way_is_no_other_link() {
+async fn corrupted_symlink_upload_is_detected() {
     let minio = Minio::start();
     // The store refuses it, and it is sent again.
     let count = AtomicUsize::new(0);
@@ -142,7 +142,7 @@ async fn a_link_that_is_damaged_on_the_way_is_no_other_link() {
     .await
     .unwrap();
     fluvial_transfer::remove_tree(&minio.location("tree")).await.unwrap();
-    // The store knows of no sums: the link is read back.
+    // Without checksum support, the symlink is read back.
     let result = copied(&minio, Verify::Checksum, move |asked| {
         let summed = asked.has(SUM) || asked.has("x-amz-checksum-algorithm");
         if summed {

@@ -1,5 +1,5 @@
-//! Whole copies to and from OSS and GCS, and what is said when it does not go well: against servers that answer as the
-//! references of these stores say (`support/recorded.rs`), for there is no other.
+//! End-to-end copies to and from OSS and GCS, and their error handling. For lack of real servers, these use fakes
+//! written from the API references (`support/recorded.rs`).
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -23,7 +23,7 @@ enum Cloud {
 }
 
 impl Cloud {
-    /// OSS, signed by each version, and GCS.
+    /// OSS with each signature version, and GCS.
     fn all() -> [Self; 3] {
         [Self::Oss(Oss::start(None)), Self::Oss(Oss::start(Some("cn-hangzhou"))), Self::Gcs(Gcs::start())]
     }
@@ -53,7 +53,7 @@ impl Cloud {
         }
     }
 
-    /// A location with wrong secrets, the secrets, and the store's word for them.
+    /// Locations with wrong credentials, each with its secret and the expected error code.
     fn wrong(&self) -> Vec<(Location, &'static str, &'static str)> {
         let with = |secrets: &[(&str, &str)]| {
             let mut location = self.unsigned("x");
@@ -80,18 +80,18 @@ impl Cloud {
     }
 }
 
-/// The tree of every kind of entry, but for the names that these stores do not take.
+/// Creates the test tree, without the names that these stores reject.
 fn make_source(bench: &Bench) {
     make_tree_without(bench, &[" leading and trailing ", "new\nline"]);
 }
 
-/// Whether a page of a listing is asked for.
+/// Whether this is a list request.
 fn is_listing(asked: &Asked) -> bool {
     asked.method == "GET" && (asked.target.contains("list-type=2") || asked.target.contains("/o?prefix="))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_goes_there_across_and_back_without_a_difference() {
+async fn tree_round_trips_through_each_store() {
     for cloud in Cloud::all() {
         let bench = Bench::new();
         make_source(&bench);
@@ -100,7 +100,7 @@ async fn a_tree_goes_there_across_and_back_without_a_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_goes_from_one_store_to_the_other_with_its_root() {
+async fn copy_between_stores_preserves_the_root() {
     let bench = Bench::new();
     make_source(&bench);
     let [oss, _, gcs] = Cloud::all();
@@ -109,13 +109,13 @@ async fn a_tree_goes_from_one_store_to_the_other_with_its_root() {
     copy(job("3", gcs.location(""), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_eq!((first.root, first.totals), (second.root, second.totals));
     assert_same(&bench.path("source"), &bench.path("back"));
-    // A bucket is not emptied.
+    // Removing a whole bucket is refused.
     let refused = remove_tree(&gcs.location("")).await;
     assert!(matches!(refused, Err(TransferError::BadLocation { .. })), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_dropped_thirty_times_is_finished_and_equal() {
+async fn copy_survives_thirty_interruptions() {
     for cloud in Cloud::all() {
         let bench = Bench::new();
         make_source(&bench);
@@ -124,15 +124,15 @@ async fn a_copy_dropped_thirty_times_is_finished_and_equal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listing_that_cannot_be_ended_is_no_shorter_tree() {
-    // Which signature it is makes no difference here.
+async fn failed_listing_is_an_error_not_a_truncated_tree() {
+    // The OSS signature version is irrelevant here.
     for cloud in Cloud::all().into_iter().skip(1) {
         let bench = Bench::new();
         make_source(&bench);
         copy(job("1", local(&bench.path("source")), cloud.location("x")), bench.context()).await.unwrap();
         for (answer, passing) in [("503 Service Unavailable", true), ("403 Forbidden", false)] {
             let pages = AtomicUsize::new(0);
-            // The first page comes.
+            // The first page succeeds.
             let proxy = Proxy::start(cloud.port(), move |asked| {
                 let fails = is_listing(asked) && pages.fetch_add(1, Ordering::SeqCst) > 0;
                 if fails { Act::Answer(answer.to_owned()) } else { Act::Pass }
@@ -148,13 +148,13 @@ async fn a_listing_that_cannot_be_ended_is_no_shorter_tree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_kind_of_request_is_tried_again() {
-    // Which signature it is makes no difference here.
+async fn every_request_type_is_retried() {
+    // The OSS signature version is irrelevant here.
     for cloud in Cloud::all().into_iter().skip(1) {
         let bench = Bench::new();
         make_source(&bench);
         let seen = Mutex::new(BTreeSet::new());
-        // The first request of each kind about each object fails, and every other one for a page of a listing.
+        // Fail the first request of each type per object, and every second listing page.
         let pages = AtomicUsize::new(0);
         let proxy = Proxy::start(cloud.port(), move |asked| {
             let fails = if is_listing(asked) {
@@ -178,12 +178,12 @@ async fn every_kind_of_request_is_tried_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_done_without_an_answer_is_not_done_wrong() {
+async fn retries_after_lost_responses_are_safe() {
     for cloud in Cloud::all().into_iter().skip(1) {
         let bench = Bench::new();
         make_source(&bench);
         let seen = Mutex::new(BTreeSet::new());
-        // The first answer of each kind about each object is lost, but to what is only looked at.
+        // Drop the first response to each mutating request.
         let proxy = Proxy::start(cloud.port(), move |asked| {
             let looks = ["GET", "HEAD"].contains(&asked.method.as_str());
             let first = seen.lock().unwrap().insert(format!("{} {}", asked.method, asked.target));
@@ -198,7 +198,7 @@ async fn what_was_done_without_an_answer_is_not_done_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_damaged_on_its_way_is_not_taken_for_a_copy() {
+async fn corruption_in_transit_is_detected() {
     for cloud in Cloud::all() {
         // A part, a file and a link.
         for (prefix, damaged, from, to) in [
@@ -226,7 +226,7 @@ async fn what_is_damaged_on_its_way_is_not_taken_for_a_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_probe_says_what_is_wrong_and_no_secret() {
+async fn probe_errors_are_specific_and_hide_secrets() {
     for cloud in Cloud::all() {
         probe(&cloud.location("x"), Access::Write).await.unwrap();
         probe(&cloud.location(""), Access::Read).await.unwrap();
@@ -258,9 +258,9 @@ async fn a_probe_says_what_is_wrong_and_no_secret() {
     }
 }
 
-/// The exchange for a token is OpenDAL's, with Google itself; a key that cannot sign never gets so far.
+/// OpenDAL exchanges the key for a token with Google, but an invalid key fails before that.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_key_of_a_service_account_that_cannot_sign_is_refused_and_not_shown() {
+async fn invalid_service_account_key_is_rejected_without_leaking() {
     let gcs = Gcs::start();
     let mut location = gcs.unsigned(gcs.port, "x");
     for key in ["hiddenKey", "-----BEGIN PRIVATE KEY-----\\nhiddenKeyAAA\\n-----END PRIVATE KEY-----\\n"] {
@@ -274,7 +274,7 @@ async fn the_key_of_a_service_account_that_cannot_sign_is_refused_and_not_shown(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_that_could_not_be_kept_are_refused() {
+async fn unsupported_names_are_rejected() {
     for cloud in Cloud::all() {
         let place = cloud.location("").open().unwrap();
         let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
@@ -284,7 +284,7 @@ async fn names_that_could_not_be_kept_are_refused() {
             let refused = place.put(&path, &file, Bytes::from_static(b"1")).await;
             assert!(matches!(refused, Err(TransferError::BadEntry { .. })), "{name:?} {refused:?}");
         }
-        // The longest one, and an empty directory of that name.
+        // The longest valid name, as a file and as an empty directory.
         let path = RelativePath::parse(&long[1..]).unwrap();
         place.put(&path, &file, Bytes::from_static(b"1")).await.unwrap();
         place.remove(&path).await.unwrap();
@@ -293,7 +293,7 @@ async fn names_that_could_not_be_kept_are_refused() {
 }
 
 #[test]
-fn options_that_cannot_be_used_are_named() {
+fn invalid_options_are_named_in_errors() {
     let cases: [(&str, &[&str], &str); 11] = [
         ("oss://bucket/x", &[], "option `region` or `endpoint` is needed"),
         (

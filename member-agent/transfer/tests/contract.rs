@@ -1,4 +1,4 @@
-//! What every place must do, run over all of them.
+//! The contract suite for all storage backends.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -34,19 +34,19 @@ async fn listed(place: &dyn Place, detail: Detail) -> BTreeMap<RelativePath, Fou
     all
 }
 
-/// Names that need care: one ends in a line break, where the store takes such a name.
+/// An awkward name ending in a newline, for backends that allow it.
 const ODD: &str = "d/ b\n";
-/// As odd as it can be where white space is taken from the ends of a path.
+/// The variant for backends that trim whitespace from paths.
 const LESS_ODD: &str = "d/ b\n?%20#c";
-/// The same where no line breaks are taken.
+/// The variant for backends that reject newlines.
 const LEAST_ODD: &str = "d/ b+?%20#c&<'\\";
 
-/// The contract. `location` is a place where nothing is, `odd` a name that it takes.
+/// Runs the contract. `location` must be empty, and must accept the name `odd`.
 async fn holds(location: Location, odd: &str) {
     holds_behind(location, odd, |place| place).await;
 }
 
-/// The contract, of the place at `location` behind another one.
+/// Runs the contract with the backend wrapped by `behind`.
 async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Place>) -> Arc<dyn Place>) {
     let place = behind(location.open_target().unwrap());
     assert_eq!(place.target_state().await.unwrap(), TargetState::Absent);
@@ -61,7 +61,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
         let tag = place.put(&path(name), &file(data.len() as u64), data).await.unwrap();
         tags.insert(path(name), tag);
     }
-    // A file in parts, out of order and one of them twice, but where they come in order.
+    // A multipart file, with parts out of order and one repeated, unless the backend requires order.
     let in_order = place.part_limits().in_order;
     let part = place.part_limits().smallest.max(64 << 10) as usize;
     let data = Bytes::from(bytes(5, 2 * part + 3));
@@ -96,7 +96,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
         (path("empty"), Entry::DIRECTORY),
     ]
     .into();
-    // Directories that hold something may be listed or not.
+    // Listing non-empty directories is optional.
     let found: BTreeMap<_, _> = all
         .values()
         .filter(|found| ![path("d"), path("d/e")].contains(&found.path))
@@ -109,7 +109,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
     let only_tags = listed(&*place, Detail::Tags).await;
     assert!(all.iter().all(|(path, found)| only_tags[path].tag == found.tag));
 
-    // One at a time, every entry is what the listing says.
+    // `stat` and `fetch` agree with the listing.
     for found in all.values().filter(|found| !found.entry.is_directory()) {
         assert_eq!(&place.stat(&found.path).await.unwrap(), found);
         if let Entry::File(file) = &found.entry {
@@ -120,7 +120,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
     let missing = place.stat(&path("d/not there")).await;
     assert!(matches!(missing, Err(TransferError::NotFound { .. })), "{missing:?}");
 
-    // Ranges, at the end and behind it.
+    // Ranges, including at and past the end.
     let tag = &tags[&large];
     let range = place.read(&large, Some(tag), part as u64 - 1, 3).await.unwrap();
     assert_eq!(range, data.slice(part - 1..part + 2));
@@ -128,7 +128,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
     assert_eq!(place.read(&large, Some(tag), data.len() as u64 + 9, 5).await.unwrap(), Bytes::new());
     assert_eq!(place.read(&path("zero"), Some(&tags[&path("zero")]), 0, 1).await.unwrap(), Bytes::new());
 
-    // Another version has another tag, and the old tag reads nothing.
+    // A new version gets a new token, and reads with the old one fail.
     let old = &tags[&path("a")];
     let new = place.put(&path("a"), &file(1), Bytes::from_static(b"b")).await.unwrap();
     assert_ne!(&new, old);
@@ -137,7 +137,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
     let missing = place.read(&path("not/there"), None, 0, 1).await;
     assert!(matches!(missing, Err(TransferError::NotFound { .. })), "{missing:?}");
 
-    // Giving up and removing, twice without harm.
+    // Abort and remove are idempotent.
     let upload = place.begin(&path("given-up"), &file(1)).await.unwrap();
     for _ in 0..2 {
         place.abort(&path("given-up"), &upload).await.unwrap();
@@ -148,7 +148,7 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
     let left = listed(&*place, Detail::Tags).await;
     assert!(["zero", "empty", "given-up"].iter().all(|name| !left.contains_key(&path(name))));
 
-    // After the commit it is there under its own name, and can be removed as a whole.
+    // After commit the tree is at its final path, and can be removed as a whole.
     place.commit().await.unwrap();
     let visible = behind(location.open().unwrap());
     visible.probe(Access::Read).await.unwrap();
@@ -161,35 +161,35 @@ async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Pla
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_holds_the_contract() {
+async fn local_backend_meets_the_contract() {
     let bench = Bench::new();
     holds(local(&bench.path("place")), ODD).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_place_behind_a_limit_holds_the_contract() {
+async fn rate_limited_backend_meets_the_contract() {
     let bench = Bench::new();
     let limit = Arc::new(Limit::new(Arc::new(|| Some(64 << 20))));
     holds_behind(local(&bench.path("place")), ODD, |place| Arc::new(Limited::new(place, limit.clone()))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prefix_of_a_bucket_holds_the_contract() {
+async fn s3_backend_meets_the_contract() {
     let minio = Minio::start();
     holds(minio.location("some/ place"), ODD).await;
-    // A neighbour whose name starts the same is another place.
+    // A sibling key that shares the name prefix is outside the tree.
     minio.location("some/ place").open().unwrap().probe(Access::Write).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prefix_of_a_container_holds_the_contract() {
+async fn azure_backend_meets_the_contract() {
     let azurite = Azurite::start();
     holds(azurite.location("some/ place"), LESS_ODD).await;
     azurite.location("some/ place").open().unwrap().probe(Access::Write).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prefix_of_a_bucket_of_oss_holds_the_contract_by_both_signatures() {
+async fn oss_backend_meets_the_contract_with_both_signatures() {
     for region in [None, Some("cn-hangzhou")] {
         let oss = Oss::start(region);
         let place = oss.location_at(oss.port, "some/ place");
@@ -199,7 +199,7 @@ async fn a_prefix_of_a_bucket_of_oss_holds_the_contract_by_both_signatures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prefix_of_a_bucket_of_gcs_holds_the_contract() {
+async fn gcs_backend_meets_the_contract() {
     let gcs = Gcs::start();
     let place = gcs.location_at(gcs.port, "some/ place");
     holds(place.clone(), LEAST_ODD).await;

@@ -1,4 +1,4 @@
-//! Whole copies between real places.
+//! End-to-end copies between real backends.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -10,7 +10,7 @@ use fluvial_transfer::{CopyJob, TransferError, copy, discard, read_range, remove
 use support::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_goes_to_s3_to_s3_and_back_without_a_difference() {
+async fn tree_round_trips_through_s3() {
     let minio = Minio::start();
     let bench = Bench::new();
     make_tree(&bench.path("source"));
@@ -18,7 +18,7 @@ async fn a_tree_goes_to_s3_to_s3_and_back_without_a_difference() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_without_entries_is_copied_too() {
+async fn empty_tree_is_copied() {
     let minio = Minio::start();
     let bench = Bench::new();
     fs::create_dir(bench.path("source")).unwrap();
@@ -32,7 +32,7 @@ async fn a_tree_without_entries_is_copied_too() {
 async fn thousands_of_files_in_one_folder_are_copied() {
     let minio = Minio::start();
     let bench = Bench::new();
-    // A page of a listing has a thousand.
+    // More than two listing pages of 1,000 entries.
     for number in 0..2_100u64 {
         write(&bench.path("source"), &format!("d/{number}"), &number.to_le_bytes(), 0o644, number);
     }
@@ -79,7 +79,7 @@ async fn two_mounts_become_one_tree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_exists_is_refused_and_stays() {
+async fn existing_target_is_rejected_and_preserved() {
     let minio = Minio::start();
     let bench = Bench::new();
     make_tree(&bench.path("source"));
@@ -94,12 +94,12 @@ async fn a_target_that_exists_is_refused_and_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_home_that_is_not_what_its_manifest_says_is_refused() {
+async fn source_differing_from_its_manifest_is_rejected() {
     let bench = Bench::new();
     make_tree(&bench.path("source"));
     let root =
         copy(job("1", local(&bench.path("source")), local(&bench.path("home"))), bench.context()).await.unwrap().root;
-    // Same size, same time, other bytes: only the digest tells.
+    // Same size and mtime but different content: only the digest differs.
     let path = bench.path("home").join("plain.txt");
     let time = fs::metadata(&path).unwrap().modified().unwrap();
     fs::write(&path, b"jello").unwrap();

@@ -1,4 +1,4 @@
-//! Places that lie, fill up, change and refuse.
+//! Backend faults: corruption, full disks, changing sources and rejected requests.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -22,12 +22,12 @@ use tokio_util::sync::CancellationToken;
 
 type Hook = Box<dyn Fn(&RelativePath, u64) + Send + Sync>;
 
-/// A place that calls a hook around what another one does.
+/// A backend wrapper with read and write hooks.
 struct Wrapped {
     inner: Arc<dyn Place>,
     before_read: Hook,
     after_write: Hook,
-    /// Parts that an abandoned run had sent, and that arrive right before so many uploads are completed.
+    /// How many completions are preceded by a late part from an abandoned run.
     late_parts: AtomicUsize,
 }
 
@@ -124,7 +124,7 @@ fn open(location: &Location) -> Vec<OpenMount> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_that_the_target_changed_are_noticed_and_copied_again() {
+async fn target_corruption_is_detected_and_recopied() {
     for damaged in ["plain.txt", "large/odd"] {
         let bench = Bench::new();
         make_tree(&bench.path("source"));
@@ -132,7 +132,7 @@ async fn bytes_that_the_target_changed_are_noticed_and_copied_again() {
         let file = bench.path("target.partial").join(damaged);
         let damage: Hook = Box::new(move |path, _| {
             if path.as_str() == damaged {
-                // As a bad disk would: the file keeps its times.
+                // Preserve the mtime, as disk corruption would.
                 let out = fs::File::options().write(true).open(&file).unwrap();
                 let time = out.metadata().unwrap().modified().unwrap();
                 std::os::unix::fs::FileExt::write_all_at(&out, b"X", 2).unwrap();
@@ -142,7 +142,7 @@ async fn bytes_that_the_target_changed_are_noticed_and_copied_again() {
         let job = job("1", source.clone(), target.clone());
         let refused = copy_between(job.clone(), bench.context(), open(&source), wrap(&target, nothing(), damage)).await;
         let error = refused.unwrap_err();
-        // A small file is read back by its tag, which the change of the file has already made another one.
+        // A small file may report `Changed` instead, because the write altered its version token.
         let noticed = matches!(&error, TransferError::DigestMismatch { path, .. } | TransferError::Changed { path, .. } if path == damaged);
         assert!(noticed, "{error:?}");
         assert!(!bench.path("target").exists());
@@ -152,7 +152,7 @@ async fn bytes_that_the_target_changed_are_noticed_and_copied_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_of_an_abandoned_run_that_arrives_late_costs_its_file_another_try() {
+async fn late_part_from_abandoned_run_retries_the_file() {
     let (minio, bench) = (Minio::start(), Bench::new());
     make_tree(&bench.path("source"));
     let (source, target) = (local(&bench.path("source")), minio.location("x"));
@@ -177,7 +177,7 @@ async fn a_part_of_an_abandoned_run_that_arrives_late_costs_its_file_another_try
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_somebody_else_puts_into_the_target_is_refused() {
+async fn unexpected_file_in_target_fails_verification() {
     let bench = Bench::new();
     make_tree(&bench.path("source"));
     let (source, target) = (local(&bench.path("source")), local(&bench.path("target")));
@@ -214,7 +214,7 @@ async fn a_source_that_changes_once_is_copied_in_its_last_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_never_rests_is_given_up_by_name() {
+async fn constantly_changing_source_fails_naming_the_path() {
     let minio = Minio::start();
     let bench = Bench::new();
     make_tree(&bench.path("source"));
@@ -236,7 +236,7 @@ async fn a_source_that_never_rests_is_given_up_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_target_is_named_and_the_copy_goes_on_when_there_is_room() {
+async fn full_target_is_reported_and_copy_resumes_with_space() {
     let bench = Bench::new();
     make_tree(&bench.path("source"));
     let disk = bench.path("disk");
@@ -262,7 +262,7 @@ async fn a_full_target_is_named_and_the_copy_goes_on_when_there_is_room() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::type_complexity)]
-async fn what_a_dataset_cannot_hold_is_refused_by_its_escaped_name() {
+async fn unsupported_entries_are_rejected_with_escaped_names() {
     let cases: [(&str, &dyn Fn(&std::path::Path), &str); 5] = [
         (
             "latin",
@@ -331,7 +331,7 @@ async fn objects_of_another_tool_are_plain_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_probe_says_what_is_wrong() {
+async fn probe_errors_are_specific() {
     let minio = Minio::start();
     let bench = Bench::new();
     probe(&minio.location("x"), Access::Write).await.unwrap();

@@ -1,4 +1,4 @@
-//! Copies that a store makes by itself.
+//! Server-side copies.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -8,14 +8,14 @@ use fluvial_transfer::{CopyJob, CopyReport, Verify, copy};
 use support::proxy::{Act, Asked, Proxy};
 use support::*;
 
-/// What was asked of the store while a home went to another prefix of it.
+/// The requests observed while copying a home to another prefix of its store.
 struct Seen {
     report: CopyReport,
     gets: usize,
     copies: usize,
 }
 
-/// Makes a home on a store, then copies it to another prefix behind `rule`, and compares what is there.
+/// Creates a home in a store, copies it to another prefix through a proxy that applies `rule`, and verifies the result.
 async fn copied(
     minio: &Minio,
     rooted: bool,
@@ -45,24 +45,24 @@ async fn copied(
     Seen { report, gets, copies }
 }
 
-/// Files of the tree, at S3's parts of 8 MiB, and its links, which are read.
+/// The tree's file and symlink counts. Symlinks are always read.
 const FILES: usize = 54;
 const LINKS: usize = 2;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_home_goes_to_another_prefix_of_its_store_without_its_bytes() {
+async fn copy_within_one_store_is_server_side() {
     let minio = Minio::start();
     let seen = copied(&minio, true, Verify::Checksum, |_| Act::Pass).await;
     assert_eq!((seen.gets, seen.copies), (LINKS, FILES));
     assert_eq!(seen.report.bytes_server_side, seen.report.totals.bytes);
-    // Asked for, all of it is read back.
+    // With `ReadBack`, everything is still read back.
     let seen = copied(&minio, true, Verify::ReadBack, |_| Act::Pass).await;
     assert!(seen.gets > FILES, "{}", seen.gets);
     assert_eq!(seen.copies, FILES);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_does_not_copy_or_does_not_know_its_checksums_is_no_hindrance() {
+async fn copy_falls_back_without_server_side_copy_or_checksums() {
     let minio = Minio::start();
     let seen = copied(&minio, true, Verify::Checksum, |asked| {
         if asked.has("x-amz-copy-source") { Act::Answer("501 Not Implemented".into()) } else { Act::Pass }
@@ -85,7 +85,7 @@ async fn a_store_that_does_not_copy_or_does_not_know_its_checksums_is_no_hindran
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_has_no_digest_yet_is_read() {
+async fn files_without_digest_are_not_copied_server_side() {
     let minio = Minio::start();
     let seen = copied(&minio, false, Verify::Checksum, |_| Act::Pass).await;
     assert_eq!((seen.copies, seen.report.bytes_server_side), (0, 0));

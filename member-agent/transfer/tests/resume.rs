@@ -1,4 +1,4 @@
-//! Ends of every kind in mid-copy, and going on afterwards.
+//! Interrupting copies in various ways, and resuming them.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -22,13 +22,13 @@ fn make_source(bench: &Bench) -> Location {
     local(&root)
 }
 
-/// The program that makes one copy; whole runs of the tests have built it.
+/// The path of the `copy` example, built here unless a full test run already did.
 fn example() -> PathBuf {
     let target = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
     let example = target.join("examples/copy");
     if !example.exists() {
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        // What is said of this package would have dependencies built again (`fluvial_tests::bed::cargo`).
+        // This package's cargo variables would trigger dependency rebuilds (`fluvial_tests::bed::cargo`).
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CARGO_")) {
             if ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
                 cargo.env_remove(name);
@@ -46,7 +46,7 @@ fn files(bench: &Bench) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_local_copy_dropped_thirty_times_is_finished_and_equal() {
+async fn local_copy_survives_thirty_interruptions() {
     let bench = Bench::new();
     let source = make_source(&bench);
     let job = job("1", source, local(&bench.path("target")));
@@ -58,7 +58,7 @@ async fn a_local_copy_dropped_thirty_times_is_finished_and_equal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_to_s3_dropped_thirty_times_is_finished_and_equal() {
+async fn s3_copy_survives_thirty_interruptions() {
     let minio = Minio::start();
     let bench = Bench::new();
     let source = make_source(&bench);
@@ -71,7 +71,7 @@ async fn a_copy_to_s3_dropped_thirty_times_is_finished_and_equal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn going_on_copies_only_what_was_not_done() {
+async fn resume_copies_only_the_remainder() {
     for to_s3 in [false, true] {
         let minio = to_s3.then(Minio::start);
         let bench = Bench::new();
@@ -100,7 +100,7 @@ async fn going_on_copies_only_what_was_not_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_killed_five_times_is_continued_by_the_next() {
+async fn copy_resumes_after_five_process_kills() {
     let minio = Minio::start();
     let bench = Bench::new();
     make_source(&bench);
@@ -166,11 +166,11 @@ async fn a_cancelled_copy_stops_soon_and_is_discarded_without_a_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_store_is_slow_to_commit_does_not_appear_after_a_discard() {
+async fn slow_writes_do_not_appear_after_discard() {
     let minio = Minio::start();
     let bench = Bench::new();
     let source = make_source(&bench);
-    // It has the whole body by then: the object will be there, whether its sender waits or not.
+    // The body is fully sent by now, so the object appears even if the sender stops waiting.
     let proxy = Proxy::start(minio.port, |asked| {
         if asked.method == "PUT" {
             std::thread::sleep(Duration::from_millis(300));

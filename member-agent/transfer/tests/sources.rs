@@ -1,4 +1,4 @@
-//! What every place that is only read must do, run over real HDFS and over web servers of every manner.
+//! The contract suite for read-only backends, run against real HDFS and web servers with varying capabilities.
 #![allow(clippy::unwrap_used, clippy::panic)]
 mod support;
 
@@ -19,7 +19,7 @@ fn path(text: &str) -> RelativePath {
     RelativePath::parse(text).unwrap()
 }
 
-/// Files whose names need care in a URL, small and in parts.
+/// Creates small and multipart files whose names need URL escaping.
 fn make(root: &Path) -> BTreeMap<RelativePath, Vec<u8>> {
     let mut files = BTreeMap::new();
     for (number, name) in
@@ -55,7 +55,7 @@ fn files_of(all: &BTreeMap<RelativePath, Found>) -> Vec<(RelativePath, u64)> {
     all.values().filter_map(size).collect()
 }
 
-/// The contract of reading; `ranges` says whether the server can give a part of a file.
+/// Runs the read contract. `ranges` is whether the server supports range requests.
 async fn reads(location: &Location, missing: &Location, files: &BTreeMap<RelativePath, Vec<u8>>, ranges: bool) {
     let place = location.open().unwrap();
     place.probe(Access::Read).await.unwrap();
@@ -71,7 +71,7 @@ async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Relativ
         let (entry, whole) = place.read_listed(path, &found.tag, data.len() as u64).await.unwrap();
         assert_eq!((&entry, &whole[..]), (&found.entry, &data[..]));
     }
-    // Ranges, at the end and behind it.
+    // Ranges, including at and past the end.
     let (large, data) = (path("large"), &files[&path("large")]);
     let tag = Some(&all[&large].tag);
     if ranges {
@@ -86,7 +86,7 @@ async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Relativ
         assert!(matches!(refused, Err(TransferError::Server { .. })), "{refused:?}");
     }
     assert_eq!(place.read(&path("zero"), None, 0, 1).await.unwrap(), Bytes::new());
-    // What is not there, and what is not that version.
+    // Missing files and version mismatches.
     let gone = place.stat(&path("not/there")).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     let gone = place.read(&path("not/there"), None, 0, 1).await;
@@ -98,7 +98,7 @@ async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Relativ
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     let other = place.read(&path("plain.txt"), Some(&Tag("1 1000".into())), 0, 1000).await;
     assert!(matches!(other, Err(TransferError::Changed { .. })), "{other:?}");
-    // Nothing is written.
+    // Writes are rejected.
     let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
     let refused = place.put(&path("new"), &file, Bytes::from_static(b"1")).await;
     assert!(matches!(refused, Err(TransferError::ReadOnly { .. })), "{refused:?}");
@@ -136,7 +136,7 @@ async fn a_directory_of_hdfs_is_read_and_copied() {
     pair.options.insert("endpoint".into(), format!("http://127.0.0.1:{},http://127.0.0.1:{}", standby.port, hdfs.port));
     arrives(pair, &files).await;
 
-    // Written again, it is another version, for a reader in its middle too.
+    // An overwrite creates a new version, which a reader in mid-file detects.
     let place = location.open().unwrap();
     let old = place.stat(&path("large")).await.unwrap();
     let url =
@@ -150,7 +150,7 @@ async fn a_directory_of_hdfs_is_read_and_copied() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_tree_of_a_web_servers_index_pages_is_read_and_copied() {
+async fn web_index_tree_is_read_and_copied() {
     let bench = Bench::new();
     let source = bench.path("source");
     let files = make(&source);
@@ -168,14 +168,14 @@ async fn the_tree_of_a_web_servers_index_pages_is_read_and_copied() {
         assert_eq!(files_of(&listed(&*place).await), [(path("x"), 1005)]);
         arrives(single, &one).await;
         assert!(matches!(missing.open().unwrap().probe(Access::Read).await, Err(TransferError::NotFound { .. })));
-        // A page that is none, and a file that is one only by its name.
+        // A file URL with a trailing slash is not an index page.
         let page = Location::new(format!("{url}plain.txt/")).open().unwrap().probe(Access::Read).await;
         assert!(page.is_err(), "{page:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_of_a_web_server_that_changes_is_another_version() {
+async fn changed_web_file_is_detected() {
     for (etags, ranges) in [(true, true), (false, true)] {
         let bench = Bench::new();
         let source = bench.path("source");

@@ -20,11 +20,12 @@ use crate::kinds::{
 };
 use crate::resource::{Kind, KindInfo, Resource as _, Scope, Writers};
 
-/// Kubernetes' annotation for a role that is completed when a hub starts; set it to `false` to keep what is taken away.
+/// Kubernetes' annotation for a role whose missing default rules are restored when a hub starts. Set it to `false` to
+/// opt out.
 pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 /// The group of access reviews.
 pub const AUTHORIZATION_GROUP: &str = "authorization.k8s.io";
-/// The group of reviews of identities.
+/// The API group of identity reviews.
 pub const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 
 const READ: &[&str] = &["get", "list", "watch"];
@@ -43,15 +44,15 @@ fn rule(verbs: &[&str], group: &str, resources: &[&str]) -> PolicyRule {
     }
 }
 
-/// The plural names of a group's kinds that are chosen.
+/// The plural names of the kinds in `group` that match the predicate.
 fn plurals(group: &str, chosen: impl Fn(&KindInfo) -> bool) -> Vec<&'static str> {
     let of_group = KINDS.iter().filter(|Kind { info, .. }| info.group == group && chosen(info));
     of_group.map(|kind| kind.info.plural).collect()
 }
 
-/// Reading, or reading and writing, of a namespace's objects of the two groups of data.
+/// Rules that allow `verbs` on the namespaced kinds of the Fluid and Fluvial API groups.
 fn of_namespaces(verbs: &[&str], writers: Option<Writers>) -> impl Iterator<Item = PolicyRule> {
-    // A quota is for the namespace's users, and not theirs to change.
+    // A quota limits the namespace's users, so they must not be able to change it.
     let theirs = move |info: &KindInfo| {
         writers.is_none_or(|writers| info.writers == writers && info.plural != Quota::INFO.plural)
     };
@@ -87,8 +88,8 @@ fn admin() -> Vec<PolicyRule> {
     rules
 }
 
-/// The fleet's own kinds: those of the cluster's scope, without credentials and who vouches for them, which are as good as
-/// their bearers' rights.
+/// Fluvial's cluster-scoped kinds, except credentials and identity providers, which would give access to their users'
+/// permissions.
 fn of_fleet() -> Vec<&'static str> {
     let credentials =
         [IdentityProvider::INFO.plural, JoinToken::INFO.plural, User::INFO.plural, UserToken::INFO.plural];
@@ -137,7 +138,7 @@ pub fn roles() -> Vec<ClusterRole> {
         role("fluvial:metrics", vec![paths(&["get"], &["/metrics"])]),
         role("system:discovery", vec![discovery]),
         role("system:basic-user", basic),
-        // What a question shows is another matter: rows that its asker may not list are not there.
+        // Query results are filtered separately: rows that the caller may not list are omitted.
         role("system:query", vec![rule(&["query"], FLUVIAL_GROUP, &["query"])]),
     ]
 }
@@ -166,8 +167,8 @@ pub fn bindings() -> Vec<ClusterRoleBinding> {
     given.into_iter().map(binding).collect()
 }
 
-/// What a role must become to allow what it should, or nothing if it does, or says that it is left alone. What was added to
-/// it stays.
+/// Returns `held` with its missing default rules added, or `None` if none is missing or auto-update is off. Extra rules
+/// are kept.
 #[must_use]
 pub fn completed(held: &ClusterRole, wanted: &ClusterRole) -> Option<ClusterRole> {
     if held.metadata.annotations.get(AUTOUPDATE).is_none_or(|value| value != "true") {
@@ -197,7 +198,7 @@ mod tests {
         policy
     }
 
-    /// Whether the holder of a role in namespace `n` may do it there, or, with `namespace` empty, of one everywhere.
+    /// Whether the role allows the action when bound in namespace `n`, or cluster-wide if `namespace` is empty.
     fn may(role: &str, verb: &str, group: &str, resource: &str, namespace: &str) -> bool {
         let mut policy = policy();
         let ann = Subject { kind: "User".into(), name: "ann".into(), ..Subject::default() };
@@ -236,7 +237,8 @@ mod tests {
             ("fluvial:fleet-view", "delete", FLUVIAL_GROUP, "clusters", "", false),
             ("fluvial:fleet-admin", "delete", FLUVIAL_GROUP, "clusters", "", true),
             ("fluvial:fleet-admin", "create", FLUVIAL_GROUP, "tokens", "", true),
-            // A hub has the fleet's key, and a credential all that its user may do.
+            // These would escalate privileges: a hub holds the fleet key, and a credential has all of its user's
+            // permissions.
             ("fluvial:fleet-admin", "create", FLUVIAL_GROUP, "tokens/hub", "", false),
             ("fluvial:fleet-admin", "create", FLUVIAL_GROUP, "users", "", false),
             ("fluvial:fleet-admin", "delete", FLUVIAL_GROUP, "hubs", "", false),
@@ -255,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_valid_and_small_enough_to_be_handed_out() {
+    fn default_roles_are_valid_and_small_enough_to_grant() {
         for role in roles() {
             let mut errors = FieldErrors::default();
             role.validate(None, &mut errors);
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_is_completed_and_keeps_what_was_added() {
+    fn autoupdate_restores_missing_rules_and_keeps_extra_ones() {
         let wanted = roles().into_iter().find(|role| role.metadata.name == "view").unwrap();
         assert_eq!(completed(&wanted, &wanted), None);
         let mut held = wanted.clone();

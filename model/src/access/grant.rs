@@ -1,24 +1,24 @@
-//! ① Nobody hands out what they do not have.
+//! ① Prevents privilege escalation: nobody can grant permissions that they do not hold.
 //!
-//! Invariant: if nothing is ungranted, every action that the wanted rules allow is allowed by the owned ones.
+//! Invariant: if `ungranted` returns `None`, the owned rules allow every action that the requested rules allow.
 
 use super::{ANY, PolicyRule, has, path_matches};
 
-/// The most parts that one role's rules may come to: verbs times groups times resources times names, summed. A role of
-/// a hundred verbs, groups and resources each would take a million comparisons with every rule that its maker has.
+/// Maximum number of single permissions in a role: verbs × groups × resources × names, summed over its rules. A role
+/// with a hundred verbs, groups and resources would need a million comparisons against each of its author's rules.
 const MAX_PARTS: usize = 10_000;
 
-/// What of a role its maker does not have.
+/// The permissions of a role that its author lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ungranted {
-    /// These parts, each of one verb on one thing.
+    /// The missing permissions, each one verb on one resource or path.
     Parts(Vec<PolicyRule>),
-    /// The role is too large to be compared: so many parts, of which at most 10,000 are looked at.
+    /// The role expands to too many permissions to compare; the limit is 10,000.
     TooLarge { parts: usize },
 }
 
-/// What `wanted` allows and `owned` does not, or nothing if whoever has `owned` may hand it out. Each part of one verb,
-/// group, resource and name must be covered by one owned rule, as in Kubernetes.
+/// Returns the permissions in `wanted` that `owned` lacks, or `None` if all are covered. As in Kubernetes, each
+/// combination of verb, group, resource and name must be covered by a single owned rule.
 #[must_use]
 pub fn ungranted(owned: &[&PolicyRule], wanted: &[PolicyRule]) -> Option<Ungranted> {
     let parts = wanted.iter().map(count).fold(0_usize, usize::saturating_add);
@@ -40,7 +40,7 @@ fn count(rule: &PolicyRule) -> usize {
     rule.verbs.len().saturating_mul(things)
 }
 
-/// The parts of a rule, each with one verb and one thing.
+/// Splits a rule into single permissions, each one verb on one resource or path.
 fn split(rule: &PolicyRule) -> Vec<PolicyRule> {
     let mut parts = Vec::new();
     for verb in &rule.verbs {
@@ -63,7 +63,7 @@ fn split(rule: &PolicyRule) -> Vec<PolicyRule> {
     parts
 }
 
-/// Whether one owned rule allows all that a part does.
+/// Whether the rule `owned` covers the single permission `part`.
 fn covers(owned: &PolicyRule, part: &PolicyRule) -> bool {
     let names = owned.resource_names.is_empty()
         || (!part.resource_names.is_empty() && part.resource_names.iter().all(|n| owned.resource_names.contains(n)));
@@ -77,7 +77,7 @@ fn covers(owned: &PolicyRule, part: &PolicyRule) -> bool {
             .all(|path| owned.non_resource_urls.iter().any(|known| path_matches(known, path)))
 }
 
-/// Whether a rule's resource means all that another's does.
+/// Whether the resource pattern `known` matches everything that `wanted` matches.
 fn covers_resource(known: &str, wanted: &str) -> bool {
     let subresources = known.strip_prefix("*/").zip(wanted.split_once('/'));
     known == ANY || known == wanted || subresources.is_some_and(|(known, (_, wanted))| known == wanted)

@@ -1,4 +1,4 @@
-//! What rules, bindings and grants mean, by tables and by properties.
+//! Table-driven and property tests of rules, bindings and escalation checks.
 
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -69,7 +69,7 @@ fn without_a_binding_nothing_is_allowed_and_the_refusal_reads_like_kubernetes() 
 }
 
 #[test]
-fn a_binding_gives_its_role_to_its_subjects_in_its_place_alone() {
+fn binding_applies_only_to_its_subjects_and_namespace() {
     let groups = texts(&["team"]);
     let callers = [ANN, Who { user: "bob", groups: &groups }, Who { user: "team", groups: &[] }];
     for (place, subject, role, text, expected) in [
@@ -85,11 +85,11 @@ fn a_binding_gives_its_role_to_its_subjects_in_its_place_alone() {
         ("a", subject("User", "ann"), reference("ClusterRole", "view"), "delete datasets a/d", [false; 3]),
         ("a", subject("User", "ann"), reference("Role", "view"), "delete datasets a/d", [true, false, false]),
         ("a", subject("User", "ann"), reference("Role", "view"), "list datasets a", [false; 3]),
-        // A Role of another namespace, of none, and a role that does not exist.
+        // A Role in another namespace, a Role in a ClusterRoleBinding, and a missing role.
         ("b", subject("User", "ann"), reference("Role", "view"), "delete datasets b/d", [false; 3]),
         ("", subject("User", "ann"), reference("Role", "view"), "list datasets a", [false; 3]),
         ("a", subject("User", "ann"), reference("ClusterRole", "gone"), "list datasets a", [false; 3]),
-        // One object, one part of it.
+        // One subresource of one named object.
         ("a", subject("User", "ann"), reference("Role", "one"), "update datasets/status a/d", [true, false, false]),
         ("a", subject("User", "ann"), reference("Role", "one"), "update datasets/status a/e", [false; 3]),
         ("a", subject("User", "ann"), reference("Role", "one"), "get datasets a/d", [false; 3]),
@@ -105,7 +105,7 @@ fn a_binding_gives_its_role_to_its_subjects_in_its_place_alone() {
 }
 
 #[test]
-fn a_binding_that_is_written_again_takes_back_what_it_gave() {
+fn replacing_a_binding_revokes_its_old_grants() {
     let mut policy = policy();
     policy.put_binding("", "b", vec![subject("User", "ann")], reference("ClusterRole", "view"));
     assert!(policy.decide(ANN, action("list datasets a")).is_ok());
@@ -114,7 +114,7 @@ fn a_binding_that_is_written_again_takes_back_what_it_gave() {
 }
 
 #[test]
-fn masters_need_no_role_and_nobody_is_one_by_name() {
+fn masters_group_bypasses_roles_but_same_user_name_does_not() {
     let groups = texts(&[MASTERS]);
     assert_eq!(
         Policy::default().decide(Who { user: "x", groups: &groups }, action("delete datasets a/d")),
@@ -125,7 +125,7 @@ fn masters_need_no_role_and_nobody_is_one_by_name() {
 }
 
 #[test]
-fn what_a_rule_means() {
+fn rules_match_verbs_groups_resources_and_paths() {
     for (rule, text, expected) in [
         (rule(&["*"], &["*"], &["*"], &[]), "patch datasets/status a/d", true),
         (rule(&["get"], &["data.fluid.io"], &["datasets"], &[]), "get datasets/status a/d", false),
@@ -153,25 +153,25 @@ fn what_a_rule_means() {
 }
 
 #[test]
-fn nobody_hands_out_what_they_do_not_have() {
+fn privilege_escalation_is_detected() {
     let get_list = rule(&["get", "list"], &["data.fluid.io"], &["datasets"], &[]);
     let all = rule(&["*"], &["*"], &["*"], &[]);
     let one = rule(&["get"], &["data.fluid.io"], &["datasets"], &["d"]);
     assert_eq!(ungranted(&[&get_list], std::slice::from_ref(&one)), None);
     assert_eq!(ungranted(&[&all], &[get_list.clone(), one.clone()]), None);
-    // All of the objects are more than one, all verbs more than two, and all paths are none of it.
+    // One name does not cover all objects, two verbs do not cover `*`, and resource rules do not cover paths.
     let only_get = rule(&["get"], &["data.fluid.io"], &["datasets"], &[]);
     assert_eq!(ungranted(&[&one], std::slice::from_ref(&only_get)), Some(Ungranted::Parts(vec![only_get.clone()])));
     assert!(ungranted(&[&get_list], std::slice::from_ref(&all)).is_some());
     assert!(ungranted(&[&all], &[paths(&["get"], &["/metrics"])]).is_some());
-    // A part of every kind is that part of each, and no other part of any.
+    // `*/status` covers that subresource of each kind, and nothing else.
     let part = |resource: &str| rule(&["get"], &["*"], &[resource], &[]);
     assert_eq!(ungranted(&[&part("*/status")], &[part("datasets/status")]), None);
     for wanted in [part("datasets/scale"), part("*/scale"), part("datasets"), part("*")] {
         assert!(ungranted(&[&part("*/status")], std::slice::from_ref(&wanted)).is_some(), "{wanted:?}");
     }
     assert!(ungranted(&[&part("datasets/status")], &[part("*/status")]).is_some());
-    // What is missing is named, and what is there is not.
+    // Only the missing permissions are reported.
     let wanted = rule(&["get", "delete"], &["data.fluid.io"], &["datasets"], &[]);
     let missing = rule(&["delete"], &["data.fluid.io"], &["datasets"], &[]);
     assert_eq!(ungranted(&[&get_list], &[wanted]), Some(Ungranted::Parts(vec![missing])));
@@ -224,7 +224,7 @@ fn any_action() -> impl Strategy<Value = Action<'static>> {
 
 proptest! {
     #[test]
-    fn who_grants_within_their_own_rights_gives_nothing_more(
+    fn accepted_grant_never_exceeds_owned_permissions(
         owned in prop::collection::vec(any_rule(), 0..4),
         wanted in prop::collection::vec(any_rule(), 1..3),
         actions in prop::collection::vec(any_action(), 1..40),
@@ -236,7 +236,7 @@ proptest! {
             Some(too_large @ Ungranted::TooLarge { .. }) => panic!("{too_large:?}"),
         };
         for action in actions {
-            // What the new role allows its maker may do, or it is said to be missing.
+            // Each action that the new role allows is either allowed for its author or reported as missing.
             if wanted.iter().any(|rule| rule.allows(action)) {
                 let known = owned.iter().copied().chain(&missing).any(|rule| rule.allows(action));
                 prop_assert!(known, "{action:?} is allowed by {wanted:?}, not by {owned:?}");
@@ -245,7 +245,7 @@ proptest! {
     }
 
     #[test]
-    fn everybody_may_grant_what_they_have(owned in prop::collection::vec(any_rule(), 1..4)) {
+    fn owned_permissions_can_always_be_granted(owned in prop::collection::vec(any_rule(), 1..4)) {
         let references: Vec<&PolicyRule> = owned.iter().collect();
         prop_assert_eq!(ungranted(&references, &owned), None);
     }

@@ -1,4 +1,4 @@
-//! The trail against every change that a forger could make.
+//! Tests that tampering with the audit log is detected.
 
 use proptest::prelude::*;
 
@@ -22,7 +22,7 @@ fn entry(number: u64) -> Entry {
     }
 }
 
-/// A chain of so many records.
+/// A chain of `length` records.
 fn chain(length: u64) -> Vec<Record> {
     let mut head = Head::START;
     (1..=length)
@@ -41,7 +41,7 @@ fn verify(records: &[Record], noted: Option<Head>) -> Result<Head, Fault> {
 }
 
 #[test]
-fn a_whole_trail_is_whole() {
+fn intact_log_verifies() {
     let records = chain(5);
     assert_eq!(verify(&records, None), Ok(records[4].head()));
     assert_eq!(verify(&[], None), Ok(Head::START));
@@ -55,7 +55,7 @@ fn a_whole_trail_is_whole() {
     }
 }
 
-/// Every way in which one field of a record can be another.
+/// Mutations that each change one field of a record.
 fn changes() -> Vec<fn(&mut Record)> {
     vec![
         |r| r.revision += 1,
@@ -70,7 +70,7 @@ fn changes() -> Vec<fn(&mut Record)> {
         |r| r.entry.resource = "secrets".into(),
         |r| r.entry.namespace.push('x'),
         |r| r.entry.name.push('x'),
-        // What moves from one text to its neighbour is not the same either.
+        // Moving text between adjacent fields must also be detected.
         |r| r.entry.namespace.push_str(&std::mem::take(&mut r.entry.name)),
         |r| r.entry.code = 200,
         |r| r.entry.count = 2,
@@ -85,7 +85,7 @@ fn a_changed_record_is_found_and_named() {
         let mut records = chain(5);
         change(&mut records[2]);
         assert_eq!(verify(&records, None), Err(Fault::Changed { sequence: 3 }), "change {number}");
-        // A forger who hashes anew is found by the next record, and at the end by the head that somebody noted.
+        // A recomputed hash is detected by the next record or, for the last record, by a saved head.
         records[2].hash = records[2].computed();
         if records[2] != chain(5)[2] {
             assert_eq!(verify(&records, None), Err(Fault::Broken { sequence: 4 }), "change {number}");
@@ -100,7 +100,7 @@ fn a_changed_record_is_found_and_named() {
 }
 
 #[test]
-fn what_is_missing_put_in_or_in_another_order_is_found() {
+fn removed_inserted_and_reordered_records_are_detected() {
     let records = chain(5);
     let mut removed = records.clone();
     removed.remove(2);
@@ -109,25 +109,25 @@ fn what_is_missing_put_in_or_in_another_order_is_found() {
     let mut swapped = records.clone();
     swapped.swap(1, 2);
     assert_eq!(verify(&swapped, None), Err(Fault::Gap { last: 1, found: 3 }));
-    // With the numbers put right the hashes are wrong.
+    // After renumbering, the hashes do not match.
     (swapped[1].sequence, swapped[2].sequence) = (2, 3);
     assert_eq!(verify(&swapped, None), Err(Fault::Broken { sequence: 2 }));
     let mut doubled = records.clone();
     doubled.insert(3, records[2].clone());
     assert_eq!(verify(&doubled, None), Err(Fault::Gap { last: 3, found: 3 }));
-    // The end can only be missed by who knows that there was one.
+    // Truncation can only be detected with a saved head.
     assert_eq!(verify(&records[..3], None), Ok(records[2].head()));
     assert_eq!(verify(&records[..3], Some(records[4].head())), Err(Fault::Cut { last: 3, head: 5 }));
     assert_eq!(verify(&records[2..], None), Err(Fault::NoCheckpoint { first: 3 }));
 }
 
 #[test]
-fn records_that_were_let_go_are_vouched_for_by_a_checkpoint() {
+fn checkpoint_accounts_for_pruned_records() {
     let mut records = chain(5);
     let last = records[4].head();
     records.push(Record::after(&last, 5, Record::checkpoint(&records[1].head(), Timestamp::UNIX_EPOCH)));
     assert_eq!(verify(&records[2..], None), Ok(records[5].head()));
-    // More than it says is gone.
+    // More records are missing than the checkpoint covers.
     assert_eq!(verify(&records[3..], None), Err(Fault::NoCheckpoint { first: 4 }));
     assert_eq!(verify(&records[2..], Some(records[1].head())), Ok(records[5].head()));
     let old = Some(records[0].head());
@@ -135,7 +135,7 @@ fn records_that_were_let_go_are_vouched_for_by_a_checkpoint() {
 }
 
 #[test]
-fn texts_are_cut_at_the_end_of_a_character() {
+fn strings_are_truncated_at_character_boundaries() {
     let long = Entry { name: "é".repeat(200), count: 0, ..entry(1) }.bounded();
     assert_eq!((long.name.len(), long.count), (256, 1));
     let long = Entry { name: format!("x{}", "é".repeat(200)), ..entry(1) }.bounded();
@@ -143,7 +143,7 @@ fn texts_are_cut_at_the_end_of_a_character() {
 }
 
 #[test]
-fn a_flood_of_refusals_waits_as_a_few_entries_that_count_all_of_them() {
+fn flood_of_denials_is_aggregated_without_losing_counts() {
     let mut waiting = Waiting::default();
     let stranger = |address: String, name: String| Entry { user: String::new(), code: 401, address, name, ..entry(1) };
     for number in 0..1000 {

@@ -1,4 +1,4 @@
-//! Whether a trail is whole.
+//! Integrity verification of the audit log.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 use super::{CHECKPOINT, GENESIS, Hash, Record};
 use crate::manifest::Digest;
 
-/// How far a trail is: number and hash of its last record. Its text is `SEQUENCE:HASH`.
+/// The sequence number and hash of the last record in an audit log. Formatted as `SEQUENCE:HASH`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     pub sequence: u64,
@@ -35,7 +35,7 @@ impl FromStr for Head {
     }
 }
 
-/// What is wrong with a trail, and where.
+/// An integrity violation in the audit log, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("record {found} follows record {last}: {} missing, or the order was changed", missing(*last, *found))]
@@ -58,19 +58,19 @@ fn missing(last: u64, found: u64) -> String {
     if found > last + 1 { format!("{} to {} are", last + 1, found - 1) } else { "some are".to_owned() }
 }
 
-/// Looks at a trail record by record, oldest first.
+/// Verifies an audit log record by record, oldest first.
 #[derive(Debug, Default)]
 pub struct Verifier {
-    /// What should be found, noted at another time.
+    /// Previously saved heads that the log must contain.
     noted: Vec<Head>,
-    /// The one that was let go last, until a checkpoint confirms it.
+    /// The last pruned record, until a checkpoint confirms it.
     before: Option<Head>,
     first: Option<u64>,
     last: Option<Head>,
 }
 
 impl Verifier {
-    /// One that also looks for a head that was noted.
+    /// Creates a verifier that also checks a previously saved head, if given.
     #[must_use]
     pub fn new(noted: Option<Head>) -> Self {
         Self { noted: noted.into_iter().collect(), ..Self::default() }
@@ -82,10 +82,10 @@ impl Verifier {
         self.last.unwrap_or(Head::START)
     }
 
-    /// Looks at the next record.
+    /// Verifies the next record.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// The first violation found.
     pub fn next(&mut self, record: &Record) -> Result<(), Fault> {
         let sequence = record.sequence;
         match self.last {
@@ -117,10 +117,10 @@ impl Verifier {
         Ok(())
     }
 
-    /// Judges the trail as a whole, after its last record.
+    /// Finishes verification after the last record.
     ///
     /// # Errors
-    /// What only the end shows.
+    /// If a checkpoint is missing, or a saved head is outside the log.
     pub fn end(&self) -> Result<Head, Fault> {
         let last = self.last();
         let first = self.first.unwrap_or(1);

@@ -1,5 +1,5 @@
-//! ③⑧ Upkeep of a repository: it is listed when its spec changes, after each backup and on request; pruned and checked on
-//! request. One thing at a time, each named by what it is for.
+//! ③⑧ Repository maintenance. A repository is listed when its spec changes, after each backup and on request; it is
+//! pruned and checked on request. One task runs at a time, identified by its request ID.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +12,25 @@ use crate::kinds::{BackupRepository, BackupRepositoryStatus, CheckResult, Cluste
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::report::{Problem, RepositoryReport};
 
-/// Everything that the upkeep of a repository depends on.
+/// The inputs for reconciling a repository.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub repository: &'a BackupRepository,
     pub clusters: &'a BTreeMap<String, Cluster>,
-    /// When the last backup into it ended.
+    /// When the last backup to this repository ended.
     pub last_backup: Option<Timestamp>,
-    /// The assignment as it stands: the cluster and the work.
+    /// The current assignment: cluster and work.
     pub assigned: Option<(&'a str, &'a RepositoryWork)>,
-    /// What that cluster's agent says of it.
+    /// The assigned agent's report.
     pub report: Option<&'a RepositoryReport>,
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: BackupRepositoryStatus,
-    /// The assignment that should exist, and where.
+    /// The desired assignment and its cluster.
     pub assignment: Option<(String, RepositoryWork)>,
 }
 
@@ -69,7 +69,7 @@ pub fn step(facts: &Facts<'_>) -> Next {
     Next { status, assignment: Some((cluster, RepositoryWork { repository, place, request, task })) }
 }
 
-/// What is to be done now, and the text that it is for; `None` if everything is done.
+/// The next task and its request ID; `None` if nothing is pending.
 fn wanted(facts: &Facts<'_>, status: &BackupRepositoryStatus) -> Option<(String, RepositoryTask)> {
     let repository = facts.repository;
     let list = list_request(facts);
@@ -96,7 +96,7 @@ fn list_request(facts: &Facts<'_>) -> String {
     format!("list/{}/{backup}/{}", repository.metadata.generation, repository.asked(LIST_REQUESTED))
 }
 
-/// What an agent said becomes status.
+/// Applies an agent's report to the status.
 fn fold(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, work: &RepositoryWork, report: &RepositoryReport) {
     if let Some(problem) = &report.problem {
         let message = format!("{}: {}", problem.reason, problem.message);
@@ -134,7 +134,7 @@ fn fold(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, work: &Repositor
     }
 }
 
-/// The text of the annotation that a request is for.
+/// Extracts the annotation value from a request ID.
 fn handled(request: &str) -> String {
     request.split_once('/').map_or(request, |(_, text)| text).to_owned()
 }

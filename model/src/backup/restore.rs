@@ -1,9 +1,9 @@
-//! ③ Restores: which agent brings a snapshot to its place, and what the dataset becomes.
+//! ③ The restore state machine: picks the agent that restores a snapshot, and updates the dataset.
 //!
-//! Pending → Executing (Planning, Copying, Verifying, CuttingOver) → Complete, Failed or Cancelled, as a migration whose
-//! source is a repository. Invariants: a home counts only when the agent says that all of it stands there, verified; a
-//! dataset that does not exist is made together with its first home; whatever an unfinished restore wrote is removed by
-//! the agent that wrote it before the operation may go.
+//! Pending → Executing (Planning, Copying, Verifying, CuttingOver) → Complete, Failed or Cancelled, like a migration
+//! whose source is a repository. Invariants: a home is recorded only after the agent reports it complete and verified;
+//! a missing dataset is created together with its first home; the agent removes the output of an unfinished restore
+//! before the operation can be deleted.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use crate::report::{MigratePhase, RestoreReport, Version};
 use crate::route::{self, Source};
 use crate::uri::Uri;
 
-/// Everything that the next step depends on.
+/// The inputs for reconciling a restore.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     pub operation: &'a DataRestore,
@@ -28,20 +28,20 @@ pub struct Facts<'a> {
     pub repository: Option<&'a BackupRepository>,
     pub storages: &'a BTreeMap<String, Storage>,
     pub clusters: &'a BTreeMap<String, Cluster>,
-    /// The assignment as it stands: the cluster and the work.
+    /// The current assignment: cluster and work.
     pub assigned: Option<(&'a str, &'a RestoreWork)>,
-    /// What that cluster's agent says of it.
+    /// The assigned agent's report.
     pub report: Option<&'a RestoreReport>,
     pub now: Timestamp,
 }
 
-/// What should be so now.
+/// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Next {
     pub status: DataRestoreStatus,
-    /// The assignment that should exist, and where.
+    /// The desired assignment and its cluster.
     pub assignment: Option<(String, RestoreWork)>,
-    /// The dataset with its new home: written, or made, in the same transaction as the status.
+    /// The dataset with its new home, updated or created in the same transaction as the status.
     pub dataset: Option<Dataset>,
     /// Whether nothing is left to clean, so that the operation may be deleted.
     pub release: bool,
@@ -95,7 +95,8 @@ fn begin(facts: &Facts<'_>, mut status: DataRestoreStatus) -> Next {
     let cluster = Some(repository.spec.cluster.clone()).filter(|cluster| !cluster.is_empty());
     let what = format!("repository {}", repository.metadata.name);
     let source = Source { endpoints: vec![place], cluster, root: None, maybe_shared: false, what };
-    // A Storage in an object store is reached by the repository's agent too; a directory by its own alone.
+    // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
+    // agent.
     let route = match route::direct(&[source], &storage, facts.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
@@ -133,7 +134,7 @@ fn begin(facts: &Facts<'_>, mut status: DataRestoreStatus) -> Next {
     Next { status, assignment: Some((route.executor, work)), dataset: None, release: false }
 }
 
-/// Where the copy goes, as a Storage for the route and as the exact place.
+/// The restore target: a Storage for routing, and the exact endpoint.
 fn target(facts: &Facts<'_>) -> Result<(Storage, Endpoint), (&'static str, String)> {
     let spec = &facts.operation.spec;
     if let Some(directory) = &spec.directory {
@@ -147,7 +148,7 @@ fn target(facts: &Facts<'_>) -> Result<(Storage, Endpoint), (&'static str, Strin
     let storage = facts.storages.get(&spec.storage);
     let storage = storage.ok_or_else(|| ("StorageNotFound", format!("there is no Storage {}", spec.storage)))?;
     let metadata = &facts.operation.metadata;
-    // A place of its own, as a migration's.
+    // Each restore gets its own directory, as migrations do.
     let own: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
     let base = Uri::parse(&storage.spec.uri);
     let home =
@@ -177,7 +178,7 @@ fn running(facts: &Facts<'_>, mut status: DataRestoreStatus, cluster: &str, work
         MigratePhase::Done if !stop && !cancelling => match complete(facts, status.clone(), work, report) {
             Ok(next) => next,
             Err((reason, message)) => {
-                // What was restored cannot count: its agent removes it first.
+                // The restored copy cannot be used. The agent removes it before the operation fails.
                 reason.clone_into(&mut status.operation.reason);
                 status.operation.message = message;
                 keep(status, true)
@@ -203,7 +204,7 @@ fn running(facts: &Facts<'_>, mut status: DataRestoreStatus, cluster: &str, work
     }
 }
 
-/// The operation's end, with the dataset that it made or filled; or why there must be none.
+/// Completes the restore and creates or updates the dataset, or returns the reason why it cannot.
 fn complete(
     facts: &Facts<'_>,
     mut status: DataRestoreStatus,
@@ -243,7 +244,7 @@ fn complete(
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
             let mut known = dataset.status.unwrap_or_default();
-            // One Storage holds one version: an older one goes.
+            // A Storage holds one version, so an older home there is removed.
             let others = known.homes.into_iter().filter(|other| other.uri != home.uri);
             let retire = |other: Home| {
                 if other.storage == home.storage { Home { state: HomeState::Removing, ..other } } else { other }
@@ -276,8 +277,8 @@ fn filled(mut status: DatasetStatus, version: &Version, home: Home) -> DatasetSt
     status
 }
 
-/// The dataset of a snapshot, made again: as its entry describes it, without mounts if there is no entry. What it holds is
-/// what was restored; its mounts are listed when somebody asks for it.
+/// Recreates a dataset from the metadata in a snapshot, or without mounts if there is none. Its version is the restored
+/// one; its mounts are scanned only on request.
 fn made(facts: &Facts<'_>, catalog: Option<&str>, version: &Version, home: Home) -> Dataset {
     let metadata = &facts.operation.metadata;
     let entry: Option<Dataset> = catalog.and_then(|text| serde_json::from_str(text).ok());
@@ -286,7 +287,7 @@ fn made(facts: &Facts<'_>, catalog: Option<&str>, version: &Version, home: Home)
     if let Some(entry) = entry {
         dataset.metadata.labels = entry.metadata.labels;
         dataset.metadata.annotations = entry.metadata.annotations;
-        // A request that was answered in another federation.
+        // This rescan request was already handled in the original federation.
         dataset.metadata.annotations.remove(crate::upkeep::rescan::REQUESTED);
     }
     dataset.metadata.generation = 1;

@@ -1,4 +1,4 @@
-//! Backups, restores and the upkeep of repositories, transition by transition.
+//! Tests of the state transitions of backups, restores and repository maintenance.
 
 use serde_json::json;
 
@@ -126,7 +126,7 @@ impl World {
 }
 
 #[test]
-fn the_agent_that_has_the_files_writes_to_a_store_that_all_reach() {
+fn source_agent_backs_up_to_a_shared_object_store() {
     let world = world("s3://bucket/r", "");
     let next = world.backup(&operation(), None, None);
     let (cluster, work) = next.assignment.unwrap();
@@ -140,7 +140,7 @@ fn the_agent_that_has_the_files_writes_to_a_store_that_all_reach() {
 }
 
 #[test]
-fn a_repository_on_another_machine_than_the_files_cannot_be_written_and_that_is_said() {
+fn backup_to_a_directory_on_another_machine_fails_with_reason() {
     let other = world("file:///r", "b");
     let storage = StorageSpec { uri: "file:///src".into(), cluster: "a".into(), ..StorageSpec::default() };
     let storages = BTreeMap::from([("own".to_owned(), Storage::new("", "own", storage))]);
@@ -186,7 +186,7 @@ fn a_backup_ends_with_its_snapshot_or_with_the_agents_reason() {
 }
 
 #[test]
-fn a_path_of_fluids_is_no_repository_as_fluid_says_it() {
+fn fluid_backup_path_fails_with_path_not_supported() {
     let world = world("s3://bucket/r", "");
     let mut operation = operation();
     operation.spec =
@@ -224,7 +224,7 @@ fn restored(catalog: Option<String>) -> RestoreReport {
 }
 
 #[test]
-fn a_restore_makes_the_dataset_that_nobody_knows_from_its_entry() {
+fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     let world = world("s3://bucket/r", "");
     let entry = world.backup(&operation(), None, None).assignment.unwrap().1.catalog;
     let begun = world.restore(&restoring("st"), None, None, None);
@@ -240,13 +240,13 @@ fn a_restore_makes_the_dataset_that_nobody_knows_from_its_entry() {
     assert_eq!((status.homes.len(), status.root.as_deref(), status.observed_generation), (1, Some("restored"), 1));
     assert_eq!(crate::upkeep::rescan::request(&made, NOW), None, "its mounts are not listed over what was restored");
 
-    // What others wrote has no entry: files alone.
+    // Snapshots written by other programs have files but no dataset metadata.
     let done = world.restore(&restoring("st"), None, Some((&cluster, &work)), Some(&restored(None)));
     assert_eq!(done.dataset.unwrap().spec, DatasetSpec::default());
 }
 
 #[test]
-fn a_restore_fills_the_dataset_that_is_there_and_only_that_one() {
+fn restore_updates_an_existing_dataset_only_if_its_uid_matches() {
     let world = world("s3://bucket/r", "");
     let (cluster, work) = world.restore(&restoring("st"), Some(&world.dataset), None, None).assignment.unwrap();
     let assigned = Some((cluster.as_str(), &work));
@@ -256,7 +256,7 @@ fn a_restore_fills_the_dataset_that_is_there_and_only_that_one() {
     let status = filled.status.unwrap();
     assert_eq!((status.root.as_deref(), status.homes[0].state), (Some("restored"), HomeState::Ready));
 
-    // Made anew meanwhile, or gone: the copy is removed before the operation fails.
+    // The dataset was recreated or deleted meanwhile: the copy is removed before the operation fails.
     let mut another = world.dataset.clone();
     another.metadata.uid = "another".into();
     for dataset in [Some(&another), None] {
@@ -279,7 +279,7 @@ fn a_restore_fills_the_dataset_that_is_there_and_only_that_one() {
 }
 
 #[test]
-fn a_dry_restore_says_who_would_do_it_and_is_over() {
+fn dry_run_restore_names_the_executor_and_completes() {
     let mut planned = restoring("st");
     planned.spec.dry_run = true;
     let next = world("s3://bucket/r", "").restore(&planned, None, None, None);
@@ -289,7 +289,7 @@ fn a_dry_restore_says_who_would_do_it_and_is_over() {
 }
 
 #[test]
-fn a_restore_that_repeats_goes_to_a_storage_and_does_not_set_itself_off() {
+fn recurring_restore_needs_a_storage_and_cannot_trigger_itself() {
     let told = |more: serde_json::Value| {
         let mut spec = serde_json::to_value(restoring("").spec).unwrap();
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -307,7 +307,7 @@ fn a_restore_that_repeats_goes_to_a_storage_and_does_not_set_itself_off() {
 }
 
 #[test]
-fn a_part_of_a_snapshot_never_replaces_a_version() {
+fn partial_restore_never_replaces_a_version() {
     let world = world("s3://bucket/r", "");
     let mut part = restoring("st");
     part.spec.paths = vec!["a".into()];
@@ -358,7 +358,7 @@ fn a_repository_is_listed_then_pruned_then_checked_each_once_for_each_request() 
 }
 
 #[test]
-fn an_answer_to_another_request_changes_nothing_and_a_failure_is_told() {
+fn stale_report_is_ignored_and_failure_sets_the_condition() {
     let mut world = world("file:///r", "b");
     let (cluster, work) = world.upkeep(None, None).assignment.unwrap();
     assert_eq!(cluster, "b");

@@ -1,4 +1,4 @@
-//! Flows, step by step, with operations that are played.
+//! Tests of flows with simulated operations.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -7,7 +7,7 @@ use super::*;
 
 const WHEN: [&str; 3] = ["Complete", "Failed", "Ended"];
 
-/// A flow and what became of its operations.
+/// A flow and its simulated operations.
 struct Played {
     flow: DataFlow,
     operations: BTreeMap<(StepKind, String), Value>,
@@ -21,7 +21,7 @@ impl Played {
         Self { flow, operations: BTreeMap::new(), begun: Vec::new(), second: 0 }
     }
 
-    /// Looks until nothing more happens by itself; phases of the steps.
+    /// Reconciles until nothing changes, and returns the phases of the steps.
     fn go(&mut self) -> Vec<StepPhase> {
         loop {
             let now = Timestamp::from_second(self.second).unwrap();
@@ -67,7 +67,7 @@ fn done() -> Value {
 }
 
 #[test]
-fn what_depends_on_several_runs_after_all_of_them_with_what_they_said() {
+fn step_waits_for_all_dependencies_and_uses_their_outputs() {
     use StepPhase::{Complete, Pending, Running};
     let process = json!({ "name": "train", "kind": "DataProcess", "dependsOn": ["a", "b"], "spec": {
         "note": "${parameters.word} ${steps.a.message} of ${ steps.b.progress.bytesDone }",
@@ -87,7 +87,7 @@ fn what_depends_on_several_runs_after_all_of_them_with_what_they_said() {
 }
 
 #[test]
-fn a_step_that_fails_is_tried_again_and_then_what_puts_things_in_order_runs() {
+fn failed_step_is_retried_then_failure_handlers_run() {
     use StepPhase::{Complete, Failed, Omitted, Running, Skipped};
     let failed = || json!({ "phase": "Failed", "reason": "NoSpace", "message": "full" });
     let steps = json!([
@@ -109,7 +109,7 @@ fn a_step_that_fails_is_tried_again_and_then_what_puts_things_in_order_runs() {
     assert_eq!(played.phase(), OperationPhase::Failed);
     assert_eq!(played.flow.status.as_ref().unwrap().operation.message, "step a: NoSpace: full");
 
-    // Another attempt begins where it failed, and what depends on that is done anew.
+    // A new attempt reruns the failed step and its dependents.
     played.flow.spec.attempt = 1;
     assert_eq!(played.go()[0], Running);
     played.ends("flow-a-3", done());
@@ -123,7 +123,7 @@ fn a_step_that_fails_is_tried_again_and_then_what_puts_things_in_order_runs() {
 }
 
 #[test]
-fn steps_are_left_out_stopped_when_late_and_ended_with_the_flow() {
+fn steps_are_skipped_timed_out_and_cancelled_with_the_flow() {
     use StepPhase::{Cancelled, Complete, Failed, Running, Skipped};
     let condition = json!([{ "value": "${steps.a.message}", "operator": "NotIn", "values": ["loaded"] }]);
     let steps = json!([
@@ -152,7 +152,7 @@ fn steps_are_left_out_stopped_when_late_and_ended_with_the_flow() {
 
 proptest! {
     #[test]
-    fn whatever_fails_every_flow_ends_and_no_step_begins_before_its_time(
+    fn flows_always_terminate_and_respect_dependencies(
         edges in proptest::collection::vec((0usize..8, 0usize..8), 0..16),
         fails in proptest::collection::vec(any::<bool>(), 8),
         when in proptest::collection::vec(0usize..3, 8),

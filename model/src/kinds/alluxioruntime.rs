@@ -21,7 +21,7 @@ object!(
     RuntimeStatus
 );
 
-/// The parts of an Alluxio and what they have in common.
+/// The Alluxio components and their shared settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -34,7 +34,7 @@ pub struct AlluxioRuntimeSpec {
     pub api_gateway: Option<AlluxioComponent>,
     pub init_users: Option<InitUsers>,
     pub fuse: Option<AlluxioFuse>,
-    /// Alluxio's own properties, for every part.
+    /// Alluxio properties for all components.
     pub properties: Option<BTreeMap<String, String>>,
     pub jvm_options: Option<Vec<String>>,
     #[serde(rename = "tieredstore")]
@@ -72,7 +72,7 @@ pub struct AlluxioComponent {
     pub image_pull_secrets: Option<Vec<LocalObjectReference>>,
 }
 
-/// The pods that mount it.
+/// The FUSE pods that mount the dataset.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -87,7 +87,7 @@ pub struct AlluxioFuse {
     pub resources: Option<ResourceRequirements>,
     pub args: Option<Vec<String>>,
     pub node_selector: Option<BTreeMap<String, String>>,
-    /// `OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.
+    /// `OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.
     pub clean_policy: Option<String>,
     pub network_mode: Option<NetworkMode>,
     pub volume_mounts: Option<Vec<VolumeMount>>,

@@ -15,11 +15,11 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::Uri;
 
-/// The annotation that asks for a check whenever it gets another text; one that begins with `data` has all contents read.
+/// Changing this annotation triggers a check. A value that starts with `data` also reads all contents.
 pub const CHECK_REQUESTED: &str = "fluvial.io/check-requested";
-/// The annotation that asks for retention and pruning whenever it gets another text.
+/// Changing this annotation applies retention and prunes the repository.
 pub const PRUNE_REQUESTED: &str = "fluvial.io/prune-requested";
-/// The annotation that asks for the snapshots to be listed again whenever it gets another text.
+/// Changing this annotation lists the snapshots again.
 pub const LIST_REQUESTED: &str = "fluvial.io/list-requested";
 
 object!(
@@ -29,7 +29,7 @@ object!(
     BackupRepositoryStatus
 );
 
-/// Where it is and what opens it.
+/// The repository's location and credentials.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupRepositorySpec {
@@ -45,15 +45,15 @@ pub struct BackupRepositorySpec {
     pub encrypt_options: Vec<EncryptOption>,
     /// The Secret's key that holds the repository's password.
     pub password_secret_ref: SecretKeySelector,
-    /// Make the repository if there is none.
+    /// Create the repository if it does not exist.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub create: bool,
-    /// What is kept of each dataset, applied after each backup and by pruning; everything if not given.
+    /// The snapshots to keep per dataset, applied after each backup and when pruning. All are kept if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
 }
 
-/// How many snapshots are kept: of each rule its share, as restic's `forget` counts.
+/// How many snapshots to keep, with the semantics of restic's `forget`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Retention {
@@ -69,13 +69,13 @@ pub struct Retention {
     pub keep_monthly: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_yearly: Option<u32>,
-    /// Everything of this time before the newest, such as `30d`.
+    /// Keep all snapshots within this duration of the newest, such as `30d`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub keep_within: String,
 }
 
 impl Retention {
-    /// `keepWithin` as a time; `None` if it is none.
+    /// Parses `keepWithin`; `None` unless it is a positive duration.
     #[must_use]
     pub fn within(&self) -> Option<SignedDuration> {
         let text = self.keep_within.trim();
@@ -112,31 +112,31 @@ pub struct SnapshotInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CheckResult {
-    /// The text of the annotation that asked for it.
+    /// The annotation value that requested the check.
     pub request: String,
     /// Whether all contents were read.
     pub read_data: bool,
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
-    /// What is wrong; empty if nothing is.
+    /// The problems found, if any.
     pub problems: Vec<String>,
 }
 
-/// What is known of the repository.
+/// The observed state of the repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupRepositoryStatus {
     pub observed_generation: i64,
     /// The newest snapshots, the newest first; at most 200.
     pub snapshots: Vec<SnapshotInfo>,
-    /// How many there are at all.
+    /// The total number of snapshots.
     pub snapshot_count: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_check: Option<CheckResult>,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub last_prune_time: Option<Timestamp>,
-    /// What was asked for and is done: the texts that listing, pruning and checking were done for last.
+    /// The last list request that was handled. `pruneHandled` and `checkHandled` are analogous.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub list_handled: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -148,7 +148,7 @@ pub struct BackupRepositoryStatus {
 }
 
 impl BackupRepository {
-    /// The text of an annotation, empty if there is none.
+    /// The value of an annotation; empty if it is absent.
     #[must_use]
     pub fn asked(&self, annotation: &str) -> &str {
         self.metadata.annotations.get(annotation).map_or("", String::as_str)

@@ -46,12 +46,12 @@ pub struct NodeUsage {
     pub media: Vec<MediumUsage>,
 }
 
-/// What the cluster holds.
+/// The observed state of the cache.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CacheLocationStatus {
     pub engine: String,
-    /// `Pending`, `Filling`, `Ready`, `Partial` (no more room) or `Failed`.
+    /// `Pending`, `Filling`, `Ready`, `Partial` (out of space) or `Failed`.
     pub phase: String,
     pub cached_bytes: u64,
     pub total_bytes: u64,

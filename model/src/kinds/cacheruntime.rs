@@ -22,7 +22,7 @@ object!(
     CacheRuntimeStatus
 );
 
-/// What differs from the class.
+/// Overrides of the class's settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -32,15 +32,15 @@ pub struct CacheRuntimeSpec {
     pub master: Option<CacheMaster>,
     pub worker: Option<CacheWorker>,
     pub client: Option<CacheClient>,
-    /// The engine's options, for every part.
+    /// Engine options for all components.
     pub options: Option<BTreeMap<String, String>>,
     pub pod_metadata: Option<PodMetadata>,
     pub image_pull_secrets: Option<Vec<LocalObjectReference>>,
     pub volumes: Option<Vec<Volume>>,
 }
 
-/// Declares a part of an engine: its own fields after those that all parts have. (Flattened fields would keep serde from
-/// naming unknown ones.)
+/// Declares an engine component: the common fields, then its own. (`flatten` would keep serde from reporting unknown
+/// fields.)
 macro_rules! component {
     ($(#[$doc:meta])* $name:ident { $($(#[$attribute:meta])* $field:ident: $kind:ty,)* }) => {
         $(#[$doc])*
@@ -64,7 +64,7 @@ macro_rules! component {
 }
 
 component! {
-    /// What knows where data is.
+    /// The component that tracks where data is.
     CacheMaster {
         #[schemars(range(min = 0), extend("x-fluvial-default" = 1))]
         replicas: Option<i32>,
@@ -72,7 +72,7 @@ component! {
 }
 
 component! {
-    /// What holds data.
+    /// The component that stores data.
     CacheWorker {
         #[schemars(range(min = 0), extend("x-fluvial-default" = 1))]
         replicas: Option<i32>,
@@ -81,7 +81,7 @@ component! {
 }
 
 component! {
-    /// What shows data to programs.
+    /// The component that exposes data to applications.
     CacheClient {
         tiered_store: Option<CacheTiers>,
         #[schemars(extend("x-fluvial-default" = "OnRuntimeDeleted"))]
@@ -89,14 +89,14 @@ component! {
     }
 }
 
-/// When clients go.
+/// When clients are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ClientCleanPolicy {
     OnRuntimeDeleted,
     OnDemand,
 }
 
-/// Where a part keeps data, the fastest tier first.
+/// A component's storage tiers, fastest first.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -105,7 +105,7 @@ pub struct CacheTiers {
 }
 
 impl CacheTiers {
-    /// What all tiers together have room for; nothing if none says how much.
+    /// The total capacity of all tiers; `None` if no quota is set.
     #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         let quotas = self.levels.iter().flatten().flat_map(|level| {
@@ -125,9 +125,9 @@ pub struct CacheTier {
     pub process_memory: Option<ProcessMemory>,
     pub empty_dir: Option<EmptyDir>,
     pub host_path: Option<HostPath>,
-    /// The filled part at which data is given up, such as `0.95`.
+    /// The high watermark, at which eviction starts, such as `0.95`.
     pub high: Option<String>,
-    /// The filled part at which that ends.
+    /// The low watermark, at which eviction stops.
     pub low: Option<String>,
 }
 
@@ -137,7 +137,7 @@ pub struct ProcessMemory {
     pub quota: Quantity,
 }
 
-/// A directory that goes with its pod.
+/// A directory that is deleted with its pod.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EmptyDir {
@@ -146,7 +146,7 @@ pub struct EmptyDir {
     pub medium: Option<String>,
 }
 
-/// Directories of the machine, each with its room.
+/// Host directories, each with a quota.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostPath {
@@ -154,12 +154,12 @@ pub struct HostPath {
     pub paths: Vec<String>,
     #[schemars(length(min = 1))]
     pub quotas: Vec<Quantity>,
-    /// What must be there, in Kubernetes' words, such as `DirectoryOrCreate`.
+    /// The Kubernetes `hostPath` type, such as `DirectoryOrCreate`.
     #[serde(rename = "type")]
     pub kind: Option<String>,
 }
 
-/// What is known of the engine.
+/// The observed state of the engine.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -167,7 +167,7 @@ pub struct CacheRuntimeStatus {
     pub value_file: Option<String>,
     pub setup_duration: Option<String>,
     pub conditions: Option<Vec<Condition>>,
-    /// The workers' labels as text.
+    /// The workers' label selector, as a string.
     pub selector: Option<String>,
     /// The nodes that hold cached data, for pods that read it.
     pub cache_affinity: Option<NodeAffinity>,
@@ -178,7 +178,7 @@ pub struct CacheRuntimeStatus {
     pub mount_time: Option<Timestamp>,
 }
 
-/// How a part of the engine stands.
+/// The status of an engine component.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -200,7 +200,7 @@ impl Resource for CacheRuntime {
         singular: "cacheruntime",
         columns: &[
             AGE,
-            // Fluid's column of this name shows a field that there is not.
+            // Fluid's column of this name points at a field that does not exist.
             PrinterColumn { name: "Status", kind: "string", pointer: "/status/worker/phase", priority: 0 },
         ],
         ..RUNTIME

@@ -26,16 +26,16 @@ pub struct CacheRuntimeClass {
     pub kind: String,
     #[serde(default)]
     pub metadata: ObjectMeta,
-    /// What the machine's list of mounts says of the client's.
+    /// The file system type of the client's mounts, as shown in the mount table.
     #[serde(default)]
     pub file_system_type: String,
     pub topology: Option<Topology>,
     pub extra_resources: Option<ExtraResources>,
-    /// How the engine does operations on data. What is not here it does not do.
+    /// How the engine runs data operations. Operations that are not listed are unsupported.
     pub data_operation_specs: Option<Vec<EngineOperation>>,
 }
 
-/// The parts that the engine has.
+/// The engine's components.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -45,7 +45,7 @@ pub struct Topology {
     pub client: Option<ComponentDefinition>,
 }
 
-/// How a part is run.
+/// How a component is run.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -57,20 +57,20 @@ pub struct ComponentDefinition {
     pub execution_entries: Option<ExecutionEntries>,
 }
 
-/// How other parts find it.
+/// The Service through which other components reach this one.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ComponentService {
-    /// Each pod has a name of its own.
+    /// A headless Service: each pod has its own DNS name.
     pub headless: Option<Headless>,
 }
 
-/// There is nothing to say of it.
+/// A headless Service; it has no settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Headless {}
 
-/// What its pods are given beside their configuration.
+/// Resources that the component's pods get in addition to their configuration.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -79,7 +79,7 @@ pub struct ComponentDependencies {
     pub extra_resources: Option<ExtraResourceMounts>,
 }
 
-/// Whether the dataset's Secrets are there as files.
+/// Whether the dataset's Secrets are mounted as files.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -87,7 +87,7 @@ pub struct SecretMount {
     pub enabled: Option<bool>,
 }
 
-/// Which of the class's own ConfigMaps are there as files.
+/// The class's ConfigMaps to mount as files.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -95,7 +95,7 @@ pub struct ExtraResourceMounts {
     pub config_maps: Option<Vec<ConfigMapMount>>,
 }
 
-/// A ConfigMap of the class, and where its files are.
+/// A ConfigMap of the class and its mount path.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -104,7 +104,7 @@ pub struct ConfigMapMount {
     pub mount_path: Option<String>,
 }
 
-/// Commands that are run in the part's pods.
+/// Commands that are run in the component's pods.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -124,7 +124,7 @@ pub struct ExecutionEntry {
     pub timeout: Option<i32>,
 }
 
-/// What is made for each CacheRuntime.
+/// Resources created for each CacheRuntime.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

@@ -20,10 +20,10 @@ pub const CLOUD_LABEL: &str = "fluvial.io/cloud";
 pub const REGION_LABEL: &str = "topology.kubernetes.io/region";
 /// The label that names a cluster's zone.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// Held by every cluster until what it was given has been taken back.
+/// The finalizer that a cluster keeps until its work has been unassigned.
 pub const CLUSTER_FINALIZER: &str = "fluvial.io/leave";
 
-/// Nodes that one object can name as revoked: each is a look at the store when the cluster changes.
+/// Maximum revoked nodes per Cluster. Each costs a store read whenever the cluster changes.
 const MOST_REVOKED_NODES: usize = 256;
 
 object!(
@@ -33,7 +33,7 @@ object!(
     ClusterStatus
 );
 
-/// What the user wants of the cluster.
+/// The desired state of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterSpec {
@@ -42,10 +42,10 @@ pub struct ClusterSpec {
     pub drain: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub taints: Vec<Taint>,
-    /// The most operations that are under way in it; others wait. No limit if not given.
+    /// Maximum concurrent operations in the cluster; others are queued. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_operations: Option<u32>,
-    /// Nodes whose certificates of up to a time are not accepted any more; with a later one a node is welcome again.
+    /// Revokes each listed node's certificates issued up to the given time. Later certificates are accepted.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<String, crate::schema::Time>")]
     pub revoked_nodes: BTreeMap<String, Timestamp>,
@@ -60,16 +60,16 @@ pub struct Taint {
     pub value: String,
 }
 
-/// How sure the hub is of the cluster.
+/// The liveness of a cluster, as seen by the hub.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum ClusterState {
     /// Its agent has not connected yet.
     #[default]
     Pending,
     Ready,
-    /// No word for 10 s. Nothing changes.
+    /// No contact for 10 s. No action is taken.
     Suspect,
-    /// No word for 30 s. Placements may choose another cluster; nothing is deleted.
+    /// No contact for 30 s. Placements may choose another cluster; nothing is deleted.
     Unreachable,
     /// Being removed.
     Leaving,
@@ -93,7 +93,7 @@ impl ClusterState {
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterStatus {
     pub state: ClusterState,
-    /// Since when it is in that state.
+    /// When the cluster entered this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub state_since: Option<Timestamp>,
@@ -108,10 +108,10 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeUsage>,
     pub capacity_bytes: u64,
     pub used_bytes: u64,
-    /// Serial numbers and the like are not shown; this tells one installation of the agent from another.
+    /// Identifies one installation of the agent. Serial numbers and the like are not shown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub instance: String,
-    /// Tells the agent's machine and its view of mounts from others.
+    /// Identifies the agent's machine and mount namespace.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub machine: String,
     /// Where the agents of other clusters, and the nodes of this one, reach the agent: `HOST:PORT`.

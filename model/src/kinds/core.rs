@@ -13,7 +13,7 @@ use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// The most bytes of one Secret, as in Kubernetes.
+/// The maximum size of a Secret, as in Kubernetes.
 pub const MAX_SECRET_BYTES: usize = 1024 * 1024;
 
 object!(
@@ -23,7 +23,7 @@ object!(
     NamespaceStatus
 );
 
-/// A namespace has nothing to ask for.
+/// The spec of a namespace, which has only finalizers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NamespaceSpec {
@@ -183,7 +183,7 @@ pub struct ObjectReference {
     pub field_path: String,
 }
 
-/// Who says so.
+/// The component that reported an event.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EventSource {

@@ -32,31 +32,31 @@ pub struct DataBackupSpec {
     /// Check the repository's structure after the backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub check: bool,
-    /// Plan only: who would do it, and how much there is; the operation ends Complete.
+    /// Only plan: reports the executor and the amount of data. The operation ends Complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// Have it rest: what is done stays, and it goes on from there when this is taken back.
+    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
-    /// Set to stop the operation; no snapshot comes of it.
+    /// Cancels the operation; no snapshot is written.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
-    /// Where operations wait for a place, the one with the higher number goes first; 0 if not given.
+    /// Queued operations with a higher priority start first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_finished: Option<i64>,
-    /// `Once`, by the clock (`Cron`), or whenever something happens (`OnEvent`).
+    /// When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(with = "Policy")]
     pub policy: String,
-    /// With `policy: Cron`: when, in cron's words.
+    /// The cron expression for `policy: Cron`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// What `policy` Cron and OnEvent go by.
+    /// Settings for the `Cron` and `OnEvent` policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
-    // Fluid's fields, kept as they came. A path of Fluid's is no repository.
+    // Fluid's fields, stored unchanged. Fluid's backup path cannot be used as a repository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,7 +65,7 @@ pub struct DataBackupSpec {
     pub run_after: Option<RunAfter>,
 }
 
-/// What is known of the operation.
+/// The observed state of the operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataBackupStatus {
@@ -77,18 +77,18 @@ pub struct DataBackupStatus {
     /// The snapshot that was written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotInfo>,
-    /// Bytes that were read; the others were in the snapshot before.
+    /// Bytes read from the source; the rest was already in the previous snapshot.
     pub bytes_read: u64,
     /// Snapshots that retention removed afterwards.
     pub forgotten: u64,
-    /// What the check afterwards found; absent if there was none.
+    /// Problems found by the check after the backup; absent if no check ran.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_problems: Option<Vec<String>>,
     /// Where the backup is, as Fluid's clients read it.
     pub infos: BackupInfos,
 }
 
-/// Fluid's words for where a backup is.
+/// The location of a backup, in Fluid's format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupInfos {

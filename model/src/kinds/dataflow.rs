@@ -23,46 +23,46 @@ object!(
     DataFlowStatus
 );
 
-/// The steps of one flow.
+/// Maximum steps per flow.
 pub const MAX_STEPS: usize = 100;
-/// Letters after the names of a flow and a step, in that of an operation: the number of its run.
+/// Characters reserved for the run number at the end of an operation's name.
 const RUN_SUFFIX: usize = 4;
-/// What a step's operation must not say of itself: the flow says when it runs.
+/// Fields that a step's spec must not set, because the flow controls when it runs.
 const OF_THE_FLOW: [&str; 6] = ["runAfter", "policy", "schedule", "trigger", "cancel", "pause"];
 
-/// What is done, and in which order.
+/// The steps of the flow and their order.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataFlowSpec {
-    /// Texts that steps may use, as `${parameters.NAME}`.
+    /// Values that steps can refer to as `${parameters.NAME}`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, String>,
     pub steps: Vec<FlowStep>,
-    /// Raise it to have those steps run again that have failed, and what depends on them.
+    /// Increase this to rerun the failed steps and their dependents.
     #[serde(skip_serializing_if = "is_first")]
     pub attempt: u32,
-    /// Have every operation plan only.
+    /// Runs every operation as a dry run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// Begin no more operations until this is taken back.
+    /// Starts no more operations until this is unset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
-    /// Set to stop the flow, and the operations that go on.
+    /// Cancels the flow and its running operations.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
-    /// Where operations wait for a place, the one with the higher number goes first; 0 if not given. Of steps that say none it is theirs.
+    /// The priority of steps that set none. Queued operations with a higher priority start first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_finished: Option<i64>,
-    /// `Once`, by the clock (`Cron`), or whenever something happens (`OnEvent`).
+    /// When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(with = "Policy")]
     pub policy: String,
-    /// With `policy: Cron`: when, in cron's words.
+    /// The cron expression for `policy: Cron`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// What `policy` Cron and OnEvent go by.
+    /// Settings for the `Cron` and `OnEvent` policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
 }
@@ -79,22 +79,22 @@ fn is_first(attempt: &u32) -> bool {
 pub struct FlowStep {
     pub name: String,
     pub kind: StepKind,
-    /// The operation's own spec. Its texts may have `${parameters.NAME}`, and `${steps.NAME.FIELD}` for a field of the status of a
-    /// step's operation that comes before.
+    /// The operation's spec. Strings may contain `${parameters.NAME}`, and `${steps.NAME.FIELD}` for a status field of
+    /// an earlier step's operation.
     pub spec: StepSpec,
     /// The steps that must have ended before.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<String>,
-    /// How they must have ended; `Complete` if not given.
+    /// The required outcome of the dependencies. Defaults to `Complete`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_when: Option<RunWhen>,
-    /// It is left out unless all of these hold.
+    /// The step is skipped unless all of these hold.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<StepCondition>,
-    /// How often another operation takes the place of one that failed.
+    /// How many times a failed step is retried, each time with a new operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
-    /// After so many seconds an operation is stopped and has failed.
+    /// Seconds after which the operation is stopped and counts as failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_seconds: Option<u32>,
 }
@@ -124,7 +124,7 @@ impl StepKind {
     }
 }
 
-/// The spec of an operation, as its own kind says.
+/// The spec of an operation, in the schema of its kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct StepSpec(pub Map<String, Value>);
@@ -143,24 +143,24 @@ impl JsonSchema for StepSpec {
     }
 }
 
-/// How the steps before must have ended.
+/// The required outcome of a step's dependencies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RunWhen {
-    /// All well, or they were left out by their conditions.
+    /// All completed or were skipped by their conditions.
     #[default]
     Complete,
-    /// One of them has failed, or could not run because of that: to put things in order.
+    /// At least one failed, or could not run because of a failure. Use this for cleanup.
     Failed,
-    /// However they did.
+    /// Any outcome.
     Ended,
 }
 
-/// Something that must be so.
+/// A condition for running a step.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(extend("required" = ["value", "operator", "values"]))]
 pub struct StepCondition {
-    /// A text with parameters or fields of steps, as in a spec.
+    /// A string that may refer to parameters and step fields, as in a spec.
     pub value: String,
     pub operator: ConditionOperator,
     pub values: Vec<String>,
@@ -175,7 +175,7 @@ pub enum ConditionOperator {
     NotIn,
 }
 
-/// How a step stands.
+/// The phase of a step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum StepPhase {
     #[default]
@@ -186,30 +186,30 @@ pub enum StepPhase {
     Cancelled,
     /// Its conditions do not hold.
     Skipped,
-    /// What it depends on has ended otherwise than it needs.
+    /// Its dependencies did not have the required outcome.
     Omitted,
 }
 
 impl StepPhase {
-    /// Whether nothing more comes of it, unless the flow is tried again.
+    /// Whether the phase is final, unless the flow is retried.
     #[must_use]
     pub const fn has_ended(self) -> bool {
         !matches!(self, Self::Pending | Self::Running)
     }
 }
 
-/// What is known of a step.
+/// The observed state of a step.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StepStatus {
     pub name: String,
     pub phase: StepPhase,
-    /// Its newest operation, of the step's kind.
+    /// The name of the step's latest operation.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub operation: String,
-    /// How many operations it has had, …
+    /// The number of operations created for the step.
     pub runs: u32,
-    /// … and how many of them have failed in this attempt.
+    /// The number of operations that failed in this attempt.
     pub failures: u32,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
@@ -221,20 +221,20 @@ pub struct StepStatus {
     pub finished_time: Option<Timestamp>,
 }
 
-/// What is known of the flow.
+/// The observed state of the flow.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataFlowStatus {
     /// The progress is that of all operations together.
     #[serde(flatten)]
     pub operation: OperationStatus,
-    /// Which attempt this is of.
+    /// The attempt that this status describes.
     pub attempt: u32,
     pub steps: Vec<StepStatus>,
 }
 
 impl DataFlow {
-    /// What an operation of a step is called.
+    /// The name of the operation for one run of a step.
     #[must_use]
     pub fn operation_name(&self, step: &str, run: u32) -> String {
         let name = format!("{}-{step}", self.metadata.name);
@@ -283,7 +283,7 @@ impl DataFlow {
         }
     }
 
-    /// All steps that come before each.
+    /// The transitive dependencies of each step.
     fn before(&self) -> BTreeMap<&str, BTreeSet<&str>> {
         let mut before: BTreeMap<&str, BTreeSet<&str>> = self
             .spec
@@ -320,7 +320,7 @@ impl DataFlow {
             };
             errors.invalid(&at.key("spec"), &format!("${{{reference}}}"), problem);
         }
-        // What steps say is known later: then the operation is looked at.
+        // Step outputs are not known yet, so such an operation is validated when it is created.
         if of_steps || !errors.is_empty() {
             return;
         }
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_come_to_an_end_is_refused_where_it_is_wrong() {
+    fn invalid_flows_are_rejected_with_the_field_path() {
         let load = |name: &str, dataset: &str, more: Value| {
             let mut step = json!({ "name": name, "kind": "DataLoad", "spec": { "dataset": { "name": dataset } } });
             step.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());

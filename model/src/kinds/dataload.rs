@@ -1,4 +1,4 @@
-//! ① DataLoad: brings a dataset, or parts of it, into the caches of clusters that hold it, before anybody reads.
+//! ① DataLoad: prefetches all or part of a dataset into the caches of the clusters that hold it.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::manifest::RelativePath;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// Targets of one load.
+/// Maximum targets per load.
 pub const MAX_TARGETS: usize = 256;
 
 object!(
@@ -27,14 +27,14 @@ object!(
     DataLoadStatus
 );
 
-/// How near the bytes are brought.
+/// The tier that data is loaded into.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum LoadTier {
     /// Into the cache's tiers.
     #[default]
     Disk,
-    /// Into the memory of the machine, too.
+    /// Also into the machine's page cache.
     PageCache,
 }
 
@@ -57,13 +57,13 @@ pub struct DataLoadSpec {
     /// Say what would be loaded where, and load nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// Have it rest: what is done stays, and it goes on from there when this is taken back.
+    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
     /// Set to stop the operation; what is loaded by then stays.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
-    /// Where operations wait for a place, the one with the higher number goes first; 0 if not given.
+    /// Queued operations with a higher priority start first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,15 +71,15 @@ pub struct DataLoadSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(with = "Policy", extend("x-fluvial-default" = "Once"))]
     pub policy: String,
-    /// With `policy: Cron`: when, in cron's words.
+    /// The cron expression for `policy: Cron`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// What `policy` Cron and OnEvent go by.
+    /// Settings for the `Cron` and `OnEvent` policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_after: Option<RunAfter>,
-    // What only pods need is kept as it came.
+    // Pod settings are stored unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,12 +108,12 @@ fn is_disk(tier: &LoadTier) -> bool {
 pub struct LoadTarget {
     /// From the root of the dataset: `/` is all of it.
     pub path: String,
-    /// Kept as it came: a cluster's cache holds one copy.
+    /// Stored but unused: a cluster's cache holds one copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<i32>,
 }
 
-/// How a load stands in one cluster.
+/// The status of a load in one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClusterLoad {
@@ -129,7 +129,7 @@ pub struct ClusterLoad {
     pub page_cache_bytes: Option<u64>,
 }
 
-/// What is known of the operation.
+/// The observed state of the operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataLoadStatus {
@@ -151,7 +151,7 @@ impl DataLoad {
         (namespace, &named.name)
     }
 
-    /// What to load, as paths of a manifest; nothing stands for everything.
+    /// The manifest paths to load; empty means everything.
     #[must_use]
     pub fn paths(&self) -> Vec<String> {
         let paths: Vec<String> =

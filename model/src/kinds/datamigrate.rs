@@ -1,5 +1,5 @@
-//! ① DataMigrate: brings a dataset into a Storage, as another home (`copy`) or in place of the present one (`move`); or to a
-//! location outside, of which the hub keeps nothing. Or brings what is at a location outside into a dataset's own source.
+//! ① DataMigrate: copies a dataset into a Storage, as an additional home (`copy`) or a replacement (`move`). It can
+//! also export to an external location, which the hub does not track, or import from one into a dataset's source.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +20,9 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::Uri;
 
-/// Held by an operation until what it left at the target is gone or belongs to a home.
+/// The finalizer that an operation keeps until its data at the target is removed or belongs to a home.
 pub const MIGRATE_FINALIZER: &str = "fluvial.io/migrate";
-/// The most parallel streams of one migration.
+/// Maximum parallel streams per migration.
 pub const MAX_STREAMS: u32 = 64;
 
 object!(
@@ -32,7 +32,7 @@ object!(
     DataMigrateStatus
 );
 
-/// Whether the home that is read stays.
+/// Whether the source home is kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum MigrateMode {
@@ -47,7 +47,7 @@ pub enum MigrateMode {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MigrateVerify {
-    /// By the store, where it compares checksums and says so; by reading back elsewhere.
+    /// By server-side checksums where the store confirms them; otherwise by reading back.
     #[default]
     Checksum,
     /// By reading every byte back.
@@ -70,13 +70,13 @@ pub struct DataMigrateSpec {
     pub mode: MigrateMode,
     #[serde(skip_serializing_if = "MigrateVerify::is_default")]
     pub verify: MigrateVerify,
-    /// The most that it may cost, by the prices of the Links on its way: if its plan says more it fails, and copies nothing.
+    /// The cost limit, based on Link prices. If the estimate is higher, the migration fails without copying anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_cost: Option<f64>,
     /// Plan only: the route and the bytes go to `status.plan`, and the operation ends Complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// Have it rest: what is done stays, and it goes on from there when this is taken back.
+    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
     /// Set to stop the operation; what it wrote is removed.
@@ -86,12 +86,12 @@ pub struct DataMigrateSpec {
     #[schemars(extend("x-fluvial-default" = 1))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
-    /// Where operations wait for a place, the one with the higher number goes first; 0 if not given.
+    /// Queued operations with a higher priority start first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_finished: Option<i64>,
-    // Fluid's fields that the native engine does not need are kept as they came.
+    // Fluid's fields that the native engine does not use are stored unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub block: Option<bool>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -107,10 +107,10 @@ pub struct DataMigrateSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(with = "Policy", extend("x-fluvial-default" = "Once"))]
     pub policy: String,
-    /// With `policy: Cron`: when, in cron's words.
+    /// The cron expression for `policy: Cron`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// What `policy` Cron and OnEvent go by.
+    /// Settings for the `Cron` and `OnEvent` policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -131,7 +131,7 @@ pub struct DataMigrateSpec {
     pub resources: Option<ResourceRequirements>,
 }
 
-/// One end: a dataset, a Storage, or a location outside.
+/// The source or target: a dataset, a Storage or an external location.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataEnd {
@@ -162,13 +162,14 @@ pub struct StorageRef {
     pub name: String,
 }
 
-/// A location that is no Storage. What is written there must not be there before; afterwards it is nobody's home.
+/// An external location that is not a Storage. As a target it must not exist yet, and does not become a home of the
+/// dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["uri"]))]
 pub struct ExternalStorage {
     pub uri: String,
-    /// As those of a Storage. Fluid has them in the URI.
+    /// The same options as for a Storage. Fluid puts them in the URI.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
     /// Options from Secrets of the operation's namespace.
@@ -176,7 +177,7 @@ pub struct ExternalStorage {
     pub encrypt_options: Vec<EncryptOption>,
 }
 
-/// How the bytes will travel, and why so.
+/// The chosen route and the reasons for it.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct MigratePlan {
@@ -195,17 +196,17 @@ pub struct MigratePlan {
     pub to_cluster: String,
     pub bytes: u64,
     pub files: u64,
-    /// How long the bytes take at least, by the Links on the way; absent where none has a cap.
+    /// The minimum duration given the caps of the Links on the path; absent if none has a cap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<f64>,
-    /// What they cost, by the prices of the Links on the way; absent where none has one.
+    /// The estimated cost given the prices of the Links on the path; absent if none has a price.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cost: Option<f64>,
     /// Why this route, and why not the others.
     pub reasons: Vec<String>,
 }
 
-/// What is known of the operation.
+/// The observed state of the operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataMigrateStatus {
@@ -214,7 +215,7 @@ pub struct DataMigrateStatus {
     pub operation: OperationStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<MigratePlan>,
-    /// The manifest root that stands at the target.
+    /// The manifest root of the data at the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -222,7 +223,7 @@ pub struct DataMigrateStatus {
 }
 
 impl DataMigrate {
-    /// Namespace and name of the dataset that moves, or gets something new.
+    /// Namespace and name of the dataset that is migrated or imported into.
     #[must_use]
     pub fn dataset(&self) -> Option<(&str, &str)> {
         let named = self.spec.from.dataset.as_ref().or(self.spec.to.dataset.as_ref())?;
@@ -256,7 +257,7 @@ impl DataMigrate {
         }
     }
 
-    /// Checks a migration from a location into a dataset.
+    /// Validates an import from an external location into a dataset.
     fn check_arrival(&self, outside: &ExternalStorage, spec: &Path, errors: &mut FieldErrors) {
         outside.check(&spec.key("from").key("externalStorage"), errors);
         let to = spec.key("to");

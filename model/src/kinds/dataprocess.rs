@@ -24,12 +24,12 @@ object!(
     DataProcessStatus
 );
 
-/// How often one is run again that failed and has `restartPolicy: OnFailure`, if nothing else is said: as often as by Fluid.
+/// Default retries with `restartPolicy: OnFailure`, the same as in Fluid.
 const RETRIES: u32 = 3;
-/// The most: Kubernetes' pauses in between are hours by then.
+/// Maximum retries. Kubernetes' backoff amounts to hours by then.
 const MOST_RETRIES: u32 = 100;
 
-/// What is said of one that rests and runs in pods, which cannot.
+/// The status message for a paused process that runs in pods, which cannot be suspended.
 pub const PODS_END: &str = "its pods end, and others begin from the start when `spec.pause` is taken back";
 
 /// What is run over which dataset. Ours: `cluster`, `retries`, `timeoutSeconds`, `dryRun`, `cancel`, `trigger`.
@@ -39,17 +39,17 @@ pub const PODS_END: &str = "its pods end, and others begin from the start when `
 pub struct DataProcessSpec {
     pub dataset: MountedDataset,
     pub processor: Processor,
-    /// The cluster that runs it; where the dataset is, or comes to soonest, if not given.
+    /// The cluster to run in. Defaults to the one that has the dataset, or can get it soonest.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
-    /// How often it is run again if it fails; if not given, 3 times with `restartPolicy: OnFailure`, and else never.
+    /// The number of retries after a failure. Defaults to 3 with `restartPolicy: OnFailure`, otherwise 0.
     pub retries: Option<u32>,
-    /// After so many seconds it is stopped and has failed, all its runs together.
+    /// Seconds after which the process is stopped and fails, counted over all attempts.
     pub timeout_seconds: Option<u32>,
     /// Plan only: say which cluster would run it; the operation ends Complete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// Have it rest: what is done stays, and it goes on from there when this is taken back.
+    /// Pauses the process until this is unset. Pods cannot be suspended: they are stopped, and start over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
     /// Set to stop it.
@@ -57,21 +57,21 @@ pub struct DataProcessSpec {
     pub cancel: bool,
     /// The operation that must be complete before.
     pub run_after: Option<RunAfter>,
-    /// Where operations wait for a place, the one with the higher number goes first; 0 if not given.
+    /// Queued operations with a higher priority start first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     pub ttl_seconds_after_finished: Option<i64>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(with = "Policy", extend("x-fluvial-default" = "Once"))]
     pub policy: String,
-    /// With `Cron`: when, in cron's words.
+    /// The cron expression for `policy: Cron`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// What `policy` Cron and OnEvent go by.
+    /// Settings for the `Cron` and `OnEvent` policies.
     pub trigger: Option<Trigger>,
 }
 
-/// A dataset, and where the containers see it.
+/// A dataset and its mount path in the containers.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -82,7 +82,7 @@ pub struct MountedDataset {
     pub sub_path: Option<String>,
 }
 
-/// Another dataset, and where the process sees it.
+/// An additional dataset and its mount path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClaimedDataset {
     pub dataset: String,
@@ -102,7 +102,7 @@ pub struct Processor {
     pub script: Option<ScriptProcessor>,
 }
 
-/// A pod that runs to its end.
+/// A pod that runs to completion.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -120,7 +120,7 @@ pub struct ScriptProcessor {
     pub image_pull_policy: Option<String>,
     #[schemars(extend("x-fluvial-default" = "Never"))]
     pub restart_policy: Option<RestartPolicy>,
-    /// What the script is given to, such as `bash`.
+    /// The interpreter, such as `bash`.
     pub command: Option<Vec<String>>,
     /// The script's text.
     pub source: String,
@@ -137,13 +137,13 @@ pub enum RestartPolicy {
     OnFailure,
 }
 
-/// What is known of the operation.
+/// The observed state of the operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataProcessStatus {
     #[serde(flatten)]
     pub operation: OperationStatus,
-    /// What it has written into the file that `FLUVIAL_RESULT` names: for who goes on with it.
+    /// The output that the process wrote to the file named by `FLUVIAL_RESULT`, for later steps to use.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub result: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -161,7 +161,7 @@ impl DataProcess {
 }
 
 impl DataProcessSpec {
-    /// How often it is run again if it fails.
+    /// The effective number of retries.
     #[must_use]
     pub fn retries(&self) -> u32 {
         let again = match (&self.processor.script, &self.processor.job) {
@@ -174,7 +174,7 @@ impl DataProcessSpec {
         self.retries.unwrap_or(if again { RETRIES } else { 0 })
     }
 
-    /// Other datasets that it sees: volumes of claims, which are called like their datasets.
+    /// The additional datasets that the process mounts, through PVCs named after them.
     #[must_use]
     pub fn claims(&self) -> Vec<ClaimedDataset> {
         let list = |of: Option<&Value>| of.and_then(Value::as_array).cloned().unwrap_or_default();
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_run_is_refused_by_its_field() {
+    fn invalid_processes_are_rejected_with_the_field_path() {
         let dataset = json!({ "name": "d", "mountPath": "/data" });
         let script = json!({ "script": { "source": "exit 0" } });
         let job = |containers| json!({ "job": { "podSpec": { "containers": containers } } });
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_other_datasets() {
+    fn pvc_volumes_refer_to_additional_datasets() {
         let volumes = json!([
             { "name": "a", "persistentVolumeClaim": { "claimName": "models" } }, { "name": "b", "emptyDir": {} },
         ]);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_is_run_again_only_if_somebody_says_so() {
+    fn retries_are_opt_in() {
         let retries = |processor: Value, retries: Option<u32>| {
             DataProcessSpec { processor: serde_json::from_value(processor).unwrap(), retries, ..Default::default() }
                 .retries()

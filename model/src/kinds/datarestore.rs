@@ -14,11 +14,11 @@ use crate::manifest::RelativePath;
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// Held by a restore until what it left at the target is gone or belongs to a home.
+/// The finalizer that a restore keeps until its data at the target is removed or belongs to a home.
 pub const RESTORE_FINALIZER: &str = "fluvial.io/restore";
 
 object!(
-    /// A restoration.
+    /// A restore of one snapshot.
     DataRestore,
     DataRestoreSpec,
     DataRestoreStatus
@@ -28,11 +28,12 @@ object!(
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataRestoreSpec {
-    /// The dataset of the same namespace to fill; with `storage` it is made from the snapshot's entry if it is not there.
+    /// The target dataset, in the same namespace. With `storage`, a missing dataset is created from the snapshot's
+    /// metadata.
     pub dataset: String,
     /// The BackupRepository.
     pub repository: String,
-    /// The beginning of a snapshot's id, or `latest` (also if empty): the newest of `fromDataset`.
+    /// A snapshot id prefix, or `latest` (the default) for the newest snapshot of `fromDataset`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub snapshot: String,
     /// `NAMESPACE/NAME` whose newest snapshot is meant; the dataset's own name if empty.
@@ -44,34 +45,34 @@ pub struct DataRestoreSpec {
     /// The Storage that gets a new home.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage: String,
-    /// A directory of a member's machine that is made; the catalog knows nothing of it.
+    /// A directory to create on a member's machine. The catalog does not track it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory: Option<MemberDirectory>,
     /// Parallel streams; 16 if not given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u32>,
-    /// Plan only: who would do it, and where it would be; the operation ends Complete.
+    /// Only plan: reports the executor and the target. The operation ends Complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
     /// Set to stop the operation; what it wrote is removed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancel: bool,
-    /// Have it rest where it is, until this is taken back.
+    /// Pauses the operation. Progress is kept, and it resumes when this is unset.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pause: bool,
-    /// Where operations wait for a place, the one with the higher number goes first; 0 if not given.
+    /// Queued operations with a higher priority start first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_finished: Option<i64>,
-    /// `Once`, by the clock (`Cron`), or whenever something happens (`OnEvent`).
+    /// When to run: `Once`, on a schedule (`Cron`), or on events (`OnEvent`).
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schemars(with = "Policy")]
     pub policy: String,
-    /// With `policy: Cron`: when, in cron's words.
+    /// The cron expression for `policy: Cron`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
-    /// What `policy` Cron and OnEvent go by.
+    /// Settings for the `Cron` and `OnEvent` policies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
 }
@@ -81,11 +82,11 @@ pub struct DataRestoreSpec {
 #[serde(default)]
 pub struct MemberDirectory {
     pub cluster: String,
-    /// An absolute path, empty or not there yet.
+    /// An absolute path. The directory must be empty or not exist.
     pub path: String,
 }
 
-/// What is known of the operation.
+/// The observed state of the operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DataRestoreStatus {
@@ -100,7 +101,7 @@ pub struct DataRestoreStatus {
     /// The manifest root of what was restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
-    /// Where it is.
+    /// The location of the restored data.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub uri: String,
 }
@@ -114,7 +115,7 @@ impl DataRestoreSpec {
 }
 
 impl DataRestore {
-    /// Reports what a restore cannot do again and again.
+    /// Rejects settings that a recurring restore cannot have.
     fn check_repetition(&self, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());

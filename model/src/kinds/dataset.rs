@@ -18,7 +18,7 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 use crate::uri::{Uri, UriError, own_scheme};
 
-/// The most mounts of one dataset.
+/// Maximum mounts per dataset.
 pub const MAX_MOUNTS: usize = 64;
 
 object!(
@@ -28,7 +28,7 @@ object!(
     DatasetStatus
 );
 
-/// What the user wants. Fields that only a Kubernetes member acts on are kept as they came.
+/// The desired state. Fields that only Kubernetes members act on are stored unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DatasetSpec {
@@ -85,9 +85,9 @@ pub struct BoundRuntime {
     #[serde(rename = "type")]
     pub kind: Option<String>,
     pub master_replicas: Option<i32>,
-    /// How many nodes of its cluster keep the dataset; every node that reads it if nothing is said.
+    /// How many nodes of the cluster cache the dataset. Defaults to every node that reads it.
     pub replicas: Option<i32>,
-    /// Most bytes of it that each node holds.
+    /// Maximum bytes of the dataset cached per node.
     pub quota_bytes: Option<u64>,
     /// Fluid serves it, and not the cluster's agent.
     pub adopted: Option<bool>,
@@ -115,7 +115,7 @@ pub enum DatasetPhase {
     Failed,
     /// A migration is under way.
     DataMigrating,
-    /// Fluid's controllers have not looked at it yet.
+    /// Fluid's controllers have not reconciled it yet.
     Pending,
     /// Fluid's controllers bring changed mounts into effect.
     Updating,
@@ -176,7 +176,8 @@ pub struct Home {
     pub operation: String,
 }
 
-/// What is known of the dataset. Numbers are numbers; the texts that Fluid's clients read stand beside them.
+/// The observed state of the dataset. Sizes and counts are numeric; the string forms that Fluid's clients read are
+/// separate fields.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatasetStatus {
@@ -196,22 +197,22 @@ pub struct DatasetStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub scanned_time: Option<Timestamp>,
-    /// The manifest root that the last listing of the sources gave: as long as it stays, `root` does.
+    /// The manifest root from the last scan of the sources. `root` is kept as long as this does not change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scanned_root: Option<String>,
-    /// The request for a listing (annotation `fluvial.io/rescan-requested`) that was answered last.
+    /// The last handled value of the annotation `fluvial.io/rescan-requested`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub rescan_handled: String,
-    /// Counts notices that something changed at the sources. Many of them between two listings may count as one.
+    /// Counts change notifications from the sources. Several between two scans may count as one.
     #[serde(skip_serializing_if = "is_zero")]
     pub source_changes: u64,
-    /// The changes that had been counted when the listing began that is under way.
+    /// The value of `sourceChanges` when the running scan started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listing_changes: Option<u64>,
-    /// The changes that had been counted when the last listing began: whatever came later may not be in it.
+    /// The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
     #[serde(skip_serializing_if = "is_zero")]
     pub listed_changes: u64,
-    /// What writable mounts had said of their writes when those were counted among the changes.
+    /// The write state reported by writable mounts when it was last counted in `sourceChanges`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -219,7 +220,7 @@ pub struct DatasetStatus {
     /// Running operations by kind, names joined by commas.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub operation_ref: BTreeMap<String, String>,
-    /// `totalBytes` for people.
+    /// `totalBytes` in human-readable form.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ufs_total: String,
     /// `files` as text.
@@ -359,7 +360,7 @@ impl Resource for Dataset {
 fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     let point = at.key("mountPoint");
     match mount.mount_point.split_once("://") {
-        // Fluid's own schemes and those of foreign engines are theirs to check.
+        // Schemes of Fluid and other engines are left to them to validate.
         Some((scheme, _)) if own_scheme(scheme).is_none() && !scheme.is_empty() && mount.mount_point.len() >= 5 => {}
         _ => validate_uri(&mount.mount_point, &point, errors),
     }
@@ -381,7 +382,7 @@ fn paths_collide(a: &str, b: &str) -> bool {
 }
 
 impl DatasetSpec {
-    /// Why a mount can be none of our sources, if there is such a mount: other engines have schemes of their own.
+    /// The error for the first mount that Fluvial cannot read, such as one with another engine's scheme.
     #[must_use]
     pub fn unsupported_mount(&self) -> Option<UriError> {
         self.mounts.iter().find_map(|mount| Uri::parse(&mount.mount_point).err())
@@ -414,7 +415,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn locations_are_checked_by_whatever_name_their_scheme_has_and_those_of_other_engines_are_theirs() {
+    fn scheme_aliases_are_validated_and_foreign_schemes_are_accepted() {
         for (point, good) in [
             ("local:///data", true),
             ("local://data", false),

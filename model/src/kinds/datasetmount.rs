@@ -10,13 +10,13 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
-    /// A wish: this dataset, as this directory, on the machine of that member.
+    /// A request to mount a dataset at a directory on a member's machine.
     DatasetMount,
     DatasetMountSpec,
     DatasetMountStatus
 );
 
-/// Which dataset, where.
+/// The dataset and where to mount it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatasetMountSpec {
@@ -24,24 +24,24 @@ pub struct DatasetMountSpec {
     pub dataset: String,
     /// The member cluster, of platform `host`.
     pub cluster: String,
-    /// An absolute path on its machine, empty or not there yet.
+    /// An absolute path on the member's machine. The directory must be empty or not exist.
     pub directory: String,
-    /// The node of the cluster on whose machine it is; if not given, the machine of the cluster's agent.
+    /// The node to mount on. Defaults to the machine of the cluster's agent.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// Only read, whatever the dataset's access modes allow. Otherwise a dataset of mode `ReadWriteMany` or
-    /// `ReadWriteOnce` is mounted to be written, at its sources.
+    /// Mount read-only regardless of access modes. Otherwise a `ReadWriteMany` or `ReadWriteOnce` dataset is mounted
+    /// writable, and writes go to its sources.
     #[serde(rename = "readOnly", skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
 }
 
-/// How a mount stands, in one word.
+/// The phase of a mount.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum DatasetMountPhase {
     /// Waits for the dataset or the cluster.
     #[default]
     Pending,
-    /// The member was told.
+    /// The mount was assigned to the member.
     Mounting,
     /// Readers are served.
     Mounted,
@@ -50,7 +50,7 @@ pub enum DatasetMountPhase {
 }
 
 impl DatasetMountPhase {
-    /// The word.
+    /// The phase's name in the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -62,13 +62,13 @@ impl DatasetMountPhase {
     }
 }
 
-/// How it stands.
+/// The observed state of the mount.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DatasetMountStatus {
     pub observed_generation: i64,
     pub phase: DatasetMountPhase,
-    /// The version that is shown; none if it is written.
+    /// The mounted version; absent for a writable mount.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<String>,
     /// How complete files are read: `passthrough` (by the kernel, from the cache file) or `daemon`; or `read-write`.
@@ -82,7 +82,7 @@ pub struct DatasetMountStatus {
     pub message: String,
 }
 
-/// The longest path that Linux takes, without the byte that ends it.
+/// Linux's `PATH_MAX`, without the terminating NUL.
 const MOST_DIRECTORY_BYTES: usize = 4095;
 
 impl Resource for DatasetMount {

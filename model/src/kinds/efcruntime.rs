@@ -21,7 +21,7 @@ object!(
     RuntimeStatus
 );
 
-/// The parts of an EFC and what they have in common.
+/// The engine's components and their shared settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -64,7 +64,7 @@ pub struct EFCInitFuse {
     pub version: Option<ImageVersion>,
 }
 
-/// The pods that mount it.
+/// The FUSE pods that mount the dataset.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -73,7 +73,7 @@ pub struct EFCFuse {
     pub properties: Option<BTreeMap<String, String>>,
     pub resources: Option<ResourceRequirements>,
     pub node_selector: Option<BTreeMap<String, String>>,
-    /// `OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.
+    /// `OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.
     pub clean_policy: Option<String>,
     pub network_mode: Option<NetworkMode>,
     pub pod_metadata: Option<PodMetadata>,

@@ -1,8 +1,8 @@
-//! ① Parts of Kubernetes' own types inside of our kinds: volumes, probes, affinities, whole pod templates.
+//! ① Kubernetes types embedded in our kinds: volumes, probes, affinities, pod templates.
 //!
-//! They are kept as they came. The model decides nothing by them, so that it needs neither Kubernetes' types nor a release
-//! for each field that Kubernetes gains. Each names the type that it stands for in the title of its schema;
-//! `fluvial-operator` puts that type's schema in its place, for API servers to check.
+//! They are stored as opaque JSON. The model bases no decisions on them, so it needs neither the Kubernetes types nor a
+//! release for each new Kubernetes field. Each schema's title names the real type; `fluvial-operator` substitutes that
+//! type's schema for API servers to validate.
 
 use std::borrow::Cow;
 
@@ -40,7 +40,7 @@ embedded! {
     ContainerPort: "io.k8s.api.core.v1.ContainerPort";
     /// A variable of a container's environment.
     EnvVar: "io.k8s.api.core.v1.EnvVar";
-    /// What is done after a container's start and before its end.
+    /// A container's lifecycle hooks.
     Lifecycle: "io.k8s.api.core.v1.Lifecycle";
     /// An object of the same namespace, by name.
     LocalObjectReference: "io.k8s.api.core.v1.LocalObjectReference";
@@ -54,21 +54,21 @@ embedded! {
     PodSpec: "io.k8s.api.core.v1.PodSpec";
     /// A whole pod with its labels and annotations.
     PodTemplateSpec: "io.k8s.api.core.v1.PodTemplateSpec";
-    /// How to ask a container whether it is well.
+    /// A container health probe.
     Probe: "io.k8s.api.core.v1.Probe";
-    /// What a container needs, and the most that it gets.
+    /// A container's resource requests and limits.
     ResourceRequirements: "io.k8s.api.core.v1.ResourceRequirements";
-    /// A taint that does not keep a pod away.
+    /// A pod's toleration of a taint.
     Toleration: "io.k8s.api.core.v1.Toleration";
     /// A volume of a pod.
     Volume: "io.k8s.api.core.v1.Volume";
-    /// Where a container sees a volume.
+    /// A volume's mount point in a container.
     VolumeMount: "io.k8s.api.core.v1.VolumeMount";
-    /// What a volume is made of.
+    /// The source of a volume.
     VolumeSource: "io.k8s.api.core.v1.VolumeSource";
 }
 
-/// An amount as Kubernetes writes it: `2Gi`, `500m` or a number.
+/// A Kubernetes quantity: `2Gi`, `500m` or a number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Quantity {
@@ -77,13 +77,13 @@ pub enum Quantity {
 }
 
 impl Quantity {
-    /// The amount as whole bytes; nothing if it is none, or less than none.
+    /// The quantity in whole bytes; `None` if it is invalid or negative.
     #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         self.whole(1.0)
     }
 
-    /// The amount in whole thousandths, as of processors.
+    /// The quantity in thousandths, as used for CPUs.
     #[must_use]
     pub fn millis(&self) -> Option<u64> {
         self.whole(1000.0)
@@ -122,7 +122,7 @@ impl Quantity {
     }
 }
 
-/// What such a text looks like.
+/// The regular expression for a quantity string.
 pub const QUANTITY: &str = r"^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$";
 
 impl JsonSchema for Quantity {
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_bytes_in_the_units_of_kubernetes() {
+    fn quantities_parse_with_kubernetes_units() {
         for (text, bytes) in [
             ("2Gi", Some(2 << 30)),
             ("1.5Ki", Some(1536)),

@@ -21,7 +21,7 @@ object!(
     RuntimeStatus
 );
 
-/// The parts of a GooseFS and what they have in common.
+/// The engine's components and their shared settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -34,7 +34,7 @@ pub struct GooseFSRuntimeSpec {
     pub api_gateway: Option<GooseFSComponent>,
     pub init_users: Option<InitUsers>,
     pub fuse: Option<GooseFSFuse>,
-    /// GooseFS' own properties, for every part.
+    /// Engine properties for all components.
     pub properties: Option<BTreeMap<String, String>>,
     pub jvm_options: Option<Vec<String>>,
     #[serde(rename = "tieredstore")]
@@ -66,7 +66,7 @@ pub struct GooseFSComponent {
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
-/// The pods that mount it.
+/// The FUSE pods that mount the dataset.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -80,7 +80,7 @@ pub struct GooseFSFuse {
     pub resources: Option<ResourceRequirements>,
     pub args: Option<Vec<String>>,
     pub node_selector: Option<BTreeMap<String, String>>,
-    /// `OnRuntimeDeleted` unless it says `OnDemand`.
+    /// `OnRuntimeDeleted` (default) or `OnDemand`.
     pub clean_policy: Option<String>,
     pub annotations: Option<BTreeMap<String, String>>,
 }

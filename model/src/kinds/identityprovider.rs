@@ -1,7 +1,7 @@
-//! ① IdentityProvider: somebody else who knows who users are, by OpenID Connect, and what his word is worth here.
+//! ① IdentityProvider: an external OpenID Connect provider, and how its claims map to users and groups.
 //!
-//! Invariant: [`IdentityProvider::user`] decides alone about claims whose signature was checked: issuer, audience, time, and
-//! names. No provider can name anybody or any group that begins with `system:`.
+//! Invariant: once a token's signature is verified, [`IdentityProvider::user`] alone validates its claims: issuer,
+//! audience, time and names. No provider can produce a user or group that starts with `system:`.
 //!
 //! Source: OpenID Connect Core 1.0, section 3.1.3.7; names and prefixes as in Kubernetes' authenticator.
 
@@ -17,13 +17,13 @@ use crate::field::{FieldErrors, Path};
 use crate::names::{NameRule, printable};
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// How far the clocks of a provider and of a hub may be apart.
+/// The allowed clock skew between a provider and a hub.
 pub const LEEWAY: SignedDuration = SignedDuration::from_secs(30);
 /// The longest name of a user or a group, in bytes.
 const MAX_NAME: usize = 256;
-/// The most groups of one user.
+/// Maximum groups per user.
 const MAX_GROUPS: usize = 256;
-/// Names that are the hub's own.
+/// The prefix of names reserved for the hub.
 const RESERVED: &str = "system:";
 
 object!(
@@ -33,27 +33,28 @@ object!(
     IdentityProviderStatus
 );
 
-/// Who he is, and how his users are called here.
+/// The provider's identity, and how its claims map to user and group names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IdentityProviderSpec {
-    /// The claim `iss` of his tokens; his keys are found below it, at `/.well-known/openid-configuration`.
+    /// The `iss` claim of the provider's tokens. Its keys are discovered at `/.well-known/openid-configuration` under
+    /// this URL.
     pub issuer: String,
     /// A token must be meant for one of these (claim `aud`).
     pub audiences: Vec<String>,
-    /// The claim that names the user; `sub` if not said.
+    /// The claim that names the user. Defaults to `sub`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub username_claim: String,
-    /// What stands before each user's name; the provider's own name and a colon if not said.
+    /// The prefix for user names. Defaults to the provider's name and a colon.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub username_prefix: Option<String>,
-    /// The claim that lists the user's groups; `groups` if not said.
+    /// The claim that lists the user's groups. Defaults to `groups`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub groups_claim: String,
-    /// What stands before each group; the provider's own name and a colon if not said.
+    /// The prefix for group names. Defaults to the provider's name and a colon.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub groups_prefix: Option<String>,
-    /// The certificates, in PEM, by one of which his server's is signed; those that the hub's machine trusts if not said.
+    /// PEM CA certificates for verifying the provider's server. Defaults to the trust store of the hub's machine.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ca_bundle: String,
 }
@@ -62,16 +63,16 @@ pub struct IdentityProviderSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IdentityProviderStatus {}
 
-/// Somebody whom a provider vouches for.
+/// A user authenticated by an identity provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vouched {
     pub user: String,
     pub groups: Vec<String>,
-    /// The token is worth nothing from then on.
+    /// When the token expires.
     pub until: Timestamp,
 }
 
-/// Why claims name nobody. None of them is quoted but names.
+/// Why a token's claims were rejected. Messages quote no claim values except names.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ClaimProblem {
     #[error("the token is not by this issuer")]
@@ -95,7 +96,8 @@ pub enum ClaimProblem {
 }
 
 impl IdentityProvider {
-    /// Who the claims of a token say its bearer is. The caller has checked the signature with the provider's keys.
+    /// Validates a token's claims and returns its user. The caller must have verified the signature with the provider's
+    /// keys.
     ///
     /// # Errors
     /// See [`ClaimProblem`].
@@ -146,13 +148,13 @@ fn or<'a>(text: &'a str, otherwise: &'a str) -> &'a str {
     if text.is_empty() { otherwise } else { text }
 }
 
-/// A number with a fraction, as some providers write times.
+/// Truncates a fractional timestamp, which some providers send.
 fn whole(value: &Value) -> Option<i64> {
     #[allow(clippy::cast_possible_truncation, reason = "seconds far outside of the range are refused as times")]
     value.as_f64().map(|seconds| seconds as i64)
 }
 
-/// A text, or a list of texts.
+/// Reads a claim that is a string or a list of strings.
 fn texts(value: Option<&Value>) -> impl Iterator<Item = &str> {
     let list = match value {
         Some(Value::Array(items)) => items.as_slice(),
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_vouched_for_has_the_providers_name_before_his() {
+    fn user_and_group_names_get_the_provider_prefix() {
         let found = provider(|_| {}).user(&claims(&json!({})), now()).unwrap();
         assert_eq!((found.user.as_str(), found.groups), ("corp:ann", vec!["corp:vision".to_owned()]));
         assert_eq!(found.until, Timestamp::from_second(1_800_000_090).unwrap());
@@ -257,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_that_are_not_for_us_or_not_for_now_name_nobody() {
+    fn tokens_with_wrong_issuer_audience_or_time_are_rejected() {
         use ClaimProblem::{Expired, Issuer, NotYet};
         let audience = ClaimProblem::Audience { expected: "fluvial".into() };
         for (changes, expected) in [
@@ -281,13 +283,13 @@ mod tests {
     }
 
     #[test]
-    fn no_provider_makes_a_master() {
+    fn provider_cannot_produce_system_names() {
         let bare =
             provider(|spec| (spec.username_prefix, spec.groups_prefix) = (Some(String::new()), Some(String::new())));
         for changes in [json!({ "sub": "system:admin" }), json!({ "groups": ["system:masters"] })] {
             assert!(matches!(bare.user(&claims(&changes), now()), Err(ClaimProblem::Name { .. })), "{changes}");
         }
-        // Nor by halves.
+        // Nor by splitting `system:` between the prefix and the claim.
         let half = provider(|spec| spec.groups_prefix = Some("system".into()));
         let split = half.user(&claims(&json!({ "groups": [":masters"] })), now());
         assert!(matches!(split, Err(ClaimProblem::Name { .. })), "{split:?}");

@@ -21,7 +21,7 @@ object!(
     RuntimeStatus
 );
 
-/// The parts of a JindoCache and what they have in common.
+/// The engine's components and their shared settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -30,7 +30,7 @@ pub struct JindoRuntimeSpec {
     pub master: Option<JindoComponent>,
     pub worker: Option<JindoComponent>,
     pub fuse: Option<JindoFuse>,
-    /// Jindo's own properties, for every part.
+    /// Engine properties for all components.
     pub properties: Option<BTreeMap<String, String>>,
     #[serde(rename = "tieredstore")]
     pub tiered_store: Option<TieredStore>,
@@ -40,7 +40,7 @@ pub struct JindoRuntimeSpec {
     pub user: Option<String>,
     /// The ConfigMap with Hadoop's configuration.
     pub hadoop_config: Option<String>,
-    /// The Secret that opens the sources.
+    /// The Secret with the credentials for the sources.
     pub secret: Option<String>,
     /// Former name of `podMetadata.labels`.
     pub labels: Option<BTreeMap<String, String>>,
@@ -74,7 +74,7 @@ pub struct JindoComponent {
     pub image_pull_secrets: Option<Vec<LocalObjectReference>>,
 }
 
-/// The pods that mount it.
+/// The FUSE pods that mount the dataset.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -92,7 +92,7 @@ pub struct JindoFuse {
     /// Former name of `podMetadata.labels`.
     pub labels: Option<BTreeMap<String, String>>,
     pub pod_metadata: Option<PodMetadata>,
-    /// `OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.
+    /// `OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.
     pub clean_policy: Option<String>,
     pub disabled: Option<bool>,
     pub log_config: Option<BTreeMap<String, String>>,

@@ -55,7 +55,7 @@ impl Resource for JoinToken {
         short_names: &[],
         categories: &["fluvial"],
         scope: Scope::Cluster,
-        // Made by the hub's token call, which alone knows the secret; users list and delete them.
+        // Created only by the hub's token endpoint, which alone knows the secret. Users can list and delete them.
         writers: Writers::HubUntilDeleted,
         status: false,
         name_rule: NameRule::Dns1123Subdomain,

@@ -21,7 +21,7 @@ object!(
     RuntimeStatus
 );
 
-/// The parts of a JuiceFS and what they have in common.
+/// The engine's components and their shared settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -40,13 +40,13 @@ pub struct JuiceFSRuntimeSpec {
     pub run_as: Option<RunAs>,
     pub disable_prometheus: Option<bool>,
     pub volumes: Option<Vec<Volume>>,
-    /// Claims that each worker gets of its own.
+    /// Templates for each worker's own PVCs.
     pub volume_claim_templates: Option<Vec<PersistentVolumeClaim>>,
     pub pod_metadata: Option<PodMetadata>,
     pub management: Option<Management>,
 }
 
-/// The master, the workers or the one that loads.
+/// The master, the workers or the job worker.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -64,7 +64,7 @@ pub struct JuiceFSComponent {
     pub network_mode: Option<NetworkMode>,
 }
 
-/// The pods that mount it.
+/// The FUSE pods that mount the dataset.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -78,7 +78,7 @@ pub struct JuiceFSFuse {
     pub options: Option<BTreeMap<String, String>>,
     pub node_selector: Option<BTreeMap<String, String>>,
     pub volume_mounts: Option<Vec<VolumeMount>>,
-    /// `OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.
+    /// `OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.
     pub clean_policy: Option<String>,
     pub pod_metadata: Option<PodMetadata>,
     pub network_mode: Option<NetworkMode>,

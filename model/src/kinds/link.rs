@@ -1,4 +1,4 @@
-//! ① Link: what the way from some clusters to others may carry, and what a byte on it costs.
+//! ① Link: the bandwidth limit and price of the network path between clusters.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -16,50 +16,50 @@ use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_
 pub const MIN_BANDWIDTH: u64 = 64 << 10;
 /// The largest number of bytes per second that JSON's numbers and SQL's integers both carry exactly.
 pub const MAX_BANDWIDTH: u64 = 1 << 53;
-/// The windows that one Link may have.
+/// Maximum windows per Link.
 pub const MAX_WINDOWS: usize = 50;
 
 object!(
-    /// The way from some clusters to others. One that names the same ends in reverse is another Link.
+    /// A one-way network path between clusters. The reverse direction is a separate Link.
     Link,
     LinkSpec,
     LinkStatus
 );
 
-/// Its ends, its caps, its hours and its price.
+/// The Link's endpoints, limits, time windows and price.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LinkSpec {
     /// Where the bytes come from: a cluster's name, `cloud:NAME` for every cluster with the label
     /// `fluvial.io/cloud=NAME`, or `*` for every one.
     pub from: String,
-    /// Where they go to, in the same words.
+    /// The destination, in the same format as `from`.
     pub to: String,
-    /// The most bytes per second of all transfers over it together; no cap if not given.
+    /// The total bandwidth limit for all transfers on the Link. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bandwidth_bytes_per_second: Option<u64>,
-    /// The most migrations that are under way on it; others wait. No limit if not given.
+    /// Maximum concurrent migrations on the Link; others are queued. No limit if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_migrations: Option<u32>,
-    /// When it carries migrations: outside of them they rest. Always if there are none.
+    /// The time windows in which migrations run; outside them they are paused. Always open if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub windows: Vec<Window>,
-    /// What a GB (10⁹ bytes) costs that goes over it.
+    /// The price per GB (10⁹ bytes) transferred.
     #[serde(rename = "egressPricePerGB", skip_serializing_if = "Option::is_none")]
     pub egress_price_per_gb: Option<f64>,
 }
 
-/// What a Link carries at a moment.
+/// A Link's capacity at a point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carries {
-    /// So many bytes per second; `None` without a cap.
+    /// Open, with this cap in bytes per second; `None` if unlimited.
     Upto(Option<u64>),
-    /// Nothing, until then.
+    /// Closed until this time.
     NothingUntil(Option<Timestamp>),
 }
 
 impl LinkSpec {
-    /// What it carries at a moment: of several windows the first one that holds counts.
+    /// The Link's capacity at a point in time. The first matching window applies.
     #[must_use]
     pub fn carries(&self, at: Timestamp) -> Carries {
         if self.windows.is_empty() {
@@ -71,7 +71,7 @@ impl LinkSpec {
         }
     }
 
-    /// The most that it ever carries; `None` if it has no cap, or none in some window.
+    /// The highest cap over all windows; `None` if the Link is unlimited at any time.
     #[must_use]
     pub fn highest_cap(&self) -> Option<u64> {
         let caps = self.windows.iter().map(|window| self.cap_in(window));
@@ -83,7 +83,7 @@ impl LinkSpec {
     }
 }
 
-/// Nothing is kept of a Link: what runs over it is told by the operations.
+/// A Link has no status; operations report their own transfers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LinkStatus {}
@@ -100,7 +100,7 @@ pub enum LinkEnd<'a> {
 }
 
 impl<'a> LinkEnd<'a> {
-    /// The end that a text of a [`LinkSpec`] names.
+    /// Parses the `from` or `to` of a [`LinkSpec`].
     #[must_use]
     pub fn of(text: &'a str) -> Self {
         match (text, text.strip_prefix("cloud:")) {
@@ -110,7 +110,7 @@ impl<'a> LinkEnd<'a> {
         }
     }
 
-    /// Whether `cluster` lies at this end. One that is not known any more has its name, and no cloud.
+    /// Whether the cluster matches this end. A deleted cluster still matches by name, but not by cloud.
     #[must_use]
     pub fn holds(self, name: &str, cluster: Option<&Cluster>) -> bool {
         match self {

@@ -1,6 +1,6 @@
 //! ① NodeCacheRuntime: the native engine serves the dataset of the same name on a Kubernetes cluster.
 //!
-//! There is little to say: which nodes hold the cache, on what, and how much. A dataset without any runtime needs none of it.
+//! It sets only the cache's nodes, media and size, and is optional: a dataset works without any runtime.
 
 use std::collections::BTreeMap;
 
@@ -35,12 +35,12 @@ pub struct NodeCacheRuntimeSpec {
     pub replicas: Option<i32>,
     /// The pods that hold the cache.
     pub worker: Option<NodeCachePods>,
-    /// The pods that mount it.
+    /// The FUSE pods that mount the dataset.
     pub fuse: Option<NodeCachePods>,
     pub image_pull_secrets: Option<Vec<LocalObjectReference>>,
 }
 
-/// Where pods run, and what they get.
+/// Scheduling and resources of the pods.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

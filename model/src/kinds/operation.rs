@@ -1,5 +1,4 @@
-//! ①⑧ What operations have in common: what of them may be changed; of all but migrations, their status and how it
-//! changes.
+//! ①⑧ What all operation kinds share: the rules for spec updates, and the common status with its transitions.
 
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
@@ -14,9 +13,9 @@ use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
 use crate::report::Problem;
 use crate::resource::Resource;
 
-/// What all operations have.
+/// The common interface of operation kinds.
 pub trait Operation: Resource {
-    /// Where it stands; `None` before anybody has looked at it.
+    /// The status; `None` before the first reconcile.
     fn operation_status(&self) -> Option<&OperationStatus>;
 
     fn operation_status_mut(&mut self) -> &mut OperationStatus;
@@ -24,22 +23,22 @@ pub trait Operation: Resource {
     /// The operation that must be complete first.
     fn run_after(&self) -> Option<&RunAfter>;
 
-    /// After how many seconds it is deleted when it has ended.
+    /// Seconds after which a finished operation is deleted.
     fn ttl_seconds_after_finished(&self) -> Option<i64>;
 
-    /// Where operations wait for a place, the one with the higher number goes first.
+    /// Queued operations with a higher priority start first.
     fn priority(&self) -> i32;
 
-    /// When it runs again and again; `None`: it runs once.
+    /// The recurrence; `None` if the operation runs once.
     fn repetition(&self) -> Option<Repetition>;
 
-    /// Has it stopped, as a user would by a change of its spec.
+    /// Cancels the operation by changing its spec, as a user would.
     fn cancel(&mut self);
 
-    /// Whether it is to stop.
+    /// Whether cancellation was requested.
     fn is_cancelled(&self) -> bool;
 
-    /// Whether it is to rest.
+    /// Whether a pause is requested, and the operation is neither cancelled nor being deleted.
     fn is_to_rest(&self) -> bool;
 
     /// The phase, `Pending` if none was written yet.
@@ -47,33 +46,33 @@ pub trait Operation: Resource {
         self.operation_status().map_or(OperationPhase::Pending, |status| status.phase)
     }
 
-    /// Whether the one before it was not seen to be complete yet.
+    /// Whether the operation is still waiting for its `runAfter` predecessor.
     fn waits_for_its_turn(&self) -> bool {
         let seen = self.operation_status().and_then(OperationStatus::waits_for_another) == Some(false);
         self.run_after().is_some() && self.phase() == OperationPhase::Pending && !seen
     }
 }
 
-/// An operation that can repeat: then it does nothing itself, and each of its runs is an operation of its own.
+/// An operation that can recur. A recurring operation does no work itself; each run is a separate operation.
 pub trait Repeated: Operation {
     /// The namespace and name of the dataset that it works on.
     fn dataset_of(&self) -> (&str, &str);
 
-    /// One run of it, which has no name yet.
+    /// Creates the operation for one run, without a name.
     #[must_use]
     fn run(&self) -> Self;
 }
 
 macro_rules! operation {
-    // One that runs once.
+    // A kind that runs only once.
     ($kind:ty) => {
         $crate::kinds::operation::operation!(@@ $kind, _own, None, None);
     };
-    // One that may run after others, and repeat: its dataset's namespace and name.
+    // A kind that supports `runAfter` and recurrence. `$dataset` returns the dataset's namespace and name.
     ($kind:ty, $dataset:expr) => {
         $crate::kinds::operation::operation!(@ $kind, $dataset, own, own.spec.run_after.as_ref());
     };
-    // One that may repeat.
+    // A kind that supports recurrence but not `runAfter`.
     ($kind:ty, $dataset:expr, alone) => {
         $crate::kinds::operation::operation!(@ $kind, $dataset, own, {
             let _ = own;
@@ -148,8 +147,8 @@ macro_rules! operation {
 }
 pub(super) use operation;
 
-/// Reports what of an operation's spec was changed that must not be: each field with whether it was, and `cancel` before and
-/// after.
+/// Rejects changes to immutable fields, and unsetting `cancel`. Takes `(field, changed)` pairs, and the old and new
+/// `cancel`.
 pub(super) fn check_change(fixed: &[(&str, bool)], (before, after): (bool, bool), errors: &mut FieldErrors) {
     let spec = Path::root("spec");
     for (field, _) in fixed.iter().filter(|(_, changed)| *changed) {
@@ -160,7 +159,7 @@ pub(super) fn check_change(fixed: &[(&str, bool)], (before, after): (bool, bool)
     }
 }
 
-/// Reports what is wrong with what an operation of this kind is to run after.
+/// Validates `spec.runAfter`.
 pub(super) fn check_run_after(
     (kind, metadata): (OperationKind, &ObjectMeta),
     run_after: Option<&RunAfter>,
@@ -179,7 +178,7 @@ pub(super) fn check_run_after(
     }
 }
 
-/// The kinds of operations that may follow each other.
+/// The operation kinds that `runAfter` can refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum OperationKind {
     DataLoad,
@@ -217,18 +216,18 @@ pub struct RunAfter {
     pub api_version: Option<String>,
     pub kind: OperationKind,
     pub name: String,
-    /// The operation's own if none is given.
+    /// Defaults to the operation's own namespace.
     pub namespace: Option<String>,
-    /// Whether the nodes of the operation before are kept to.
+    /// Affinity to the nodes that the predecessor ran on.
     pub affinity_strategy: Option<AffinityStrategy>,
 }
 
-/// Which of the labels of nodes that an earlier operation ran on are taken over.
+/// The node labels to inherit from an earlier operation.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AffinityStrategy {
-    /// Another one than the operation before.
+    /// The operation to inherit from, if not the direct predecessor.
     pub depend_on: Option<OperationRef>,
     /// `Require`, `Prefer`, or nothing.
     pub policy: Option<String>,
@@ -247,7 +246,7 @@ pub struct OperationRef {
     pub namespace: Option<String>,
 }
 
-/// A label of nodes, and how much it counts.
+/// A node label and its weight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PreferredLabel {
     pub name: String,
@@ -260,7 +259,7 @@ pub struct RequiredLabel {
     pub name: String,
 }
 
-/// Whether an operation waits for the one before, as Fluid has it: `true` until that is complete.
+/// Whether an operation is waiting for its predecessor. As in Fluid, `true` until the predecessor is complete.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -268,14 +267,14 @@ pub struct WaitingFor {
     pub operation_complete: Option<bool>,
 }
 
-/// Where an operation stands.
+/// The phase of an operation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum OperationPhase {
     #[default]
     #[serde(alias = "")]
     Pending,
     Executing,
-    /// It rests, because somebody has asked for that.
+    /// Paused on request.
     Paused,
     Complete,
     Failed,
@@ -302,7 +301,7 @@ impl OperationPhase {
     }
 }
 
-/// How far the work is. Bytes and seconds.
+/// The progress of an operation, in files, bytes and seconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Progress {
@@ -315,15 +314,15 @@ pub struct Progress {
     pub eta_seconds: Option<f64>,
 }
 
-/// The reason of an operation that could begin if there were a place for it.
+/// The status reason of an operation that is waiting for a free slot.
 const HELD_BACK: &str = "Queued";
 
-/// What is known of an operation.
+/// The observed state of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct OperationStatus {
     pub phase: OperationPhase,
-    /// While Executing: what is being done; afterwards why it ended so.
+    /// The current activity while Executing; afterwards, the reason for the outcome.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -343,7 +342,7 @@ pub struct OperationStatus {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub duration: String,
     pub conditions: Vec<Condition>,
-    // Written by Fluid's controllers: the runs of its pods, and what operations that follow are told.
+    // Written by Fluid's controllers: run times of the pods, and information for dependent operations.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub last_schedule_time: Option<Timestamp>,
@@ -354,36 +353,36 @@ pub struct OperationStatus {
     pub waiting_for: Option<WaitingFor>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_affinity: Option<NodeAffinity>,
-    /// Of one that repeats: how far it is with its runs. What else is said of it is said of the newest one.
+    /// The scheduling state of a recurring operation. The other fields then describe its latest run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runs: Option<RunsStatus>,
 }
 
-/// How far an operation that repeats is with its runs.
+/// The scheduling state of a recurring operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RunsStatus {
-    /// Runs that go on.
+    /// The names of the active runs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub active: Vec<String>,
-    /// When the clock begins the next one.
+    /// When the next scheduled run starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub next_schedule_time: Option<Timestamp>,
-    /// Up to when it was decided which runs begin.
+    /// The time up to which triggers have been evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub decided_time: Option<Timestamp>,
-    /// What that was decided by: where it is another one, what was due before is over.
+    /// Identifies the trigger settings that were evaluated. When they change, runs that were due earlier are dropped.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub goes_by: String,
-    /// How things stood then, for each event.
+    /// The state observed at that time, for each event rule.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub seen: Vec<String>,
 }
 
 impl OperationStatus {
-    /// An agent was chosen.
+    /// Marks the operation as started by `executor`.
     pub fn begin(&mut self, executor: &str, message: String, now: Timestamp) {
         self.phase = OperationPhase::Executing;
         "Planning".clone_into(&mut self.reason);
@@ -393,7 +392,7 @@ impl OperationStatus {
         "Unfinished".clone_into(&mut self.duration);
     }
 
-    /// It rests, for a reason that may pass.
+    /// Marks the operation as paused.
     pub fn pause(&mut self, why: &str) {
         self.phase = OperationPhase::Paused;
         self.message = format!("paused: {why}");
@@ -401,21 +400,21 @@ impl OperationStatus {
         self.progress.eta_seconds = None;
     }
 
-    /// It goes on where it was.
+    /// Returns to the phase before the pause.
     pub fn resume(&mut self) {
         let has_begun = self.started_time.is_some();
         self.phase = if has_begun { OperationPhase::Executing } else { OperationPhase::Pending };
         self.message.clear();
     }
 
-    /// Something is waited for.
+    /// Marks the operation as Pending, with what it is waiting for.
     pub fn wait(&mut self, message: String) {
         self.phase = OperationPhase::Pending;
         self.reason.clear();
         self.message = message;
     }
 
-    /// It was to begin, and waits for a place instead.
+    /// Queues an operation that was about to start until a slot is free.
     pub fn hold_back(&mut self, why: String) {
         self.wait(why);
         HELD_BACK.clone_into(&mut self.reason);
@@ -423,13 +422,13 @@ impl OperationStatus {
         self.duration.clear();
     }
 
-    /// Whether it waits for a place.
+    /// Whether the operation is queued for a slot.
     #[must_use]
     pub fn is_held_back(&self) -> bool {
         self.phase == OperationPhase::Pending && self.reason == HELD_BACK
     }
 
-    /// It goes on: what is being done, how far it is, and what is in the way.
+    /// Records the current activity, progress and problem of a running operation.
     pub fn go_on(&mut self, doing: &str, progress: &Progress, problem: Option<&Problem>) {
         self.phase = OperationPhase::Executing;
         doing.clone_into(&mut self.reason);
@@ -439,7 +438,7 @@ impl OperationStatus {
         self.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
     }
 
-    /// Whether the one before it is waited for; `None` if it was never seen.
+    /// Whether the predecessor is still awaited; `None` if it was never seen.
     pub(crate) fn waits_for_another(&self) -> Option<bool> {
         self.waiting_for.as_ref()?.operation_complete
     }
@@ -451,7 +450,7 @@ impl OperationStatus {
         if took > 0.0 { self.progress.bytes_done as f64 / took } else { 0.0 }
     }
 
-    /// It has ended, and a condition says so.
+    /// Ends the operation and sets the matching condition.
     pub fn finish(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
         self.end(phase, reason, message, now);
         self.progress.eta_seconds = None;
@@ -466,7 +465,7 @@ impl OperationStatus {
         set_condition(&mut self.conditions, condition);
     }
 
-    /// The end alone.
+    /// Ends the operation without setting a condition.
     pub(crate) fn end(&mut self, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
         self.phase = phase;
         reason.clone_into(&mut self.reason);
@@ -517,7 +516,7 @@ mod tests {
     use crate::kinds::{DataLoad, DataLoadSpec};
 
     #[test]
-    fn to_stop_one_is_another_generation() {
+    fn cancelling_increments_the_generation() {
         let mut load = DataLoad::new("default", "one", DataLoadSpec::default());
         load.metadata.generation = 3;
         load.cancel();

@@ -15,7 +15,7 @@ use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_
 use crate::selector::LabelSelector;
 
 object!(
-    /// A wish: these datasets in those clusters.
+    /// A request to cache datasets in clusters.
     Placement,
     PlacementSpec,
     PlacementStatus
@@ -30,8 +30,8 @@ pub struct PlacementSpec {
     /// Paths of the dataset to cache; all if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
-    /// How long a cluster must be Unreachable until another one takes its place, such as `5m`; never, if not given. A
-    /// cluster that came back gives its place up only after it was there for as long.
+    /// How long a cluster must be Unreachable before another replaces it, such as `5m`. No failover if unset. A cluster
+    /// that has recovered loses its assignment only after it has been back for as long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover_after: Option<String>,
     /// Never evict.
@@ -39,7 +39,7 @@ pub struct PlacementSpec {
     pub pinned: bool,
 }
 
-/// Datasets of the Placement's namespace, by name or by labels. Nothing given is nothing chosen.
+/// Selects datasets in the Placement's namespace by name or label. Selects none if empty.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DatasetChoice {
@@ -57,13 +57,13 @@ pub struct ClusterChoice {
     pub names: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<LabelSelector>,
-    /// How many of the clusters that fit; all if not given.
+    /// How many of the eligible clusters to use. Defaults to all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
     /// The label whose values to spread over, or `cloud`, `region` or `zone`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub spread_by: String,
-    /// Taint keys that do not keep the datasets away.
+    /// The keys of tolerated taints.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tolerations: Vec<String>,
 }
@@ -77,8 +77,8 @@ pub struct PlacementStatus {
     pub clusters: Vec<String>,
     /// How many datasets the Placement chooses.
     pub datasets: u64,
-    /// One line for each cluster: chosen or not, and why. Of a large fleet, as many as are of use, and under `*` how many
-    /// there are beside.
+    /// Why each cluster was or was not chosen. For a large fleet the list is truncated, and `*` gives the number
+    /// omitted.
     pub reasons: BTreeMap<String, String>,
     pub conditions: Vec<Condition>,
 }
@@ -159,7 +159,7 @@ impl Resource for Placement {
 }
 
 impl Placement {
-    /// After how long another cluster takes the place of one that is Unreachable, if ever.
+    /// The parsed `failoverAfter`, if it is set and valid.
     #[must_use]
     pub fn failover_after(&self) -> Option<SignedDuration> {
         let after: SignedDuration = self.spec.failover_after.as_ref()?.trim().parse().ok()?;

@@ -13,39 +13,39 @@ use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
-    /// A namespace has no more objects than its quotas say.
+    /// Limits the number of objects and the migration costs of a namespace.
     Quota,
     QuotaSpec,
     QuotaStatus
 );
 
-/// What there may be.
+/// The limits.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuotaSpec {
-    /// The most objects of each kind, by the kind's plural name: `datasets`, `datamigrates`, `secrets`. What is more already
-    /// stays; kinds that are not named are not counted.
+    /// Maximum objects per kind, by plural name: `datasets`, `datamigrates`, `secrets`. Existing objects over the limit
+    /// are kept. Kinds that are not listed are unlimited.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub objects: BTreeMap<String, u64>,
-    /// The most that migrations which begin in one month (UTC) may cost together, by the prices of Links.
+    /// The total cost limit for migrations started in one month (UTC), based on Link prices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub monthly_cost: Option<f64>,
 }
 
-/// What there is.
+/// The current usage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuotaStatus {
-    /// How many there were when it was last looked, which is at each creation and now and then.
+    /// The object counts, refreshed on each creation and periodically.
     pub objects: BTreeMap<String, u64>,
-    /// The month, as `2026-12`, that `cost` is of.
+    /// The month that `cost` covers, such as `2026-12`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub month: String,
-    /// What the migrations cost that began in it, by their plans.
+    /// The planned cost of the migrations started in that month.
     pub cost: f64,
 }
 
-/// The kind of a namespace's objects with this plural name. Plural names are unique among those that users write.
+/// The namespaced, user-writable kind with this plural name. Such plural names are unique.
 #[must_use]
 pub fn counted(plural: &str) -> Option<&'static KindInfo> {
     let found = KINDS.iter().map(|kind| &kind.info).find(|info| info.plural == plural);

@@ -1,8 +1,9 @@
-//! ① Role, ClusterRole and their bindings, in Kubernetes' shape: what users write to say who may do what.
+//! ① Role, ClusterRole and their bindings, in Kubernetes' format.
 //!
-//! Invariant: what [`follow`] makes of the stored objects, in any order, is what [`Policy`] decides by.
+//! Invariant: [`follow`] builds the [`Policy`] from the stored objects, with the same result in any order.
 //!
-//! Deliberately absent: the decisions ([`crate::access`]), and aggregated roles (`aggregationRule`): their field is unknown.
+//! Deliberately absent: authorization decisions ([`crate::access`]), and aggregated roles: `aggregationRule` is an
+//! unknown field.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ const BINDING: KindInfo = KindInfo {
     ..RBAC
 };
 
-/// A kind whose objects are rules.
+/// Declares a role kind.
 macro_rules! role {
     ($(#[$doc:meta])* $name:ident, $plural:literal, $singular:literal, $scope:expr) => {
         $(#[$doc])*
@@ -87,7 +88,7 @@ macro_rules! role {
     };
 }
 
-/// A kind whose objects give a role to somebody.
+/// Declares a binding kind.
 macro_rules! binding {
     ($(#[$doc:meta])* $name:ident, $plural:literal, $singular:literal, $scope:expr) => {
         $(#[$doc])*
@@ -138,28 +139,28 @@ macro_rules! binding {
 }
 
 role!(
-    /// Rules that count in its own namespace.
+    /// Rules that apply in the role's namespace.
     Role,
     "roles",
     "role",
     Scope::Namespaced
 );
 role!(
-    /// Rules that count wherever a binding gives them.
+    /// Rules that apply wherever a binding grants them.
     ClusterRole,
     "clusterroles",
     "clusterrole",
     Scope::Cluster
 );
 binding!(
-    /// Gives a Role, or a ClusterRole, in its own namespace.
+    /// Grants a Role or ClusterRole in the binding's namespace.
     RoleBinding,
     "rolebindings",
     "rolebinding",
     Scope::Namespaced
 );
 binding!(
-    /// Gives a ClusterRole everywhere.
+    /// Grants a ClusterRole in all namespaces and at cluster scope.
     ClusterRoleBinding,
     "clusterrolebindings",
     "clusterrolebinding",
@@ -215,7 +216,7 @@ fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {
     }
     let group = match subject.kind.as_str() {
         "User" | "Group" => RBAC_GROUP,
-        // Nobody is one here, but manifests of Kubernetes name them.
+        // Fluvial has no service accounts, but Kubernetes manifests mention them.
         "ServiceAccount" => "",
         other => return errors.invalid(&at.key("kind"), other, "must be User, Group or ServiceAccount"),
     };
@@ -239,14 +240,14 @@ pub fn complete_binding(role_ref: &mut RoleRef, subjects: &mut [Subject]) {
     }
 }
 
-/// The start of the keys of all four kinds.
+/// The key prefix of all four RBAC kinds.
 #[must_use]
 pub fn prefix() -> String {
     format!("/registry/{RBAC_GROUP}/")
 }
 
-/// Takes into a policy what is stored at `key` now; `None` is nothing any more. Other kinds' keys mean nothing, and a value
-/// that cannot be read gives nothing.
+/// Applies a store change to the policy; `None` is a deletion. Keys of other kinds are ignored, and an undecodable
+/// value grants nothing.
 pub fn follow(policy: &mut Policy, key: &str, value: Option<&[u8]>) {
     let Some((plural, place)) = key.strip_prefix(&prefix()).and_then(|rest| rest.split_once('/')) else { return };
     let (namespace, name) = place.split_once('/').unwrap_or(("", place));
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_where_it_stands() {
+    fn invalid_roles_and_bindings_are_rejected_with_the_field_path() {
         let rule = |rule: serde_json::Value| json!({ "rules": [rule] });
         assert_eq!(problems::<Role>(rule(json!({}))), ["rules[0].verbs", "rules[0].apiGroups", "rules[0].resources"]);
         let paths = rule(json!({ "verbs": ["get"], "nonResourceURLs": ["/a*b", "c", "/d*", "*"] }));
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_follows_what_is_stored() {
+    fn policy_tracks_store_changes() {
         let role = json!({ "rules": [{ "verbs": ["get"], "apiGroups": ["g"], "resources": ["r"] }] }).to_string();
         let binding = json!({
             "roleRef": { "apiGroup": RBAC_GROUP, "kind": "Role", "name": "x:y" },

@@ -35,7 +35,7 @@ pub struct PodMetadata {
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
-/// The user that a process runs as or that files belong to. It is whole or not there; stored ones that are not are read.
+/// The user that runs a process or owns files. All fields are required, but incomplete stored values are still read.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -47,7 +47,7 @@ pub struct RunAs {
     pub group: Option<String>,
 }
 
-/// The network of a pod: the machine's unless it says `ContainerNetwork`.
+/// A pod's network: the host's, unless `ContainerNetwork` is set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum NetworkMode {
     #[default]
@@ -57,7 +57,7 @@ pub enum NetworkMode {
     ContainerNetwork,
 }
 
-/// The container that makes the users of `runAs` before others start.
+/// The init container that creates the `runAs` users.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -87,7 +87,7 @@ pub struct TieredStore {
 }
 
 impl TieredStore {
-    /// What all tiers together have room for; nothing if none says how much.
+    /// The total capacity of all tiers; `None` if no quota is set.
     #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         let room = |level: &TierLevel| match (&level.quota, &level.quota_list) {
@@ -101,7 +101,7 @@ impl TieredStore {
     }
 }
 
-/// Of what is known.
+/// Adds the values that are present.
 pub(super) fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
     one.into_iter().chain(other).reduce(u64::saturating_add)
 }
@@ -115,22 +115,22 @@ pub struct TierLevel {
     pub medium_type: Medium,
     #[schemars(extend("x-fluvial-default" = "hostPath"))]
     pub volume_type: Option<TierVolume>,
-    /// What the tier is made of, where a path of the machine is not enough.
+    /// The tier's volume source, if a host path is not enough.
     pub volume_source: Option<VolumeSource>,
     /// Directories, joined by commas.
     #[schemars(length(min = 1))]
     pub path: Option<String>,
-    /// The room in all directories together, split evenly.
+    /// The total capacity, split evenly across the directories.
     pub quota: Option<Quantity>,
-    /// The room in each directory, joined by commas.
+    /// The capacity of each directory, comma-separated.
     pub quota_list: Option<String>,
-    /// The filled part at which data is given up, such as `0.95`.
+    /// The high watermark, at which eviction starts, such as `0.95`.
     pub high: Option<String>,
-    /// The filled part at which that ends.
+    /// The low watermark, at which eviction stops.
     pub low: Option<String>,
 }
 
-/// What a tier is kept on.
+/// A tier's storage medium.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Medium {
@@ -156,7 +156,7 @@ pub struct Management {
     pub metadata_sync_policy: Option<MetadataSyncPolicy>,
 }
 
-/// How caches are emptied when a runtime goes.
+/// How caches are cleaned up when a runtime is deleted.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -167,7 +167,7 @@ pub struct CleanCachePolicy {
     pub max_retry_attempts: Option<i32>,
 }
 
-/// Whether an engine reads the sources' metadata by itself; it does if nothing is said.
+/// Whether the engine syncs source metadata automatically. It does by default.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -175,7 +175,7 @@ pub struct MetadataSyncPolicy {
     pub auto_sync: Option<bool>,
 }
 
-/// Where a client's figures are collected.
+/// Metrics collection for a client.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -185,7 +185,7 @@ pub struct ClientMetrics {
     pub scrape_target: Option<String>,
 }
 
-/// How many pods of a part of a runtime are ready.
+/// The readiness of a runtime component.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum RuntimePhase {
     #[default]
@@ -196,7 +196,7 @@ pub enum RuntimePhase {
     Ready,
 }
 
-/// What is known of a runtime: its masters, its workers and the FUSE pods of its readers.
+/// The observed state of a runtime's masters, workers and FUSE pods.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -223,9 +223,9 @@ pub struct RuntimeStatus {
     pub fuse_number_unavailable: Option<i32>,
     pub setup_duration: Option<String>,
     pub conditions: Option<Vec<Condition>>,
-    /// Texts for people: `cached`, `cachedPercentage`, `cacheHitRatio` and more.
+    /// Human-readable statistics: `cached`, `cachedPercentage`, `cacheHitRatio` and more.
     pub cache_states: Option<BTreeMap<String, String>>,
-    /// The workers' labels as text, for autoscalers.
+    /// The workers' label selector, for autoscalers.
     pub selector: Option<String>,
     pub api_gateway: Option<ApiGatewayStatus>,
     #[schemars(with = "Option<crate::schema::Time>")]
@@ -235,7 +235,7 @@ pub struct RuntimeStatus {
     pub cache_affinity: Option<NodeAffinity>,
 }
 
-/// Where an engine answers programs.
+/// The endpoint of an engine's API gateway.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -243,7 +243,7 @@ pub struct ApiGatewayStatus {
     pub endpoint: Option<String>,
 }
 
-/// What the names of most runtimes have in common.
+/// The `KindInfo` defaults for runtime kinds.
 pub(super) const RUNTIME: KindInfo = KindInfo {
     group: DATA_GROUP,
     version: VERSION,
@@ -268,7 +268,7 @@ pub(super) const SCALE: Scale = Scale {
     selector: Some("/status/selector"),
 };
 
-/// Without a selector: an autoscaler that goes by pods does not work with these.
+/// Without a selector, so autoscalers that use pod metrics do not work.
 pub(super) const SCALE_WITHOUT_SELECTOR: Scale = Scale { selector: None, ..SCALE };
 
 const fn wide(name: &'static str, kind: &'static str, pointer: &'static str) -> PrinterColumn {
@@ -292,11 +292,11 @@ const API_GATEWAY: PrinterColumn = wide("API Gateway", "string", "/status/apiGat
 pub(super) const AGE: PrinterColumn =
     PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 };
 
-/// Runtimes with workers and FUSE pods alone.
+/// Columns for runtimes with only workers and FUSE pods.
 pub(super) const WORKER_COLUMNS: &[PrinterColumn] =
     &[READY_WORKERS, DESIRED_WORKERS, WORKER_PHASE, READY_FUSES, DESIRED_FUSES, FUSE_PHASE, AGE];
 
-/// Runtimes with masters, too.
+/// Columns for runtimes that also have masters.
 pub(super) const MASTER_COLUMNS: &[PrinterColumn] = &[
     READY_MASTERS,
     DESIRED_MASTERS,
@@ -310,7 +310,7 @@ pub(super) const MASTER_COLUMNS: &[PrinterColumn] = &[
     AGE,
 ];
 
-/// Runtimes that answer programs, too.
+/// Columns for runtimes that also have an API gateway.
 pub(super) const GATEWAY_COLUMNS: &[PrinterColumn] = &[
     READY_MASTERS,
     DESIRED_MASTERS,

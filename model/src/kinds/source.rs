@@ -1,6 +1,6 @@
-//! ① Mounts and their options: how a dataset or a storage names bytes and the credentials that open them.
+//! ① Mounts and their options: how a Dataset or Storage specifies its location and credentials.
 //!
-//! Invariant: no secret stands in a spec; secret options are references to keys of a Secret.
+//! Invariant: a spec never contains a secret; secret options refer to keys of a Secret.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ const SECRET_OPTIONS: &[&str] = &[
     "server_side_encryption_customer_key",
 ];
 
-/// Whether an option's value must not stand in a spec.
+/// Whether an option is secret, so that its value must not appear in a spec.
 #[must_use]
 pub fn is_secret_option(key: &str) -> bool {
     SECRET_OPTIONS.iter().any(|secret| secret.eq_ignore_ascii_case(key)) || dialect::is_secret(key)
@@ -43,7 +43,7 @@ pub struct SecretKeySelector {
     /// Only where the referring object has no namespace of its own; `default` if empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+    /// The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
 }
@@ -99,7 +99,7 @@ impl Mount {
 pub fn validate_uri(text: &str, path: &Path, errors: &mut FieldErrors) {
     match Uri::parse(text) {
         Ok(_) => {}
-        // The value is not repeated where it may hold a password.
+        // Do not echo the value, which may contain a password.
         Err(error @ UriError::Credentials(_)) => errors.push(path, error.to_string()),
         Err(error) => errors.invalid(path, text, error),
     }

@@ -1,4 +1,4 @@
-//! ① SourceHook: an address that a store calls when something in it changed.
+//! ① SourceHook: a webhook that object stores call when their contents change.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,18 @@ use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
-/// The fewest bytes of a hook's token: 128 bits in hexadecimal digits. A shorter one could be guessed, for callers need
-/// no certificate.
+/// Minimum token length: 128 bits in hex. Callers need no certificate, so the token must not be guessable.
 pub const MIN_TOKEN_BYTES: usize = 32;
 
 object!(
-    /// Notifications that come here count for every dataset of the namespace that has a mount where something changed; events begin
-    /// the operations that wait for them.
+    /// A webhook. A change notification applies to every dataset in the namespace that mounts the changed location;
+    /// events trigger the operations that subscribe to them.
     SourceHook,
     SourceHookSpec,
     SourceHookStatus
 );
 
-/// Who may call.
+/// How callers authenticate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SourceHookSpec {
@@ -32,35 +31,35 @@ pub struct SourceHookSpec {
     pub token_secret_ref: SecretKeySelector,
 }
 
-/// What came of it.
+/// The calls that the hook has received.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SourceHookStatus {
-    /// When somebody with the token called, to within [`NOTED_EVERY`].
+    /// The time of the last authenticated call, to within [`NOTED_EVERY`].
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub called_time: Option<Timestamp>,
-    /// What that call told, and which datasets it was about.
+    /// A summary of that call and the datasets that it affected.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// How many events of each type were told.
+    /// The number of events received, by type.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub events: BTreeMap<String, u64>,
-    /// What names the last of them: none of those counts again.
+    /// IDs of the most recent events, for deduplication.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recent_events: Vec<String>,
 }
 
-/// The types of events that are told apart.
+/// Maximum distinct event types per hook.
 const MOST_TYPES: usize = 64;
-/// The events that are known when they are sent again.
+/// The number of recent event IDs kept for deduplication.
 const RECENT: usize = 500;
 
-/// How often a call is noted in the status: stores call for every object that they take.
+/// Minimum interval between status updates for calls, since stores call once per written object.
 pub const NOTED_EVERY: SignedDuration = SignedDuration::from_secs(10);
 
 impl SourceHook {
-    /// The status with a call at `now` noted; `None` if the last one was noted just now.
+    /// The status with a call at `now` recorded; `None` if the last one was recorded too recently.
     #[must_use]
     pub fn called(&self, now: Timestamp, message: &str) -> Option<SourceHookStatus> {
         let last = self.status.as_ref().and_then(|status| status.called_time);
@@ -69,10 +68,10 @@ impl SourceHook {
         due.then(|| SourceHookStatus { called_time: Some(now), message: message.to_owned(), ..known })
     }
 
-    /// The status with these events counted, and how many were new; `None` if none was.
+    /// The status with these events counted, and the number of new ones; `None` if all are duplicates.
     ///
     /// # Errors
-    /// When there are more types of events than are told apart.
+    /// If the limit on event types is exceeded.
     pub fn heard(&self, events: &[CloudEvent], now: Timestamp) -> Result<Option<(SourceHookStatus, usize)>, String> {
         let mut status = self.status.clone().unwrap_or_default();
         let mut new = 0;
@@ -137,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_counts_once_and_what_was_heard_of_stores_stays() {
+    fn events_are_deduplicated_and_keep_the_notification_status() {
         let event = |name: &str, kind: &str| CloudEvent { kind: kind.to_owned(), name: name.to_owned() };
         let mut hook = SourceHook::new("n", "h", SourceHookSpec::default());
         hook.status = hook.called(Timestamp::UNIX_EPOCH, "about a bucket");

@@ -1,4 +1,4 @@
-//! ① Storage: a place where data of record can live.
+//! ① Storage: a location for homes, the replicas of record of datasets.
 
 use std::collections::BTreeMap;
 
@@ -15,20 +15,20 @@ use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_
 use crate::uri::Uri;
 
 object!(
-    /// A place where homes can be made.
+    /// A location that can hold homes, the replicas of record of datasets.
     Storage,
     StorageSpec,
     StorageStatus
 );
 
-/// Where the place is and what opens it.
+/// The storage's location and credentials.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
     /// The location; a home of dataset `NS/NAME` is made at `URI/NS/NAME/VERSION`.
     #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
     pub uri: String,
-    /// The cluster that the place belongs to: the only one that reaches it, for `file://`.
+    /// The cluster that the storage belongs to. For `file://`, no other cluster can reach it.
     #[schemars(extend("x-kubernetes-validations" = crate::schema::immutable()))]
     pub cluster: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -38,12 +38,12 @@ pub struct StorageSpec {
     /// Price of keeping a GB for a month.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub price_per_gb_month: Option<f64>,
-    /// The most bytes that homes may take here.
+    /// The maximum total size of the homes in this storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity_bytes: Option<u64>,
 }
 
-/// What is known of the place.
+/// The observed state of the storage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageStatus {

@@ -20,12 +20,12 @@ object!(
     RuntimeStatus
 );
 
-/// What differs from the profile.
+/// Overrides of the profile's settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ThinRuntimeSpec {
-    /// The ThinRuntimeProfile; without one the dataset shows another dataset.
+    /// The ThinRuntimeProfile. Without one, the dataset is a reference to another dataset.
     pub profile_name: Option<String>,
     pub worker: Option<ThinWorker>,
     pub fuse: Option<ThinFuse>,
@@ -54,7 +54,7 @@ pub struct ThinWorker {
     pub ports: Option<Vec<ContainerPort>>,
     pub resources: Option<ResourceRequirements>,
     pub env: Option<Vec<EnvVar>>,
-    /// Without it there are no workers.
+    /// Workers run only if this is set.
     pub enabled: Option<bool>,
     pub node_selector: Option<BTreeMap<String, String>>,
     pub volume_mounts: Option<Vec<VolumeMount>>,
@@ -76,11 +76,11 @@ pub struct ThinFuse {
     pub env: Option<Vec<EnvVar>>,
     pub command: Option<Vec<String>>,
     pub args: Option<Vec<String>>,
-    /// What the client is told by `MOUNT_OPTIONS` and its configuration.
+    /// Options passed to the client in `MOUNT_OPTIONS` and its configuration.
     pub options: Option<BTreeMap<String, String>>,
     pub resources: Option<ResourceRequirements>,
     pub node_selector: Option<BTreeMap<String, String>>,
-    /// `OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.
+    /// `OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.
     pub clean_policy: Option<String>,
     pub network_mode: Option<NetworkMode>,
     pub liveness_probe: Option<Probe>,

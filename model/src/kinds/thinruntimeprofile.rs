@@ -23,7 +23,7 @@ object!(
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ThinRuntimeProfileSpec {
-    /// What the machine's list of mounts says of the client's, such as `fuse.s3fs`.
+    /// The file system type of the client's mounts, such as `fuse.s3fs`.
     pub file_system_type: String,
     pub image_pull_secrets: Option<Vec<LocalObjectReference>>,
     pub worker: Option<ThinWorker>,
@@ -33,7 +33,7 @@ pub struct ThinRuntimeProfileSpec {
     pub node_publish_secret_policy: Option<NodePublishSecretPolicy>,
 }
 
-/// What becomes of the Secret with which a claim (`pvc://`) is published on a machine.
+/// How the node-publish Secret of a PVC (`pvc://`) is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum NodePublishSecretPolicy {
     NotMountNodePublishSecret,
@@ -41,7 +41,7 @@ pub enum NodePublishSecretPolicy {
     CopyNodePublishSecretAndMountIfNotExists,
 }
 
-/// There is nothing to say of a profile.
+/// A profile has no status fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ThinRuntimeProfileStatus {}
 

@@ -1,4 +1,4 @@
-//! ① When an operation runs: once, by the clock, or whenever something happens (`policy`, `schedule`, `trigger`).
+//! ① When an operation runs: once, on a schedule, or on events (`policy`, `schedule`, `trigger`).
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
@@ -12,68 +12,69 @@ use crate::field::{FieldErrors, Path};
 use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 
-/// The events that one operation may wait for.
+/// Maximum event rules per operation.
 pub const MAX_EVENTS: usize = 32;
-/// Letters of a run's name after that of its operation: a hyphen, and the seconds since 1970 of its time.
+/// Length of the suffix of a run's name: a hyphen and the Unix time in seconds.
 pub const RUN_SUFFIX: usize = 11;
-/// Ended runs that are kept if nobody says.
+/// The default number of finished runs to keep.
 const HISTORY: u32 = 10;
 
-/// What `policy` Cron and OnEvent go by.
+/// Settings for the `Cron` and `OnEvent` policies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Trigger {
-    /// Where the clock of `schedule` hangs, as `Europe/Berlin`; UTC if empty.
+    /// The time zone of `schedule`, such as `Europe/Berlin`. Defaults to UTC.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
     /// With `policy: OnEvent`: it runs whenever any of these happens.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<EventRule>,
-    /// What becomes of a run whose time has come while the one before goes on; `Forbid` if not given.
+    /// What to do when a run is due while the previous one is active. Defaults to `Forbid`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_policy: Option<ConcurrencyPolicy>,
-    /// A run by the clock that could not begin within so many seconds is left out; if absent, the latest one is made up for.
+    /// Skips a scheduled run that cannot start within this many seconds. If unset, the latest missed run is started
+    /// late.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub starting_deadline_seconds: Option<u32>,
-    /// Begin no runs. What comes to be due meanwhile is left out.
+    /// Starts no runs. Runs that fall due meanwhile are skipped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub suspend: bool,
-    /// Ended runs that are kept; 10 if not given.
+    /// The number of finished runs to keep. Defaults to 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history_limit: Option<u32>,
 }
 
-/// What becomes of a run whose time has come while the one before goes on.
+/// What to do when a run is due while the previous one is active.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum ConcurrencyPolicy {
-    /// It waits for the end of that one; of several that wait the latest is made.
+    /// Wait for the active run to end. Of several due runs, only the latest starts.
     #[default]
     Forbid,
     /// Both run.
     Allow,
-    /// The one before is cancelled.
+    /// Cancel the active run.
     Replace,
 }
 
-/// Something that happens.
+/// An event that triggers a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["event"]))]
 pub struct EventRule {
     pub event: EventKind,
-    /// With `OperationEnded`: which one, of the same namespace. Of one that repeats, each run counts.
+    /// For `OperationEnded`: the operation, in the same namespace. Each run of a recurring operation counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationRef>,
-    /// With `OperationEnded`: how; `Complete` if not given.
+    /// For `OperationEnded`: the final phase. Defaults to `Complete`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<OperationPhase>,
-    /// With events of clusters and caches: the cluster that is meant; any if not given.
+    /// For cluster and cache events: the cluster. Any if unset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
-    /// With `CacheBelow`: of the dataset's bytes.
+    /// For `CacheBelow`: the threshold, as a percentage of the dataset's bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
-    /// With `CloudEvent`: the SourceHook, of the same namespace, that it is told to.
+    /// For `CloudEvent`: the SourceHook that receives it, in the same namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hook: Option<String>,
     /// With `CloudEvent`: its type; any if not given.
@@ -83,31 +84,31 @@ pub struct EventRule {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum EventKind {
-    /// The dataset has another version than before.
+    /// The dataset's version changed.
     #[default]
     SourceChanged,
     /// Another operation has ended.
     OperationEnded,
     /// A cluster is ready: it has joined, or is back.
     ClusterReady,
-    /// A cluster has not been heard for so long that it counts as unreachable.
+    /// A cluster became Unreachable.
     ClusterLost,
-    /// A cache that is to hold the dataset has less of it than so much.
+    /// A cache that should hold the dataset has less than `percent` of it.
     CacheBelow,
-    /// Another system has told something, by the protocol CloudEvents.
+    /// Another system sent a CloudEvent.
     CloudEvent,
 }
 
-/// When an operation that repeats runs.
+/// When a recurring operation runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repetition {
-    /// In cron's words; `None`: by its events.
+    /// The cron expression; `None` if triggered by events.
     pub schedule: Option<String>,
     pub trigger: Trigger,
 }
 
 impl Repetition {
-    /// What the fields of a spec say; `None`: it runs once.
+    /// Reads the recurrence from a spec's fields; `None` if the operation runs once.
     #[must_use]
     pub fn of(policy: &str, schedule: &str, trigger: Option<&Trigger>) -> Option<Self> {
         let schedule = match policy {
@@ -118,21 +119,21 @@ impl Repetition {
         Some(Self { schedule, trigger: trigger.cloned().unwrap_or_default() })
     }
 
-    /// The same, suspended if the operation is to rest.
+    /// Suspends the recurrence if the operation is paused.
     #[must_use]
     pub fn resting(mut self, rests: bool) -> Self {
         self.trigger.suspend |= rests;
         self
     }
 
-    /// Ended runs that are kept.
+    /// The number of finished runs to keep.
     #[must_use]
     pub fn history(&self) -> usize {
         usize::try_from(self.trigger.history_limit.unwrap_or(HISTORY)).unwrap_or(usize::MAX)
     }
 }
 
-/// A schedule that was read.
+/// A parsed cron schedule with its time zone.
 #[derive(Debug, Clone)]
 pub struct Clockwork {
     cron: Cron,
@@ -140,13 +141,13 @@ pub struct Clockwork {
 }
 
 impl Clockwork {
-    /// Reads a schedule, as `*/2 * * * *` or `@daily`, with seconds before the minutes if there are six fields.
+    /// Parses a schedule such as `*/2 * * * *` or `@daily`. With six fields, the first is seconds.
     ///
-    /// Where a clock goes back, what has a fixed time of day runs once; where it goes forward over that time, at the first moment
-    /// after it. What runs every so often does so by the clock on the wall.
+    /// At daylight saving changes, a fixed time of day runs once if the clock goes back, and right after the gap if the
+    /// clock skips it. Interval schedules follow the wall clock.
     ///
     /// # Errors
-    /// The field of the spec that is wrong, below `spec`, and why.
+    /// The name of the invalid field under `spec`, and the reason.
     pub fn read(schedule: &str, time_zone: &str) -> Result<Self, (&'static str, String)> {
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let cron = parser.parse(schedule).map_err(|error| ("schedule", error.to_string()))?;
@@ -155,27 +156,27 @@ impl Clockwork {
         Ok(Self { cron, zone })
     }
 
-    /// The first time after a moment; `None`: there is none.
+    /// The first occurrence after `after`, if any.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let next = self.cron.find_next_occurrence(&self.wall(after), false).ok()?;
         Some(next.timestamp())
     }
 
-    /// The last time up to a moment; `None`: there is none.
+    /// The last occurrence at or before `until`, if any.
     #[must_use]
     pub fn last(&self, until: Timestamp) -> Option<Timestamp> {
         let last = self.cron.find_previous_occurrence(&self.wall(until), true).ok()?;
         Some(last.timestamp())
     }
 
-    /// What the clock on the wall shows, to the second.
+    /// The local time, truncated to seconds.
     fn wall(&self, at: Timestamp) -> ZonedDateTime {
         Timestamp::from_second(at.as_second()).unwrap_or(at).to_zoned_datetime(self.zone.clone())
     }
 }
 
-/// Reports what is wrong with when an operation is to run.
+/// Validates `policy`, `schedule` and `trigger`.
 pub(super) fn check(
     metadata: &ObjectMeta,
     (policy, schedule, trigger): (&str, &str, Option<&Trigger>),
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_of_day_comes_once_a_day_also_when_clocks_are_changed() {
+    fn daily_schedule_fires_once_across_daylight_saving_changes() {
         // Berlin's clocks go from 2:00 to 3:00 on 29 March 2026, and from 3:00 to 2:00 on 25 October.
         assert_eq!(
             times("30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", 2),
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_refused_by_its_field() {
+    fn invalid_schedules_are_rejected_with_the_field_path() {
         let told = |policy, schedule, trigger: Option<Trigger>| {
             let mut errors = FieldErrors::default();
             let metadata = ObjectMeta { name: "nightly".to_owned(), ..ObjectMeta::default() };

@@ -1,7 +1,7 @@
-//! ① User: somebody to whom the hub gives credentials, and UserToken: its record of one that it gave.
+//! ① User: an account to which the hub issues credentials. UserToken: the record of an issued token.
 //!
-//! Whoever has a certificate of the hub's authority, or a token of an identity provider, is a user, too, without an object.
-//! Invariant: deleting a User makes everything useless that was issued to it so far.
+//! Holders of a certificate from the hub's CA or of an identity provider's token are users too, without an object.
+//! Invariant: deleting a User revokes all credentials issued to it so far.
 
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -14,21 +14,22 @@ use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_
 
 /// The longest group, in bytes: X.509's bound for an organization.
 const MAX_GROUP: usize = 64;
-/// The most groups of one user, as many as fit into a certificate.
+/// Maximum groups per user: as many as fit in a certificate.
 const MAX_GROUPS: usize = 32;
 
 object!(
-    /// Somebody who may have credentials of the hub.
+    /// An account to which the hub can issue credentials.
     User,
     UserSpec,
     UserStatus
 );
 
-/// Who it is.
+/// The user's attributes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct UserSpec {
-    /// The groups that bindings may name. Tokens have those of now, certificates those of the moment of issue.
+    /// The user's groups, for bindings. Tokens use the current groups; certificates keep the groups they were issued
+    /// with.
     pub groups: Vec<String>,
 }
 
@@ -84,12 +85,12 @@ object!(
     UserTokenStatus
 );
 
-/// Whose it is, and until when.
+/// The token's owner and expiry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct UserTokenSpec {
     pub user: String,
-    /// Of the User that it was given to: another one of the same name does not have it.
+    /// The uid of the User, so that the token is not valid for a recreated user of the same name.
     pub user_uid: String,
     /// SHA-256 of the secret part, hex.
     pub secret_hash: String,
@@ -112,7 +113,7 @@ impl Resource for UserToken {
         short_names: &[],
         categories: &["fluvial"],
         scope: Scope::Cluster,
-        // Made by the hub's call for credentials, which alone knows the secret.
+        // Created only by the hub's credentials endpoint, which alone knows the secret.
         writers: Writers::HubUntilDeleted,
         status: false,
         name_rule: NameRule::Dns1123Subdomain,

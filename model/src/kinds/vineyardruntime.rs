@@ -19,7 +19,7 @@ object!(
     RuntimeStatus
 );
 
-/// The parts of a Vineyard and what they have in common.
+/// The Vineyard components and their shared settings.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -36,7 +36,7 @@ pub struct VineyardRuntimeSpec {
     pub volumes: Option<Vec<Volume>>,
 }
 
-/// The etcd that knows the objects.
+/// The etcd that stores object metadata.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -54,7 +54,7 @@ pub struct VineyardMaster {
     pub volume_mounts: Option<Vec<VolumeMount>>,
     pub pod_metadata: Option<PodMetadata>,
     pub network_mode: Option<NetworkMode>,
-    /// One that is there already.
+    /// An existing external etcd.
     pub endpoint: Option<ExternalEndpoint>,
 }
 
@@ -78,7 +78,7 @@ pub struct VineyardWorker {
     pub network_mode: Option<NetworkMode>,
 }
 
-/// What gives programs the socket of their machine's server: no file system.
+/// Exposes the node-local server's socket to applications; there is no file system.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -87,7 +87,7 @@ pub struct VineyardSocket {
     pub image_tag: Option<String>,
     pub image_pull_policy: Option<String>,
     pub env: Option<BTreeMap<String, String>>,
-    /// `OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.
+    /// `OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.
     pub clean_policy: Option<String>,
     pub resources: Option<ResourceRequirements>,
     pub network_mode: Option<NetworkMode>,
@@ -95,7 +95,7 @@ pub struct VineyardSocket {
     pub options: Option<BTreeMap<String, String>>,
 }
 
-/// Where an etcd outside answers.
+/// The endpoint of an external etcd.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]

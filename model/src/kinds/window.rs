@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::field::{FieldErrors, Path};
 
-/// Some hours of some days.
+/// A weekly recurring time window.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["start", "end"]))]
@@ -20,10 +20,10 @@ pub struct Window {
     pub start: String,
     /// When it ends: on the next day, if that is not later than `start`.
     pub end: String,
-    /// Where the clock hangs, as `Europe/Berlin`; UTC if empty.
+    /// The time zone, such as `Europe/Berlin`. Defaults to UTC.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
-    /// The most bytes per second in it; that of the Link if not given.
+    /// The bandwidth limit during the window. Defaults to the Link's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bandwidth_bytes_per_second: Option<u64>,
 }
@@ -55,7 +55,7 @@ impl Day {
 }
 
 impl Window {
-    /// Whether a moment lies in it; where its clock is changed, by what that shows.
+    /// Whether `at` is in the window, by local wall-clock time.
     #[must_use]
     pub fn holds(&self, at: Timestamp) -> bool {
         let Some((zone, start, end)) = self.read() else { return false };
@@ -66,7 +66,7 @@ impl Window {
         if start < end { since_today && time < end } else { since_today || since_yesterday }
     }
 
-    /// When it begins next after a moment.
+    /// The window's next start after `after`.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let (zone, start, _) = self.read()?;
@@ -82,12 +82,12 @@ impl Window {
         self.days.is_empty() || self.days.iter().any(|own| own.weekday() == day)
     }
 
-    /// What its texts mean; nothing, if one of them is wrong.
+    /// Parses the time zone, start and end; `None` if any is invalid.
     fn read(&self) -> Option<(TimeZone, Time, Time)> {
         Some((zone(&self.time_zone)?, time(&self.start)?, time(&self.end)?))
     }
 
-    /// Reports what is wrong with it.
+    /// Validates the window.
     pub(super) fn check(&self, at: &Path, errors: &mut FieldErrors) {
         for (field, text) in [("start", &self.start), ("end", &self.end)] {
             if text.is_empty() {
@@ -106,7 +106,7 @@ fn zone(name: &str) -> Option<TimeZone> {
     TimeZone::get(if name.is_empty() { "UTC" } else { name }).ok()
 }
 
-/// Hours and minutes alone: what else a time can be written as is no time of a window.
+/// Parses `HH:MM`; no other format is accepted.
 fn time(text: &str) -> Option<Time> {
     let (hours, minutes) = text.split_once(':')?;
     let number = |digits: &str| digits.parse::<i8>().ok().filter(|_| digits.len() == 2 && !digits.starts_with('+'));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_night_ends_on_the_next_day() {
+    fn overnight_window_ends_on_the_next_day() {
         // 18 December 2026 is a Friday.
         let night = window(&[Day::Fri], "22:00", "06:00", "Europe/Berlin");
         assert!(!night.holds(at("2026-12-18T20:59:59Z")));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_window_is_refused_by_its_field() {
+    fn invalid_windows_are_rejected_with_the_field_path() {
         let told = |window: &Window| {
             let mut errors = FieldErrors::default();
             window.check(&Path::root("spec"), &mut errors);
@@ -162,7 +162,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_from_its_next_start_on(
+        fn window_is_open_from_its_next_start(
             minutes in (0..1440_i32, 0..1440_i32), days in 1..128_u8, seconds in 1_700_000_000..1_900_000_000_i64,
         ) {
             const DAYS: [Day; 7] = [Day::Mon, Day::Tue, Day::Wed, Day::Thu, Day::Fri, Day::Sat, Day::Sun];

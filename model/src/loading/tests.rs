@@ -41,7 +41,7 @@ fn world() -> World {
     }
 }
 
-/// Another one, where the name is taken.
+/// Creates a fixture where a local variable shadows `world`.
 fn world_again() -> World {
     world()
 }
@@ -53,7 +53,7 @@ fn report(root: &str, phase: LoadPhase, done: u64) -> LoadReport {
 }
 
 impl World {
-    /// Takes a step, and makes it so.
+    /// Reconciles once and applies the result.
     fn step(&mut self) -> Next {
         let next = step(&Facts {
             operation: &self.operation,
@@ -82,7 +82,7 @@ impl World {
 }
 
 #[test]
-fn every_cluster_that_holds_it_loads_it_and_the_load_is_complete_when_all_are() {
+fn load_runs_in_all_caching_clusters_and_completes_with_the_last() {
     let mut world = world();
     world.operation.spec.target = vec![LoadTarget { path: "/models/x/".into(), replicas: Some(2) }];
     let begun = world.step();
@@ -108,14 +108,14 @@ fn every_cluster_that_holds_it_loads_it_and_the_load_is_complete_when_all_are() 
 }
 
 #[test]
-fn the_root_is_everything() {
+fn root_target_loads_everything() {
     let mut world = world();
     world.operation.spec.target = ["/", "/x"].map(|path| LoadTarget { path: path.into(), replicas: None }).into();
     assert!(world.step().assignments["a"].paths.is_empty());
 }
 
 #[test]
-fn a_named_cluster_is_the_only_one_and_must_be_there() {
+fn named_cluster_must_exist_and_is_the_only_one_loaded() {
     let mut world = world();
     world.operation.spec.cluster = "b".into();
     assert_eq!(world.step().assignments.keys().collect::<Vec<_>>(), ["b"]);
@@ -129,7 +129,7 @@ fn a_named_cluster_is_the_only_one_and_must_be_there() {
 }
 
 #[test]
-fn a_new_version_is_loaded_in_place_of_the_old_one_whose_report_does_not_count() {
+fn new_version_is_loaded_and_old_reports_are_ignored() {
     let mut world = world();
     world.step();
     world.caches.insert("a".into(), "r2".into());
@@ -143,7 +143,7 @@ fn a_new_version_is_loaded_in_place_of_the_old_one_whose_report_does_not_count()
 }
 
 #[test]
-fn what_fails_in_one_cluster_fails_the_load_once_the_others_are_done() {
+fn failure_in_one_cluster_fails_the_load_after_the_others_finish() {
     let mut world = world();
     world.step();
     let problem = Problem { reason: "NoSpace".into(), message: "full".into(), retrying: false };
@@ -159,7 +159,7 @@ fn what_fails_in_one_cluster_fails_the_load_once_the_others_are_done() {
 }
 
 #[test]
-fn cancelling_withdraws_the_work() {
+fn cancelling_unassigns_the_work() {
     let mut world = world();
     world.step();
     world.operation.spec.cancel = true;
@@ -168,7 +168,7 @@ fn cancelling_withdraws_the_work() {
 }
 
 #[test]
-fn sources_are_listed_again_first_if_that_is_asked_for() {
+fn load_metadata_rescans_the_sources_first() {
     let mut world = world();
     world.operation.spec.load_metadata = true;
     let asked = world.step().rescan.unwrap();
@@ -184,7 +184,7 @@ fn sources_are_listed_again_first_if_that_is_asked_for() {
 }
 
 #[test]
-fn a_dry_run_assigns_nothing_and_says_where() {
+fn dry_run_lists_clusters_and_assigns_nothing() {
     let mut world = world();
     world.operation.spec.dry_run = true;
     let next = world.step();

@@ -20,13 +20,13 @@ use super::{DIRECTORY_MODE, Entry, File, Totals};
 
 /// The version that is written.
 pub const VERSION: u8 = 1;
-/// No block is larger.
+/// The maximum size of a block.
 pub const MAX_BLOCK_BYTES: usize = 256 * 1024;
 /// A block is closed when it reaches this size. The largest entry (name 255, link target 4,096, numbers) is below
 /// 5 KiB, so that a closed block is far below [`MAX_BLOCK_BYTES`].
 pub(super) const CLOSE_BLOCK_BYTES: usize = 192 * 1024;
-/// Most index blocks above each other in one directory. Every index but the last of its level has at least two
-/// children, so that 40 levels are never reached by a tree that fits in 2^40 entries.
+/// Maximum index levels in one directory. Every index except the last of its level has at least two children, so a tree
+/// of up to 2^40 entries never reaches 40 levels.
 pub const MAX_LEVEL: u8 = 40;
 /// Longest target of a symbolic link in bytes.
 pub const MAX_TARGET_BYTES: usize = 4096;
@@ -59,11 +59,11 @@ pub enum Node {
 pub struct PageEntry {
     /// One path component.
     pub name: String,
-    /// What it is.
+    /// The entry's type and metadata.
     pub item: Item,
 }
 
-/// What an entry of a directory is.
+/// The type and metadata of a directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Item {
     /// A regular file.
@@ -91,16 +91,16 @@ pub struct IndexEntry {
     pub block: BlockRef,
 }
 
-/// A block and the sums over what is below it.
+/// A reference to a block, with the totals of its subtree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockRef {
-    /// The block's name.
+    /// The block's hash.
     pub hash: BlockHash,
-    /// Sums.
+    /// The totals of the subtree.
     pub totals: Totals,
 }
 
-/// Why bytes are not a block.
+/// Why a block could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The block is too large.
@@ -117,7 +117,7 @@ pub enum DecodeError {
         /// What was being read.
         what: &'static str,
     },
-    /// Another version wrote it.
+    /// The format version is unsupported.
     #[error("decode block: version {found}; this program reads version {VERSION}")]
     Version {
         /// The version byte.
@@ -180,7 +180,7 @@ impl Item {
         }
     }
 
-    /// What it adds to the totals of its parent, with what is below it.
+    /// The totals of the entry, including its subtree.
     #[must_use]
     pub fn totals(&self) -> Totals {
         match self {
@@ -191,7 +191,7 @@ impl Item {
 }
 
 impl Node {
-    /// Sums over what is below this block.
+    /// The totals of this block's subtree.
     #[must_use]
     pub fn totals(&self) -> Totals {
         match self {
@@ -303,10 +303,10 @@ fn put_number(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Decodes a block that may come from anywhere.
+/// Decodes an untrusted block.
 ///
 /// # Errors
-/// Whatever is not exactly what [`Node::encode`] writes for some valid node.
+/// If the bytes are not exactly what [`Node::encode`] writes for some valid node.
 pub fn decode(bytes: &[u8]) -> Result<Node, DecodeError> {
     if bytes.len() > MAX_BLOCK_BYTES {
         return Err(DecodeError::TooLarge { bytes: bytes.len() });
@@ -406,7 +406,7 @@ impl<'a> Reader<'a> {
 
     fn page(&mut self) -> Result<Vec<PageEntry>, DecodeError> {
         let count = self.number("entry count")?;
-        // Nothing is reserved from a number that the sender chose: the block's size bounds what is read.
+        // Do not preallocate from the untrusted count; the block's size bounds what is read.
         let mut entries: Vec<PageEntry> = Vec::new();
         for _ in 0..count {
             let name = self.name(entries.last().map(|entry| entry.name.as_str()))?;

@@ -1,7 +1,8 @@
-//! Entries in path order in, blocks out, the root at the end; memory is bounded by the open directories.
+//! A streaming tree builder: takes entries in path order, emits blocks, and returns the root. Memory is bounded by the
+//! open directories.
 //!
-//! Where a block ends is decided by the name that it ends with (a part of the name's BLAKE3 is zero) or by its size.
-//! It never depends on how entries were handed over, and an inserted name moves the ends of its neighbourhood only.
+//! Block boundaries are content-defined: a block ends at a name whose BLAKE3 has certain bits zero, or at a size limit.
+//! They never depend on how entries were supplied, and an inserted name moves only nearby boundaries.
 
 use super::block::{
     BlockRef, CLOSE_BLOCK_BYTES, IndexEntry, Item, MAX_MODE, MAX_TARGET_BYTES, put_child, put_entry, seal_index,
@@ -54,9 +55,9 @@ pub enum BuildError<E: std::error::Error + 'static> {
 /// A finished tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Built {
-    /// Its name.
+    /// The root hash.
     pub root: Root,
-    /// Its sums.
+    /// The totals of the tree.
     pub totals: Totals,
 }
 
@@ -81,14 +82,14 @@ struct Last {
     directory: bool,
 }
 
-/// A block in the making.
+/// A block under construction.
 #[derive(Default)]
 struct Level {
     body: Vec<u8>,
     count: usize,
     first: String,
     totals: Totals,
-    /// The only child so far, which stands for the level when nothing else comes.
+    /// The only child so far, which replaces this level if no more follow.
     only: Option<BlockRef>,
 }
 

@@ -1,4 +1,4 @@
-//! What differs between two trees, in path order, without opening what they share.
+//! Diffs two trees in path order, skipping shared blocks.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -43,13 +43,13 @@ pub enum Change {
     Added(Entry),
     /// Only the first tree has it.
     Removed(Entry),
-    /// Both have it, differently. Directories never change by what is in them.
+    /// Both trees have the path, with different entries. A directory does not count as changed when its contents do.
     Changed {
         /// In the first tree.
         before: Entry,
         /// In the second tree.
         after: Entry,
-        /// What of it differs; never empty.
+        /// The properties that differ; never empty.
         what: Vec<Aspect>,
     },
 }

@@ -1,11 +1,12 @@
-//! The three 32-byte names of the manifest: of contents, of blocks and of whole trees. Text is 64 lower-case hex digits.
+//! The manifest's three 32-byte hash types: for file contents, blocks and whole trees. Formatted as 64 lower-case hex
+//! digits.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Why a text is not a hash.
+/// Why a hash could not be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HashError {
     /// The text has the wrong length.
@@ -108,11 +109,11 @@ hash_newtype! {
     Digest, "digest"
 }
 hash_newtype! {
-    /// BLAKE3 of the bytes of a block: its name.
+    /// The BLAKE3 of a block, which is its address.
     BlockHash, "block hash"
 }
 hash_newtype! {
-    /// The name of a whole tree: the hash of its topmost block.
+    /// Identifies a whole tree: the hash of its top block.
     Root, "manifest root"
 }
 

@@ -1,4 +1,4 @@
-//! Where a thing is inside a dataset: a path that cannot lead out of it.
+//! Paths inside a dataset, validated so that they cannot escape it.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub const MAX_COMPONENT_BYTES: usize = 255;
 /// Longest path in bytes.
 pub const MAX_PATH_BYTES: usize = 4096;
-/// Most components of a path.
+/// Maximum components per path.
 pub const MAX_DEPTH: usize = 64;
 
 /// A path inside a dataset: UTF-8, relative, `/` between components, none of them empty, `.` or `..`.
@@ -20,7 +20,7 @@ pub const MAX_DEPTH: usize = 64;
 #[serde(try_from = "String", into = "String")]
 pub struct RelativePath(String);
 
-/// Why a text is not a path inside a dataset.
+/// Why a string is not a valid dataset path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// The path is empty where a name is needed.
@@ -84,12 +84,12 @@ pub enum PathError {
     },
 }
 
-/// Enough of a long text to recognise it.
+/// The start of a long string, for error messages.
 fn start_of(text: &str) -> String {
     text.chars().take(32).collect()
 }
 
-/// Checks one component; `path` is what it is named by in errors.
+/// Validates one component; `path` is used in error messages.
 fn check_component(path: &str, component: &str) -> Result<(), PathError> {
     if component.is_empty() {
         return Err(PathError::EmptyComponent { path: path.to_owned() });
@@ -118,7 +118,7 @@ pub fn check_name(name: &str) -> Result<(), PathError> {
 }
 
 impl RelativePath {
-    /// The dataset itself.
+    /// The root of the dataset.
     #[must_use]
     pub const fn root() -> Self {
         Self(String::new())
@@ -146,7 +146,7 @@ impl RelativePath {
         Ok(Self(text.to_owned()))
     }
 
-    /// Whether this is the dataset itself.
+    /// Whether this is the root of the dataset.
     #[must_use]
     pub fn is_root(&self) -> bool {
         self.0.is_empty()

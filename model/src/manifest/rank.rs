@@ -1,9 +1,7 @@
-//! Every entry of a tree by number: its rank in the order of [`walk`](super::walk), a directory before what is in it, the
-//! root 0.
+//! Numbers every entry of a tree by its pre-order index (rank), the order of [`walk`](super::walk). The root is 0.
 //!
-//! The sums in the blocks say how many entries are below each of them, so that both ways, from a path to its rank and
-//! back, open only the blocks on the way: a tree of any size can be numbered without a table. A rank means something
-//! within one version only.
+//! Blocks record how many entries are below them, so converting between path and index opens only the blocks along the
+//! path: a tree of any size is numbered without a table. An index is valid only within one version.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -13,25 +11,25 @@ use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
 use super::read::ReadError;
 
-/// An entry, found by its rank.
+/// An entry found by its pre-order index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ranked {
-    /// Where it is; the root's path for rank 0.
+    /// The entry's path; the root for index 0.
     pub path: RelativePath,
-    /// The rank of the directory that it is in; the root is in itself.
+    /// The pre-order index of the parent directory. The root is its own parent.
     pub parent: u64,
-    /// What it is.
+    /// The entry's type and metadata.
     pub item: Item,
 }
 
-/// How many ranks an entry takes: its own, and those of what is below it.
+/// The number of entries in the item's subtree, including itself.
 #[must_use]
 pub fn weight(item: &Item) -> u64 {
     let totals = item.totals();
     totals.files.saturating_add(totals.dirs)
 }
 
-/// Opens a block at the level that its parent announced.
+/// Opens a block and checks that it has the level that its parent expects.
 fn open<N>(nodes: &N, hash: &BlockHash, level: Option<u8>) -> Result<Arc<Node>, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
@@ -41,7 +39,7 @@ where
         Node::Page(_) => 0,
         Node::Index { level, .. } => *level,
     };
-    // Levels go down, so that blocks that form a cycle are an error and no endless way.
+    // Levels must decrease, so a cycle of blocks is an error instead of an infinite loop.
     if level.is_some_and(|level| level != found) {
         return Err(ReadError::Misplaced { block: *hash, why: "a block of another level than announced" });
     }
@@ -62,10 +60,10 @@ where
     })
 }
 
-/// The entry with this rank; `None` if the tree has fewer.
+/// The entry with this pre-order index; `None` if it is out of range.
 ///
 /// # Errors
-/// When a block on the way is missing, not valid or out of place.
+/// If a block along the path is missing, invalid or misplaced.
 pub fn by_rank<N>(root: Root, rank: u64, nodes: &N) -> Result<Option<Ranked>, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
@@ -75,7 +73,7 @@ where
         return Ok(Some(Ranked { path: RelativePath::root(), parent: 0, item }));
     }
     let (mut path, mut directory, mut hash) = (RelativePath::root(), 0, root.block());
-    // One turn for each directory on the way: `join` bounds their number.
+    // One iteration per directory along the path; `join` bounds the depth.
     loop {
         let mut next = None;
         let mut failed = None;
@@ -95,13 +93,13 @@ where
             (None, Some((at, below, Item::Directory { block, .. }))) => {
                 (path, directory, hash) = (below, at, block.hash)
             }
-            // Only a directory takes more than one rank.
+            // Only a directory spans more than one index.
             (None, Some(_)) => return Ok(None),
         }
     }
 }
 
-/// The entry of this name in a directory, given the directory's rank, with its own.
+/// Looks up `name` in the directory with pre-order index `rank`. Returns the entry and its index.
 ///
 /// # Errors
 /// As [`by_rank`].
@@ -113,7 +111,7 @@ where
     loop {
         match open(nodes, &hash, level)?.as_ref() {
             Node::Index { level: found, children } => {
-                // The last child whose first name is not behind the name.
+                // The last child whose first name is not greater than `name`.
                 let after = children.partition_point(|child| child.first.as_bytes() <= name.as_bytes());
                 let Some(chosen) = after.checked_sub(1) else { return Ok(None) };
                 at += children[..chosen].iter().map(|child| entries_of(&child.block)).sum::<u64>();
@@ -130,7 +128,8 @@ where
     }
 }
 
-/// Visits the entries of a directory, given its rank, from the first that reaches the rank `from`, each with its rank.
+/// Visits the entries of the directory with pre-order index `rank`, each with its own index, starting at the first
+/// whose subtree reaches `from`.
 ///
 /// # Errors
 /// As [`by_rank`].
@@ -152,7 +151,7 @@ where
     V: FnMut(u64, &PageEntry) -> ControlFlow<()>,
 {
     let mut at = directory + 1;
-    // Blocks that are still to be opened, the next one last: as many as are beside the way down.
+    // A stack of blocks to open: the remaining siblings along the current path.
     let mut pending = vec![(*hash, None)];
     while let Some((hash, level)) = pending.pop() {
         match open(nodes, &hash, level)?.as_ref() {
@@ -241,7 +240,7 @@ mod tests {
                 .map(|(path, _)| ranks[path])
                 .collect();
             let mut listed = Vec::new();
-            // One at a time, as a reader that comes back for each does.
+            // One entry per call, like a reader that resumes after each.
             let mut from = rank + 1;
             loop {
                 let before = listed.len();
@@ -265,7 +264,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ranks_are_the_order_of_the_walk(names in prop::collection::btree_set("[a-c]{1,2}(/[a-c]{1,2}){0,3}", 0..60)) {
+        fn preorder_indexes_match_the_walk(names in prop::collection::btree_set("[a-c]{1,2}(/[a-c]{1,2}){0,3}", 0..60)) {
             let mut paths = BTreeMap::new();
             for name in &names {
                 let path = RelativePath::parse(name).unwrap();

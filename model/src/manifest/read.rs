@@ -1,7 +1,7 @@
-//! Reading a tree through a closure that knows blocks: sums, look-up, listing, walking.
+//! Reads a tree through a closure that fetches blocks: totals, lookup, listing, walking.
 //!
-//! The closure answers with the bytes of a block, verified by whoever keeps them. Everything else is checked here: a
-//! tree that contradicts itself (levels, first names, order, depth) is an error, never a loop or a wrong answer.
+//! The closure returns block bytes that the block store has verified. Everything else is checked here: an inconsistent
+//! tree (levels, first names, order, depth) is an error, never a loop or a wrong answer.
 
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ pub enum ReadError {
         /// The block.
         block: BlockHash,
     },
-    /// A block is not one.
+    /// A block could not be decoded.
     #[error("read manifest: block {block} is not valid")]
     Decode {
         /// The block.
@@ -52,7 +52,7 @@ pub enum ReadError {
 pub struct Listed {
     /// Its name in the directory.
     pub name: String,
-    /// What it is; a directory carries its sums.
+    /// The entry's type and metadata; a directory includes its totals.
     pub item: Item,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn load<G: Fn(&BlockHash) -> Option<Bytes>>(get: &G, block: &BlockHas
     decode(&bytes).map_err(|source| ReadError::Decode { block: *block, source })
 }
 
-/// What is still to come of a directory: blocks that have not been opened, then entries.
+/// An unread part of a directory: an unopened block or an entry.
 #[derive(Debug, Clone)]
 pub(super) enum Pending {
     Block {
@@ -98,7 +98,7 @@ impl Cursor {
         self.pending.last()
     }
 
-    /// Leaves out what comes next.
+    /// Skips the next block or entry.
     pub(super) fn skip(&mut self) {
         self.pending.pop();
     }

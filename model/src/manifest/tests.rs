@@ -1,4 +1,4 @@
-//! What holds of every tree, however it was built.
+//! Property tests of manifest trees.
 
 #![allow(clippy::unwrap_used)]
 use std::cell::Cell;
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn the_difference_is_the_naive_difference(a in any_tree(), b in any_tree(), shared in any_tree()) {
+    fn diff_matches_a_naive_diff(a in any_tree(), b in any_tree(), shared in any_tree()) {
         let mut blocks = Blocks::new();
         let merge = |own: &Tree| {
             // Something in common, below a directory that the generator cannot make.
@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn decoding_any_bytes_gives_an_error_or_the_one_node_of_these_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
+    fn decoding_accepts_only_canonical_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
         let mut framed = vec![1, bytes.first().copied().unwrap_or(0) & 1];
         framed.extend(&bytes);
         for candidate in [bytes, framed] {
@@ -205,7 +205,7 @@ fn a_directory_of_a_hundred_thousand_files_is_many_small_blocks() {
 }
 
 #[test]
-fn one_more_file_changes_few_blocks_and_is_found_by_opening_few() {
+fn adding_a_file_changes_and_diffs_few_blocks() {
     let mut blocks = Blocks::new();
     let mut tree = large_directory(100_000);
     let before = build(&tree, &mut blocks).root;
@@ -275,7 +275,7 @@ fn bad_paths_are_refused_naming_the_part() {
 }
 
 #[test]
-fn a_root_is_its_hex_text_in_json() {
+fn root_serializes_as_a_hex_string() {
     let root = Root::of(b"x");
     let json = serde_json::to_string(&root).unwrap();
     assert_eq!(json, format!("\"{root}\""));
@@ -288,7 +288,7 @@ fn a_missing_block_and_a_cycle_are_errors() {
     let mut blocks = Blocks::new();
     let root = build(&large_directory(10), &mut blocks).root;
     assert_eq!(walk(root, |_: &BlockHash| None).next(), Some(Err(ReadError::Missing { block: root.block() })));
-    // A store that answers every question with the same directory.
+    // A block store that returns the same directory for every hash.
     let page = blocks[&root.block()].clone();
     let last = walk(root, |_: &BlockHash| Some(page.clone())).last();
     assert!(matches!(last, Some(Err(ReadError::Path(PathError::TooDeep { .. })))), "{last:?}");

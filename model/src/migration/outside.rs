@@ -1,6 +1,6 @@
-//! ③ Migrations to and from a location that is no Storage (`externalStorage`). To one, the copy is whole and verified as any other, and
-//! then nobody's home. From one, it becomes a part of a dataset's own source, which is listed again. The agent writes only where
-//! nothing is.
+//! ③ Exports to and imports from external locations (`externalStorage`). An export is complete and verified like any
+//! copy, but does not become a home. An import is written into the dataset's own source, which is then rescanned. The
+//! agent never overwrites existing data.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::route::{self, NoRoute, Route, Source};
 use crate::upkeep::rescan;
 use crate::uri::Uri;
 
-/// Where a migration comes from and goes to, as far as that is no dataset and no Storage.
+/// The external endpoints of a migration.
 pub fn ends(operation: &DataMigrate) -> impl Iterator<Item = Endpoint> {
     let ends = [&operation.spec.from.external_storage, &operation.spec.to.external_storage].into_iter().flatten();
     ends.filter_map(|outside| endpoint(operation, outside))
@@ -24,14 +24,14 @@ fn endpoint(operation: &DataMigrate, outside: &ExternalStorage) -> Option<Endpoi
     Some(route::storage_endpoint(&storage, Uri::parse(&storage.spec.uri).ok()?))
 }
 
-/// The location as a Storage that is in no catalog, of no cluster.
+/// Represents an external location as a Storage that is not in the catalog and has no cluster.
 fn storage(operation: &DataMigrate, outside: &ExternalStorage) -> Storage {
     let ExternalStorage { uri, options, .. } = outside.normalized();
     let encrypt_options = with_secrets_of(&operation.metadata.namespace, &outside.encrypt_options);
     Storage::new("", "", StorageSpec { uri, options, encrypt_options, ..StorageSpec::default() })
 }
 
-/// Nobody has another namespace's Secrets used.
+/// Forces all secret references into `namespace`, so that another namespace's Secrets cannot be used.
 fn with_secrets_of(namespace: &str, options: &[EncryptOption]) -> Vec<EncryptOption> {
     let mut options = options.to_vec();
     for option in &mut options {
@@ -40,23 +40,23 @@ fn with_secrets_of(namespace: &str, options: &[EncryptOption]) -> Vec<EncryptOpt
     options
 }
 
-/// What is read, if it is no dataset.
+/// The external source of an import.
 pub(super) fn source(operation: &DataMigrate) -> Option<Source> {
     let endpoints = vec![endpoint(operation, operation.spec.from.external_storage.as_ref()?)?];
     Some(Source { endpoints, cluster: None, root: None, maybe_shared: false, what: "the location".to_owned() })
 }
 
-/// Where it goes, if that is no Storage of the catalog, as if it were one.
+/// The target as a synthetic Storage; `None` if the target is a real Storage.
 ///
 /// # Errors
-/// Why nothing can go there.
+/// The reason why the target is not writable.
 pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option<Storage>, String> {
     if let Some(outside) = &operation.spec.to.external_storage {
         return Ok(Some(storage(operation, outside)));
     }
     let Some(into) = &operation.spec.to.dataset else { return Ok(None) };
     let path = into.path.trim_matches('/');
-    // The deepest one has it.
+    // The deepest mount that contains the path owns it.
     let mounts = dataset.spec.readable_mounts().into_iter();
     let above = mounts.filter_map(|(mount, uri)| Some((below(path, mount.tree_path())?.to_owned(), mount, uri)));
     let Some((rest, mount, uri)) = above.max_by_key(|(_, mount, _)| mount.tree_path().len()) else {
@@ -78,14 +78,14 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     Ok(Some(Storage::new("", "", spec)))
 }
 
-/// What is left of a path below another one.
+/// The remainder of `path` under `above`.
 fn below<'a>(path: &'a str, above: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(above)?;
     (above.is_empty() || rest.is_empty() || rest.starts_with('/')).then_some(rest)
 }
 
-/// What becomes of the dataset that something was brought into when that is complete, and was not `before`: its sources hold another
-/// version.
+/// The dataset's status with a source change recorded, if an import has just completed. `before` is the operation's
+/// previous phase.
 #[must_use]
 pub fn arrived(operation: &DataMigrate, before: OperationPhase, dataset: &Dataset) -> Option<DatasetStatus> {
     let is_complete = operation.phase() == OperationPhase::Complete && before != OperationPhase::Complete;
@@ -95,7 +95,8 @@ pub fn arrived(operation: &DataMigrate, before: OperationPhase, dataset: &Datase
     Some(status)
 }
 
-/// The route there: by the agent that has the keys, or the folder, if a cluster keeps them, else by the one nearest to the data.
+/// Routes to an external target: through the cluster that holds its credentials or directory, otherwise through the
+/// agent nearest to the data.
 pub(super) fn route(
     sources: &[Source],
     target: &Storage,

@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// The work that the first step hands out; the operation's status is moved along.
+    /// Runs the first step, stores the status and returns the assignment.
     fn started(&mut self) -> (String, MigrateWork) {
         let next = step(&self.facts(None, None));
         self.operation.status = Some(next.status);
@@ -110,7 +110,7 @@ fn done(root: &str) -> MigrateReport {
 }
 
 #[test]
-fn a_plan_tells_how_long_and_how_dear_its_way_is() {
+fn plan_estimates_duration_and_cost() {
     let mut world = world();
     world.operation.spec.dry_run = true;
     let spec = LinkSpec {
@@ -127,7 +127,7 @@ fn a_plan_tells_how_long_and_how_dear_its_way_is() {
 }
 
 #[test]
-fn what_would_cost_too_much_is_not_begun() {
+fn migration_over_budget_does_not_start() {
     let mut world = world();
     let spec = LinkSpec { from: "a".into(), to: "b".into(), egress_price_per_gb: Some(1e8), ..LinkSpec::default() };
     world.links.insert("dear".to_owned(), Link::new("", "dear", spec));
@@ -144,7 +144,7 @@ fn what_would_cost_too_much_is_not_begun() {
 }
 
 #[test]
-fn a_migration_waits_for_the_hours_of_its_link_with_its_plan() {
+fn planned_migration_waits_for_its_link_window() {
     let mut world = world();
     let link = |start: &str, end: &str| {
         let window = Window { start: start.into(), end: end.into(), ..Window::default() };
@@ -165,7 +165,7 @@ fn a_migration_waits_for_the_hours_of_its_link_with_its_plan() {
 }
 
 #[test]
-fn a_copy_that_goes_outside_is_nobodys_home() {
+fn export_does_not_create_a_home() {
     let mut world = world();
     let outside = |cluster: &str| {
         let mut option = EncryptOption { name: "secret_access_key".into(), ..EncryptOption::default() };
@@ -186,14 +186,14 @@ fn a_copy_that_goes_outside_is_nobodys_home() {
     let next = step(&world.facts(Some((&cluster, &work)), Some(&done("full"))));
     assert_eq!((next.status.operation.phase, next.cut_over), (OperationPhase::Complete, None));
     world.operation.status = None;
-    // The keys are where the data is not: nobody reaches both.
+    // The credentials and the data are in different clusters, so no agent reaches both ends.
     world.operation.spec.to = outside("b");
     let next = step(&world.facts(None, None));
     assert_eq!((next.status.operation.phase, next.assignment), (OperationPhase::Failed, None));
 }
 
 #[test]
-fn what_comes_from_outside_goes_to_the_source_that_has_the_path() {
+fn import_writes_to_the_mount_that_contains_the_path() {
     let mut world = world();
     let mount = |point: &str, path: &str| Mount { mount_point: point.into(), path: path.into(), ..Mount::default() };
     world.dataset.spec.mounts =
@@ -316,7 +316,7 @@ fn a_copy_of_a_home_with_another_root_is_removed_and_the_operation_fails() {
 }
 
 #[test]
-fn a_cancelled_migration_ends_only_when_nothing_is_left_of_it() {
+fn cancelled_migration_ends_only_after_cleanup() {
     let mut world = world();
     let (cluster, work) = world.started();
     world.operation.spec.cancel = true;
@@ -335,7 +335,7 @@ fn a_second_migration_of_a_dataset_waits_for_the_first() {
 }
 
 #[test]
-fn an_agents_failure_is_told_with_its_reason() {
+fn agent_failure_is_reported_with_its_reason() {
     let mut world = world();
     let (cluster, work) = world.started();
     let problem =
@@ -349,7 +349,7 @@ fn an_agents_failure_is_told_with_its_reason() {
 }
 
 #[test]
-fn what_cannot_work_fails_with_the_reason_and_what_may_yet_work_waits() {
+fn permanent_problems_fail_and_temporary_ones_wait() {
     let mut gone = world();
     gone.storages.clear();
     assert_eq!(step(&gone.facts(None, None)).status.operation.reason, "StorageNotFound");
@@ -364,7 +364,7 @@ fn what_cannot_work_fails_with_the_reason_and_what_may_yet_work_waits() {
 proptest! {
     /// Whatever agents report in whatever order, a final phase stays, and a home appears only with `Done`.
     #[test]
-    fn the_end_is_final_and_homes_come_from_verified_copies_alone(
+    fn final_phases_never_change_and_homes_need_verified_copies(
         phases in prop::collection::vec((0..6_u8, any::<bool>()), 1..12),
     ) {
         let all = [MigratePhase::Planning, MigratePhase::Copying, MigratePhase::Verifying, MigratePhase::Done,
@@ -392,7 +392,7 @@ proptest! {
 }
 
 #[test]
-fn a_relay_has_the_sources_served_until_the_copy_is_done() {
+fn relay_serves_the_sources_until_the_copy_is_done() {
     let mut world = world();
     world.storages.get_mut("st").unwrap().spec.uri = "file:///disk".to_owned();
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = "a:1".to_owned();
@@ -408,14 +408,14 @@ fn a_relay_has_the_sources_served_until_the_copy_is_done() {
     assert_eq!(target.endpoints().count(), 1, "the secrets of the sources stay with who opens them");
     world.operation.status = Some(begun.status);
 
-    // It comes back elsewhere: the work follows.
+    // The relay restarts at another address, and the assignment is updated.
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = "a:2".to_owned();
     let copying = report(MigratePhase::Copying);
     let next = step(&world.facts(Some((&executor, &work)), Some(&copying)));
     assert_eq!(next.assignment.unwrap().1.relay.unwrap().address, "a:2");
     assert!(next.serving.is_some());
 
-    // It listens no more, but the other one does.
+    // The relay no longer listens, but the executor does.
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = String::new();
     world.clusters.get_mut("b").unwrap().status.as_mut().unwrap().address = "b:1".to_owned();
     let next = step(&world.facts(Some((&executor, &work)), Some(&copying)));

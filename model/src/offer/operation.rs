@@ -1,7 +1,7 @@
-//! ① Operations that the API server of a cluster has, and that the hub does: loads, migrations and backups.
+//! ① Operations that are created in a cluster's API server and run by the hub: loads, migrations and backups.
 //!
-//! Invariants: a cluster has only its own datasets moved, and only to places that are open to it; what of an operation is for pods, or
-//! says when the cluster's object goes, stays with that object.
+//! Invariants: a cluster can move only its own datasets, and only to targets shared with it; pod settings and the TTL
+//! stay on the cluster's object.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -14,61 +14,61 @@ use crate::manifest::BlockHash;
 use crate::names::NameRule;
 use crate::resource::DecodeError;
 
-/// The start of the keys under which it is remembered what became of operations. The first of them were loads.
+/// The key prefix of operation registration records. It says "loads" because they were supported first.
 const OPERATIONS: &str = "/offered-loads/";
 
-/// The start of the keys for the operations of a cluster.
+/// The key prefix of one cluster's registered operations.
 #[must_use]
 pub fn prefix(cluster: &str) -> String {
     format!("{OPERATIONS}{cluster}/")
 }
 
-/// The key under which it is remembered that an operation was taken up.
+/// The key of one operation's registration record.
 #[must_use]
 pub fn key(cluster: &str, namespace: &str, name: &str) -> String {
     format!("{OPERATIONS}{cluster}/{namespace}/{name}")
 }
 
-/// The hub's object that an operation of a cluster has become.
+/// The hub object that was created for a cluster's operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakenOperation {
     #[serde(flatten)]
     pub taken: Taken,
     #[serde(default = "load")]
     pub kind: OperationKind,
-    /// What names the spec that the cluster has offered last: what the hub's users change counts until that changes.
+    /// The digest of the spec that the cluster last submitted. Edits made on the hub are kept until it changes.
     #[serde(default)]
     pub offered: String,
 }
 
-/// Once there were no others.
+/// The default kind: old records have none, because all were loads.
 const fn load() -> OperationKind {
     OperationKind::DataLoad
 }
 
-/// A place that an operation writes to; one of the hub's by its name.
+/// The target that an operation writes to. Hub objects are given by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target<'a> {
     Storage(&'a str),
     Repository(&'a str),
-    /// Not the hub's, and opened with the cluster's own keys.
+    /// An external location, opened with the cluster's own credentials.
     Outside,
 }
 
-/// An operation that the hub does for the API servers of clusters.
+/// An operation kind that the hub runs on behalf of a cluster's API server.
 pub trait Offered: Repeated + PartialEq {
     const KIND: OperationKind;
 
-    /// Has it name its dataset as the hub does, and say nothing that only the cluster needs.
+    /// Sets the hub's name for the dataset, and clears the fields that only the cluster needs.
     fn give(&mut self, dataset: &str);
 
-    /// Has it done in this cluster alone, if that can be, and with its Secrets.
+    /// Restricts the operation to this cluster where possible, and to that cluster's Secrets.
     fn keep_to(&mut self, _cluster: &str) {}
 
-    /// What it writes to, if it does.
+    /// The target that the operation writes to, if any.
     ///
     /// # Errors
-    /// Why a cluster may not have it done at all.
+    /// The reason why clusters may not request this operation.
     fn writes_to(&self) -> Result<Option<Target<'_>>, &'static str> {
         Ok(None)
     }
@@ -78,7 +78,7 @@ macro_rules! without_pods {
     ($spec:expr) => {
         let spec = &mut $spec;
         spec.ttl_seconds_after_finished = None;
-        // The other one has another name on the hub.
+        // The predecessor has a different name on the hub.
         spec.run_after = None;
         (spec.pod_metadata, spec.affinity, spec.tolerations) = (None, None, None);
         (spec.node_selector, spec.resources) = (None, None);
@@ -108,12 +108,12 @@ impl Offered for DataMigrate {
             dataset.clone_into(&mut named.name);
         }
         without_pods!(self.spec);
-        // The API server of the cluster fills in one pod.
+        // The cluster's API server defaults this to 1, meaning one pod.
         self.spec.parallelism = self.spec.parallelism.filter(|streams| *streams > 1);
     }
 
     fn keep_to(&mut self, cluster: &str) {
-        // Its own Secrets are meant, and not the hub's.
+        // Secret references mean the cluster's Secrets, not the hub's.
         let outside = [&mut self.spec.from.external_storage, &mut self.spec.to.external_storage].into_iter().flatten();
         for option in outside.flat_map(|outside| &mut outside.encrypt_options) {
             cluster.clone_into(&mut option.value_from.secret_key_ref.cluster);
@@ -148,21 +148,21 @@ impl Offered for DataBackup {
     }
 }
 
-/// An operation of a cluster, on its way to the hub.
+/// An operation that a cluster submits to the hub.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct OperationOffer {
     pub kind: OperationKind,
     pub namespace: String,
-    /// What the hub is to call it.
+    /// The name to use on the hub.
     pub name: String,
     pub spec: Value,
 }
 
 impl OperationOffer {
-    /// The offer of an operation on what the hub calls `dataset`.
+    /// Prepares an operation for submission; `dataset` is the dataset's name on the hub.
     ///
     /// # Errors
-    /// When it is no JSON.
+    /// If the operation cannot be serialized to JSON.
     pub fn new<O: Offered>(own: &O, dataset: &str) -> Result<Self, serde_json::Error> {
         let meta = own.meta();
         let mut given = own.clone();
@@ -171,10 +171,10 @@ impl OperationOffer {
         Ok(Self { kind: O::KIND, namespace: meta.namespace.clone(), name: called(&meta.name, &meta.uid), spec })
     }
 
-    /// The hub's object, for what `cluster` has offered.
+    /// Builds the hub's object for an operation submitted by `cluster`.
     ///
     /// # Errors
-    /// Where the spec departs from the kind.
+    /// If the spec does not match the kind's schema.
     pub fn object<O: Offered>(&self, cluster: &str) -> Result<O, DecodeError> {
         let labels = json!({ CLUSTER_LABEL: cluster });
         let mut object = O::from_value(&json!({
@@ -185,17 +185,17 @@ impl OperationOffer {
         Ok(object)
     }
 
-    /// What names the spec.
+    /// A digest of the spec.
     #[must_use]
     pub fn digest(&self) -> String {
         BlockHash::of(self.spec.to_string().as_bytes()).to_string()
     }
 }
 
-/// What the hub calls the operation of this name and uid: one that is made anew is another one.
+/// The operation's name on the hub. It includes a hash of the uid, so a recreated operation gets a new name.
 #[must_use]
 pub fn called(name: &str, uid: &str) -> String {
-    // Those of its runs, if it repeats, are longer.
+    // Leave space for the run suffix of recurring operations.
     let longest = NameRule::Dns1035Label.longest() - RUN_SUFFIX - DIGEST - 1;
     let name = name.get(..longest).unwrap_or(name);
     format!("{}-{}", name, &BlockHash::of(uid.as_bytes()).to_string()[..DIGEST])
@@ -208,7 +208,7 @@ mod tests {
     use crate::kinds::{DataBackupSpec, DataLoadSpec};
 
     #[test]
-    fn a_load_is_for_its_own_cluster_and_made_anew_it_is_another_one() {
+    fn load_is_limited_to_its_cluster_and_renamed_when_recreated() {
         let mut own = DataLoad::new("n", &"a".repeat(63), DataLoadSpec { cluster: "b".into(), ..Default::default() });
         own.metadata.uid = "one".into();
         let offer = OperationOffer::new(&own, "set-a").unwrap();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_migration_names_the_dataset_as_the_hub_does_and_takes_no_home_away() {
+    fn migration_uses_the_hub_dataset_name_and_cannot_move() {
         let dataset = DatasetRef { name: "set".into(), namespace: "n".into(), ..DatasetRef::default() };
         let from = DataEnd { dataset: Some(dataset), ..DataEnd::default() };
         let to = DataEnd { storage: Some(StorageRef { name: "west".into() }), ..DataEnd::default() };
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_up_before_there_were_others_is_a_load() {
+    fn old_records_without_a_kind_are_loads() {
         let old: TakenOperation = serde_json::from_value(json!({ "name": "load-1", "uid": "u" })).unwrap();
         assert_eq!((old.kind, old.taken.name.as_str()), (OperationKind::DataLoad, "load-1"));
     }

@@ -1,4 +1,4 @@
-//! Tables and properties of choosing clusters.
+//! Table-driven and property tests of cluster selection.
 
 use proptest::prelude::*;
 
@@ -26,7 +26,7 @@ fn names(names: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn names_labels_count_and_spread_are_kept() {
+fn names_labels_count_and_spread_are_respected() {
     let all = three();
     let named = ClusterChoice { names: vec!["b1".into(), "nowhere".into()], ..Default::default() };
     assert_eq!(place(&named, &all, &[], None).clusters, ["b1"]);
@@ -40,20 +40,20 @@ fn names_labels_count_and_spread_are_kept() {
 }
 
 #[test]
-fn a_silent_holder_keeps_it_and_a_silent_stranger_does_not_get_it() {
+fn unreachable_cluster_is_kept_but_never_newly_chosen() {
     let all = [cluster("a", "x", ClusterState::Unreachable), cluster("b", "x", ClusterState::Ready)];
     assert_eq!(place(&ClusterChoice::default(), &all, &names(&["a"]), None).clusters, ["a", "b"]);
     assert_eq!(place(&ClusterChoice::default(), &all, &[], None).clusters, ["b"]);
 }
 
 #[test]
-fn a_drained_cluster_loses_it() {
+fn drained_cluster_is_deselected() {
     let mut all = three();
     all[0].spec.drain = true;
     assert_eq!(place(&ClusterChoice::default(), &all, &names(&["a1"]), None).clusters, ["a2", "b1"]);
 }
 
-/// One cluster's story: its state, for how many seconds.
+/// A cluster that has been in `state` for `seconds`.
 fn stands(name: &str, state: ClusterState, seconds: i64) -> Cluster {
     let mut cluster = cluster(name, "x", state);
     let since = now().checked_sub(SignedDuration::from_secs(seconds)).unwrap();
@@ -66,11 +66,12 @@ fn now() -> Timestamp {
 }
 
 #[test]
-fn a_place_goes_to_another_cluster_after_a_time_and_nothing_is_taken_away_meanwhile() {
+fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
     use ClusterState::{Ready, Suspect, Unreachable};
     let after = SignedDuration::from_secs(60);
     let two = ClusterChoice { count: Some(2), ..Default::default() };
-    // What `a`, `b` and `c` are, for how long; who was chosen; who is; and in how many seconds it is to be asked again.
+    // Columns: state and its age for `a`, `b` and `c`; previous selection; expected selection; seconds until
+    // re-evaluation.
     #[rustfmt::skip]
     let table = [
         ("all is well",                [(Ready, 900), (Ready, 900), (Ready, 900)],           "ab",  "ab",  None),
@@ -99,7 +100,7 @@ fn a_place_goes_to_another_cluster_after_a_time_and_nothing_is_taken_away_meanwh
 }
 
 #[test]
-fn of_many_reasons_those_are_told_that_are_asked_for() {
+fn truncated_reasons_prefer_rejected_clusters() {
     let mut all: Vec<Cluster> = (0..500).map(|n| cluster(&format!("c{n:03}"), "x", ClusterState::Ready)).collect();
     all[7].spec.drain = true;
     let decision = place(&ClusterChoice::default(), &all, &[], None);
@@ -112,7 +113,7 @@ fn of_many_reasons_those_are_told_that_are_asked_for() {
 
 proptest! {
     #[test]
-    fn placing_again_changes_nothing_and_explains_everything(
+    fn placement_is_idempotent_and_explains_every_cluster(
         facts in prop::collection::btree_map("[a-z]{1,3}", (0..3_u8, 0..5_u8, 0..200_i64), 0..12),
         count in prop::option::of(1..6_u32),
         spread in any::<bool>(),
@@ -136,7 +137,7 @@ proptest! {
     }
 
     #[test]
-    fn who_holds_it_loses_it_only_to_somebody_who_is_there(
+    fn holder_is_only_replaced_by_an_available_cluster(
         states in prop::collection::vec((1..4_usize, 0..200_i64, any::<bool>()), 1..10),
         count in 1..5_u32,
     ) {

@@ -1,4 +1,4 @@
-//! A process, step by step, with an agent that is played.
+//! Tests of the DataProcess state machine with a simulated agent.
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ fn cluster(name: &str, platform: &str) -> (String, Cluster) {
     (name.to_owned(), cluster)
 }
 
-/// Everything that is written.
+/// The simulated stored state.
 struct Played {
     operation: DataProcess,
     clusters: BTreeMap<String, Cluster>,
@@ -78,7 +78,7 @@ impl Played {
 }
 
 #[test]
-fn a_machine_gets_the_work_when_it_has_mounted_the_dataset_and_keeps_it_for_the_log() {
+fn host_is_assigned_after_mounting_and_stays_assigned_for_the_log() {
     use OperationPhase::{Complete, Executing};
     let mut played = Played::new(json!({}));
     let (phase, _, message) = played.step();
@@ -102,7 +102,7 @@ fn a_machine_gets_the_work_when_it_has_mounted_the_dataset_and_keeps_it_for_the_
 }
 
 #[test]
-fn pods_get_it_where_they_have_the_dataset() {
+fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
     let mut played = Played::new(json!({ "cluster": "pods" }));
     let (phase, _, message) = played.step();
     assert!(
@@ -117,7 +117,7 @@ fn pods_get_it_where_they_have_the_dataset() {
 }
 
 #[test]
-fn who_cancels_it_waits_for_the_word_of_the_agent_that_runs_it() {
+fn cancellation_waits_for_the_agents_report() {
     let mut played = Played::new(json!({}));
     played.step();
     played.mounted(DatasetMountPhase::Mounted);
@@ -134,7 +134,7 @@ fn who_cancels_it_waits_for_the_word_of_the_agent_that_runs_it() {
 }
 
 #[test]
-fn what_cannot_be_says_why() {
+fn failures_and_dry_runs_report_their_reasons() {
     let mut unmounted = Played::new(json!({}));
     unmounted.step();
     unmounted.mounted(DatasetMountPhase::Failed);

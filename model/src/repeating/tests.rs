@@ -1,4 +1,4 @@
-//! A simulated year of schedules, and what becomes of runs that overlap, were missed, or are not wanted any more.
+//! Tests a simulated year of schedules, and overlapping, missed and cancelled runs.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use crate::kinds::Trigger;
 
 const NAME: &str = "nightly";
 
-/// An operation that repeats, and what has become of it.
+/// A recurring operation and its simulated runs.
 struct Played {
     repetition: Repetition,
     created: Timestamp,
     status: OperationStatus,
-    /// In the order of their time, for all names are as long.
+    /// In time order, because all names have the same length.
     runs: BTreeMap<String, OperationStatus>,
     cancel: bool,
 }
@@ -49,7 +49,7 @@ impl Played {
         })
     }
 
-    /// Looks at it once. The run that begins, if one does.
+    /// Reconciles once. Returns the time of the run that starts, if any.
     fn look(&mut self, now: Timestamp, events: &[&str]) -> Option<Timestamp> {
         let events: Vec<String> = events.iter().map(|&event| event.to_owned()).collect();
         let next = self.decide(now, &events);
@@ -77,7 +77,7 @@ impl Played {
     }
 }
 
-/// Small random numbers that are the same each time.
+/// A small deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -88,7 +88,7 @@ impl Dice {
 }
 
 #[test]
-fn a_thousand_schedules_miss_and_double_nothing_in_a_year_whoever_leads() {
+fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
     let mut dice = Dice(17);
     let zones = ["", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Lord_Howe", "Pacific/Apia"];
     let mut all = 0;
@@ -111,7 +111,8 @@ fn a_thousand_schedules_miss_and_double_nothing_in_a_year_whoever_leads() {
         while let Some(time) = due.filter(|due| *due < end) {
             assert_eq!(played.status.runs.as_ref().unwrap().next_schedule_time, Some(time), "{number}: {schedule}");
             assert_eq!(played.look(time - SignedDuration::from_secs(1), &[]), None, "{number}: {schedule}");
-            // Hubs change: the next one looks minutes later, and what one decided may never have been written.
+            // Leader change: the new leader reconciles minutes later, and the old leader's decision may not have been
+            // committed.
             now = time + SignedDuration::from_millis(i64::try_from(dice.roll(600_000)).unwrap());
             if dice.roll(10) == 0 {
                 assert!(played.decide(now, &[]).begin.is_some());
@@ -129,7 +130,7 @@ fn a_thousand_schedules_miss_and_double_nothing_in_a_year_whoever_leads() {
 }
 
 #[test]
-fn a_run_that_takes_long_is_waited_for_joined_or_replaced() {
+fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     let minute = |number: i64| at(1_000_000_000 + number * 60);
     let begun = |policy| {
         let trigger = Trigger { concurrency_policy: Some(policy), ..Trigger::default() };
@@ -152,7 +153,7 @@ fn a_run_that_takes_long_is_waited_for_joined_or_replaced() {
 }
 
 #[test]
-fn what_was_due_while_nobody_could_run_it_is_made_up_for_once_or_not_at_all() {
+fn missed_runs_are_caught_up_at_most_once() {
     let hour = |number: i64| at(999_997_200 + number * 3600 + 30);
     let mut played = Played::new("Cron", "0 * * * *", &Trigger::default());
     assert!(played.look(played.created, &[]).is_none());
@@ -172,7 +173,7 @@ fn what_was_due_while_nobody_could_run_it_is_made_up_for_once_or_not_at_all() {
 }
 
 #[test]
-fn a_change_runs_it_once_and_what_stood_before_does_not() {
+fn each_change_triggers_one_run_and_initial_state_none() {
     let rule = crate::kinds::EventRule::default();
     let trigger = Trigger { events: vec![rule.clone(), rule], ..Trigger::default() };
     let mut played = Played::new("OnEvent", "", &trigger);
@@ -188,7 +189,7 @@ fn a_change_runs_it_once_and_what_stood_before_does_not() {
 }
 
 #[test]
-fn a_level_is_an_event_again_when_it_was_left_in_between() {
+fn threshold_event_fires_again_only_after_recovery() {
     let rule = crate::kinds::EventRule { event: EventKind::CacheBelow, percent: Some(80), ..Default::default() };
     let mut played = Played::new("OnEvent", "", &Trigger { events: vec![rule], ..Trigger::default() });
     let mut second = 1_000_000_000;
@@ -203,7 +204,7 @@ fn a_level_is_an_event_again_when_it_was_left_in_between() {
 }
 
 #[test]
-fn what_is_said_of_it_is_said_of_its_newest_run_and_cancelled_it_runs_no_more() {
+fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     let mut played = Played::new("Cron", "* * * * *", &Trigger::default());
     played.look(at(1_000_000_000), &[]);
     assert_eq!(played.status.phase, OperationPhase::Pending);

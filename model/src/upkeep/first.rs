@@ -1,13 +1,13 @@
-//! ③ Datasets that are loaded before the pods that have them begin.
+//! ③ Datasets that are prefetched before their pods start.
 
 use crate::field::{FieldErrors, Path};
 use crate::kinds::Dataset;
 use crate::kinds::dataload::LoadTier;
 
-/// The label of such a Dataset: `disk`, or `page-cache` if it is to be in the memory of the pod's machine, too.
+/// The Dataset label that enables this: `disk`, or `page-cache` to also load it into the node's memory.
 pub const LABEL: &str = "fluvial.io/load-first";
 
-/// How near a dataset is to be, if its pods wait for that.
+/// The tier that the dataset must be loaded into before its pods start, if any.
 #[must_use]
 pub fn tier(dataset: &Dataset) -> Option<LoadTier> {
     match dataset.metadata.labels.get(LABEL)?.as_str() {
@@ -17,7 +17,7 @@ pub fn tier(dataset: &Dataset) -> Option<LoadTier> {
     }
 }
 
-/// Reports a label that says nothing that is known.
+/// Rejects an unknown label value.
 pub(crate) fn validate(dataset: &Dataset, errors: &mut FieldErrors) {
     if let Some(said) = dataset.metadata.labels.get(LABEL).filter(|_| tier(dataset).is_none()) {
         errors.invalid(&Path::root("metadata").key("labels").key(LABEL), said, "must be disk or page-cache");

@@ -1,4 +1,4 @@
-//! ③⑧ The mounts of a dataset: what their clusters are told, and what is known of them.
+//! ③⑧ Assignments and status for the mounts of a dataset.
 
 use super::writes::{self, Refusal};
 use super::{Facts, Next, WorkById, key, report};
@@ -10,7 +10,7 @@ use crate::route;
 /// The platform whose members mount by themselves; on Kubernetes pods ask for volumes.
 const PLATFORM: &str = "host";
 
-/// Mounts that are wanted in clusters that can be told so.
+/// The mounts that are not being deleted and whose cluster can mount.
 pub(super) fn live<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a DatasetMount> {
     let clusters = facts.clusters;
     facts.mounts.iter().copied().filter(move |mount| {
@@ -23,7 +23,7 @@ fn can_mount(cluster: &Cluster) -> bool {
         && cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == PLATFORM)
 }
 
-/// Tells every live mount's cluster which version to show, and says how each mount stands.
+/// Assigns each live mount with its version, and computes the status of every mount.
 pub(super) fn plan(facts: &Facts<'_>, next: &mut Next) {
     let mut dataset = facts.dataset.clone();
     dataset.status = Some(next.status.clone());
@@ -83,7 +83,7 @@ pub(super) fn plan(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
-/// Tells a mount's cluster what to do, and how it stands with that.
+/// Assigns the mount to its cluster, and returns its reported phase and message.
 fn tell(
     facts: &Facts<'_>,
     next: &mut Next,
@@ -101,7 +101,7 @@ fn tell(
     said.map_or((DatasetMountPhase::Mounting, String::new()), |said| reported(status, said))
 }
 
-/// Another mount of the same dataset on the same directory, which was there before.
+/// An earlier mount of the same dataset on the same directory, if any.
 fn rival<'a>(facts: &Facts<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
     let age = |mount: &DatasetMount| {
         let stands = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);

@@ -1,21 +1,21 @@
-//! When the sources of a dataset are listed again: for a changed spec, on request, because it is time, or because
-//! somebody noticed that something changed.
+//! When a dataset's sources are rescanned: after a spec change, on request, periodically, or after a change
+//! notification.
 //!
-//! Invariants: a scan is named by what it is for, so that an older answer is never taken for a newer one; a change that
-//! is noticed while the sources are listed has them listed once more, and never stops the listing that is under way.
+//! Invariants: each scan has a request ID, so a stale result is never mistaken for a new one; a change reported during
+//! a scan causes one more scan and never interrupts the running one.
 
 use jiff::{SignedDuration, Timestamp};
 
 use crate::field::{FieldErrors, Path};
 use crate::kinds::{Dataset, DatasetStatus};
 
-/// The annotation that asks for a new listing: whenever it gets another text, whatever that is.
+/// Changing this annotation to any new value triggers a scan.
 pub const REQUESTED: &str = "fluvial.io/rescan-requested";
-/// The annotation that has the sources listed again and again, such as `10m` or `1h 30m`.
+/// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
 pub const EVERY: &str = "fluvial.io/rescan-every";
-/// The shortest time between two listings.
+/// The minimum interval between scans.
 pub const SHORTEST: SignedDuration = SignedDuration::from_secs(5);
-/// The longest.
+/// The maximum interval for periodic scans.
 pub const LONGEST: SignedDuration = SignedDuration::from_hours(366 * 24);
 /// The condition of a dataset whose sources are polled because they were empty or missing.
 pub const AWAITING_FILES: &str = "AwaitingFiles";
@@ -29,14 +29,14 @@ pub(crate) fn validate(dataset: &Dataset, errors: &mut FieldErrors) {
     }
 }
 
-/// The time between two listings, if there is one.
+/// The interval for periodic scans, if set and valid.
 #[must_use]
 pub fn every(dataset: &Dataset) -> Option<SignedDuration> {
     let every: SignedDuration = dataset.metadata.annotations.get(EVERY)?.trim().parse().ok()?;
     (SHORTEST..=LONGEST).contains(&every).then_some(every)
 }
 
-/// Why the sources are to be listed now, as the name of that scan; `None` if they are not.
+/// The request ID of the scan that is due now; `None` if none is due.
 #[must_use]
 pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
     due(dataset).filter(|due| *due <= now)?;
@@ -45,7 +45,7 @@ pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
     Some(format!("{since}/{}", requested(dataset)))
 }
 
-/// From when on [`request`] says something, as long as the dataset stays as it is; `None` if it never will.
+/// When [`request`] starts returning a scan if the dataset does not change; `None` if never.
 #[must_use]
 pub fn due(dataset: &Dataset) -> Option<Timestamp> {
     const AT_ONCE: Option<Timestamp> = Some(Timestamp::MIN);
@@ -69,21 +69,20 @@ fn poll_interval(status: &DatasetStatus) -> Option<SignedDuration> {
     Some((waited / 120).clamp(SHORTEST, SignedDuration::from_mins(5)))
 }
 
-/// What asks for a listing now, empty if nothing ever did.
+/// The value of the rescan annotation; empty if it is absent.
 pub(crate) fn requested(dataset: &Dataset) -> String {
     dataset.metadata.annotations.get(REQUESTED).cloned().unwrap_or_default()
 }
 
-/// From when on a change is to be listed that was noticed and that the last listing may not have seen. Many changes come
-/// together: between two listings that are made for them lies [`SHORTEST`].
+/// When to scan for a reported change that the last scan may have missed. Changes come in bursts, so such scans are at
+/// least [`SHORTEST`] apart.
 fn noticed(status: &DatasetStatus) -> Option<Timestamp> {
     let rest_ends = || status.scanned_time.and_then(|time| time.checked_add(SHORTEST).ok());
     let due = if status.listing_changes.is_some() { None } else { rest_ends() };
     (status.source_changes > status.listed_changes).then(|| due.unwrap_or(Timestamp::MIN))
 }
 
-/// Counts a change at the sources, noticed now. Returns whether that is news: if not, a listing will begin after this
-/// anyway.
+/// Records a change at the sources. Returns `false` if a scan that will cover it is already pending.
 pub fn notice(status: &mut DatasetStatus) -> bool {
     let seen = status.listing_changes.unwrap_or(status.listed_changes);
     let news = status.source_changes <= seen;
@@ -93,12 +92,12 @@ pub fn notice(status: &mut DatasetStatus) -> bool {
     news
 }
 
-/// A listing begins, unless one is under way.
+/// Records the start of a scan, unless one is running.
 pub(super) fn begin(status: &mut DatasetStatus) {
     status.listing_changes.get_or_insert(status.source_changes);
 }
 
-/// The listing that was under way has ended.
+/// Records the end of the running scan.
 pub(super) fn end(status: &mut DatasetStatus) {
     if let Some(changes) = status.listing_changes.take() {
         status.listed_changes = changes;

@@ -1,4 +1,4 @@
-//! A dataset's upkeep, from its first scan to its last home.
+//! Tests of the dataset controller, from the first scan to the removal of homes.
 
 use super::*;
 use crate::kinds::dataset::CacheableNodes;
@@ -123,7 +123,7 @@ fn work_by_cluster(next: &Next) -> Vec<(&str, String)> {
 }
 
 #[test]
-fn it_is_known_beforehand_from_when_on_sources_are_to_be_listed() {
+fn next_scan_time_is_known_in_advance() {
     let mut listed = dataset("s3://bucket/d");
     assert_eq!(rescan::due(&listed), Some(Timestamp::MIN), "never listed");
     listed.status = Some(DatasetStatus {
@@ -155,7 +155,7 @@ fn it_is_known_beforehand_from_when_on_sources_are_to_be_listed() {
 }
 
 #[test]
-fn a_new_dataset_is_listed_by_one_cluster_after_the_other() {
+fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
     let mut world = World::new("file:///data", &["a", "b"]);
     assert_eq!(work_by_cluster(&world.plan()), [("a", "scan/default/d/u".to_owned())]);
     let problem = Problem { reason: "NotFound".into(), message: "/data does not exist".into(), retrying: false };
@@ -193,7 +193,7 @@ fn a_new_dataset_is_listed_by_one_cluster_after_the_other() {
 }
 
 #[test]
-fn a_source_that_nobody_can_read_fails_with_what_each_agent_said() {
+fn unreadable_source_fails_with_each_agents_error() {
     let mut world = World::new("file:///data", &["a"]);
     let problem = Problem { reason: "NotFound".into(), message: "/data does not exist".into(), retrying: false };
     world.say(
@@ -213,7 +213,7 @@ fn a_source_that_nobody_can_read_fails_with_what_each_agent_said() {
 }
 
 #[test]
-fn files_in_a_storage_are_listed_by_its_cluster_alone() {
+fn only_the_owning_cluster_scans_files_in_a_storage() {
     let mut world = World::new("file:///data/set", &["a", "b", "c"]);
     let spec = StorageSpec { uri: "file:///data".into(), cluster: "b".into(), ..StorageSpec::default() };
     world.storages.insert("st".into(), Storage::new("", "st", spec));
@@ -235,7 +235,7 @@ fn files_in_a_storage_are_listed_by_its_cluster_alone() {
 }
 
 #[test]
-fn a_report_of_an_older_spec_is_not_taken_for_the_present_one() {
+fn scan_report_for_an_older_generation_is_ignored() {
     let mut world = World::new("file:///data", &["a"]);
     world.scanned();
     world.dataset.metadata.generation = 2;
@@ -244,7 +244,7 @@ fn a_report_of_an_older_spec_is_not_taken_for_the_present_one() {
     assert_eq!(work_by_cluster(&next), [("a", "scan/default/d/u".to_owned())]);
 }
 
-/// The scan that is asked for, and a report on it that found `root`.
+/// Answers the pending scan with a report that found `root`.
 fn list_again(world: &mut World, root: &str) -> Next {
     scan_finds(world, root, 9)
 }
@@ -290,7 +290,7 @@ fn scan_finds(world: &mut World, root: &str, files: u64) -> Next {
 }
 
 #[test]
-fn sources_are_listed_again_on_request_once() {
+fn rescan_request_triggers_one_scan() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     assert!(world.plan().assignments.is_empty());
@@ -304,7 +304,7 @@ fn sources_are_listed_again_on_request_once() {
 }
 
 #[test]
-fn sources_are_listed_again_when_it_is_time() {
+fn sources_are_rescanned_periodically() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.dataset.metadata.annotations.insert(rescan::EVERY.into(), "10m".into());
     world.scanned();
@@ -317,13 +317,13 @@ fn sources_are_listed_again_when_it_is_time() {
     assert_eq!(world.plan().assignments.len(), 1);
 }
 
-/// The next listing is told of a change, and then asked for.
+/// Records a source change notification.
 fn notice(world: &mut World) -> bool {
     rescan::notice(world.dataset.status.as_mut().unwrap())
 }
 
 #[test]
-fn a_noticed_change_has_the_sources_listed_once_however_often_it_is_noticed() {
+fn repeated_change_notifications_trigger_one_scan() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     assert_eq!([notice(&mut world), notice(&mut world), notice(&mut world)], [true, false, false]);
@@ -336,7 +336,7 @@ fn a_noticed_change_has_the_sources_listed_once_however_often_it_is_noticed() {
 }
 
 #[test]
-fn a_change_that_is_noticed_while_the_sources_are_listed_does_not_stop_the_listing_and_asks_for_another() {
+fn change_during_a_scan_queues_another_without_interrupting() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     notice(&mut world);
@@ -356,7 +356,7 @@ fn a_change_that_is_noticed_while_the_sources_are_listed_does_not_stop_the_listi
 }
 
 #[test]
-fn sources_that_did_not_change_keep_the_version_and_what_is_known_of_it() {
+fn unchanged_sources_keep_the_version_and_its_digests() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     let status = world.dataset.status.as_mut().unwrap();
@@ -367,7 +367,7 @@ fn sources_that_did_not_change_keep_the_version_and_what_is_known_of_it() {
 }
 
 #[test]
-fn sources_that_cannot_be_listed_again_leave_the_version() {
+fn failed_rescan_keeps_the_version() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "1".into());
@@ -385,7 +385,7 @@ fn sources_that_cannot_be_listed_again_leave_the_version() {
 }
 
 #[test]
-fn a_time_between_listings_that_is_none_is_refused() {
+fn invalid_rescan_interval_is_rejected() {
     for (text, good) in [("10m", true), ("1h 30m", true), ("5s", true), ("1s", false), ("-1h", false), ("often", false)]
     {
         let mut dataset = dataset("s3://bucket/x");
@@ -416,7 +416,7 @@ fn placed_datasets_are_cached_where_their_bytes_can_be_reached() {
 }
 
 #[test]
-fn what_the_cache_reports_becomes_the_location_and_the_totals() {
+fn cache_report_sets_the_location_status_and_totals() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     world.place_in(&["a"]);
@@ -463,7 +463,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
 }
 
 #[test]
-fn planning_twice_gives_the_same() {
+fn planning_is_idempotent() {
     let mut world = World::new("s3://bucket/x", &["a", "b"]);
     world.scanned();
     world.place_in(&["a", "b"]);
@@ -473,7 +473,7 @@ fn planning_twice_gives_the_same() {
 }
 
 #[test]
-fn a_mount_brings_a_cache_that_fills_on_demand_and_a_placement_fills_it_beforehand() {
+fn mount_caches_on_demand_and_placement_prefetches() {
     let mut world = World::new("s3://bucket/data", &["a", "b"]);
     world.mount("m", "b", "/data");
     let next = world.plan();
@@ -503,7 +503,7 @@ fn a_mount_brings_a_cache_that_fills_on_demand_and_a_placement_fills_it_beforeha
 }
 
 #[test]
-fn what_a_cluster_has_brought_it_alone_lists_and_caches_if_it_has_a_runtime_for_it() {
+fn registering_cluster_scans_and_caches_only_with_a_runtime() {
     let keys = SecretKeySelector { name: "keys".into(), cluster: "b".into(), ..SecretKeySelector::default() };
     let work = |next: &Next| -> Vec<(String, String)> {
         let only = |id: String| id.split('/').next().unwrap().to_owned();
@@ -536,7 +536,7 @@ fn what_a_cluster_has_brought_it_alone_lists_and_caches_if_it_has_a_runtime_for_
 }
 
 #[test]
-fn a_mount_that_cannot_be_says_why() {
+fn invalid_mount_reports_the_reason() {
     let mut world = World::new("s3://bucket/data", &["a"]);
     world.scanned();
     world.mount("first", "a", "/data");
@@ -558,7 +558,7 @@ fn mount_messages(world: &World) -> Vec<(DatasetMountPhase, String)> {
 }
 
 #[test]
-fn a_dataset_that_may_be_written_is_mounted_at_its_sources_and_needs_no_cache() {
+fn writable_mount_uses_the_sources_and_no_cache() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     world.mount("m", "a", "/mnt");
@@ -575,7 +575,7 @@ fn a_dataset_that_may_be_written_is_mounted_at_its_sources_and_needs_no_cache() 
 }
 
 #[test]
-fn one_mount_writes_to_what_may_be_written_once() {
+fn read_write_once_allows_one_writable_mount() {
     let mut world = World::new("s3://bucket/x", &["a", "b"]);
     world.scanned();
     world.mount("first", "a", "/one");
@@ -592,7 +592,7 @@ fn one_mount_writes_to_what_may_be_written_once() {
 }
 
 #[test]
-fn a_folder_is_written_where_it_is() {
+fn local_directory_is_writable_only_on_its_machine() {
     let mut world = World::new("file:///data", &["a", "b"]);
     world.mount("m", "b", "/mnt");
     writable(&mut world, "ReadWriteMany");
@@ -608,7 +608,7 @@ fn a_folder_is_written_where_it_is() {
 }
 
 #[test]
-fn what_was_written_has_the_sources_listed_once() {
+fn writes_trigger_one_rescan() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     world.mount("m", "a", "/mnt");
@@ -634,7 +634,7 @@ fn what_was_written_has_the_sources_listed_once() {
 }
 
 #[test]
-fn what_a_dataset_says_of_its_nodes_counts_where_some_of_them_keep_it() {
+fn node_constraints_apply_only_with_replicas_or_affinity() {
     let required = NodeSelector(serde_json::from_str(r#"{ "nodeSelectorTerms": [] }"#).unwrap());
     let toleration = Toleration(serde_json::from_str(r#"{ "operator": "Exists" }"#).unwrap());
     let spec = |replicas, affinity: bool, placement: &str| DatasetSpec {

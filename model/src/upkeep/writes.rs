@@ -1,7 +1,7 @@
-//! ③ Writable mounts: which there are, what they write to, and that what they wrote is listed.
+//! ③ Writable mounts: which mounts are writable, where they write, and rescanning after writes.
 //!
-//! A writable mount writes to the dataset's own mounts, its sources of record. A home in a Storage is a verified copy of
-//! one version, and is never written.
+//! A writable mount writes to the dataset's sources (`spec.mounts`). A home in a Storage is a verified copy of one
+//! version and is never written.
 
 use super::mounts::live;
 use super::{Facts, rescan};
@@ -11,18 +11,18 @@ use crate::report::Report;
 use crate::route;
 use crate::uri::Uri;
 
-/// What may be written through mounts of a dataset.
+/// How many mounts of a dataset may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteAccess {
-    /// Nothing.
+    /// The dataset is read-only.
     None,
-    /// By one mount at a time.
+    /// One mount at a time.
     Once,
-    /// By every mount.
+    /// Any number of mounts.
     Many,
 }
 
-/// What the access modes of a dataset allow: the most that any of them does.
+/// The most permissive write access among a dataset's access modes.
 #[must_use]
 pub fn access(modes: &[String]) -> WriteAccess {
     let has = |wanted: &str| modes.iter().any(|mode| mode == wanted);
@@ -40,24 +40,24 @@ pub(super) fn wanted(facts: &Facts<'_>, mount: &DatasetMount) -> bool {
     !mount.spec.read_only && access(&facts.dataset.spec.access_modes) != WriteAccess::None
 }
 
-/// Why a mount cannot be written through, or not yet.
+/// Why a mount cannot be writable, temporarily or permanently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Refusal {
     Waits(String),
     Fails(String),
 }
 
-/// What a mount writes to, and which paths of it are only read.
+/// The endpoints that a mount writes to, and its read-only paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Homes {
     pub endpoints: Vec<Endpoint>,
     pub read_only_paths: Vec<String>,
 }
 
-/// What a mount writes to.
+/// The endpoints that a mount writes to.
 ///
 /// # Errors
-/// Why it writes to nothing, and what would be right.
+/// Why the mount cannot be writable, and how to fix that.
 pub(super) fn homes(facts: &Facts<'_>, status: &DatasetStatus, mount: &DatasetMount) -> Result<Homes, Refusal> {
     let fails = |message: String| Err(Refusal::Fails(message));
     let spec = &facts.dataset.spec;
@@ -124,8 +124,8 @@ fn sources(facts: &Facts<'_>, status: &DatasetStatus) -> Result<Homes, String> {
     Ok(Homes { endpoints, read_only_paths: read_only.map(|mount| mount.tree_path().to_owned()).collect() })
 }
 
-/// What volumes of pods write to; nothing if they only read. A folder is on one machine, and pods are on any; and nobody sees to it
-/// that only one of them writes.
+/// The endpoints that pod volumes write to; empty if they are read-only. Local directories are excluded because pods
+/// run on any machine, and `ReadWriteOnce` because nothing enforces a single writer.
 pub(super) fn of_volumes(facts: &Facts<'_>, status: &DatasetStatus) -> Homes {
     let is_everywhere = |homes: &Homes| homes.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
     let many = access(&facts.dataset.spec.access_modes) == WriteAccess::Many;
@@ -142,7 +142,7 @@ fn sees(facts: &Facts<'_>, cluster: &str, owner: &str) -> bool {
     cluster == owner || machine(cluster).is_some_and(|here| machine(owner) == Some(here))
 }
 
-/// Another writable mount of the dataset, which was there before.
+/// An earlier writable mount of the dataset, if any.
 fn rival<'a>(facts: &Facts<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
     let age = |mount: &DatasetMount| {
         let stands = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
@@ -151,8 +151,8 @@ fn rival<'a>(facts: &Facts<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount
     live(facts).filter(|other| wanted(facts, other)).find(|other| age(other) < age(mount))
 }
 
-/// Counts what was written since the last look as a change at the sources. That a mount is gone that had written is one
-/// too: what it wrote last may not have been told.
+/// Records writes since the last reconcile as a source change. The removal of a mount that has written also counts,
+/// because its last writes may be unreported.
 pub(super) fn notice(facts: &Facts<'_>, status: &mut DatasetStatus) {
     let written = written(facts);
     if status.writes_noticed != written {
@@ -161,7 +161,7 @@ pub(super) fn notice(facts: &Facts<'_>, status: &mut DatasetStatus) {
     }
 }
 
-/// What the writable mounts and volumes say of their writes, as one text: another one whenever something was written.
+/// Combines the write tokens of all writable mounts and volumes into one that changes on every write.
 fn written(facts: &Facts<'_>) -> String {
     let mut said: Vec<String> = Vec::new();
     for ((cluster, id), stored) in facts.reports {

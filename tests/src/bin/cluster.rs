@@ -10,18 +10,18 @@ use clap::Parser;
 use fluvial_tests::kubernetes::Installation;
 use serde_json::json;
 
-/// A folder of the node that datasets may have.
+/// A node directory that datasets are allowed to use.
 const SHOWN: &str = "/var/lib/fluvial/local/licenses";
 
 #[derive(Debug, Parser)]
 #[command(name = "cluster", about = "Runs a Kubernetes cluster that is a member of a hub")]
 struct Arguments {
-    /// Where the kubeconfigs of both are put.
+    /// Directory for the cluster and hub kubeconfigs.
     #[arg(long, default_value = "target/cluster")]
     output: PathBuf,
 }
 
-/// Puts a kubeconfig, which has keys in it, where its user finds it.
+/// Copies a kubeconfig, which contains credentials, to the output directory.
 fn hand_out(from: &Path, to: &Path) -> Result<()> {
     std::fs::copy(from, to).map(drop).with_context(|| format!("writing {}", to.display()))
 }
@@ -45,7 +45,7 @@ fn main() -> Result<()> {
     std::fs::remove_dir_all(&output).with_context(|| format!("removing {}", output.display()))
 }
 
-/// Has the node show something: `deploy/examples/schedules.yaml` says of it.
+/// Puts sample data on the node, for `deploy/examples/schedules.yaml`.
 fn fill(folder: &Path) -> Result<()> {
     let copy = || {
         std::fs::create_dir_all(folder)?;

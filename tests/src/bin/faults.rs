@@ -1,10 +1,10 @@
-//! `faults [SEED…]`: all tests of hubs under faults, once for each seed, and what they figured out.
+//! `faults [SEED…]`: runs all hub fault-injection tests once per seed and summarizes the results.
 //!
-//! Each test says how its fault was seen to take effect, and one JSON line with its figures goes to standard output; a table
-//! follows on standard error. A test that fails, or that says nothing, is named, and the program ends with exit code 1: a
-//! history that no judge could decide on, and a fault that did nothing, are failed tests.
+//! Each test reports evidence that its fault took effect. Results go to stdout as one JSON line per test, followed by a
+//! table on stderr. Tests that fail or report nothing are named, and the exit code is 1. An undecidable history or an
+//! ineffective fault counts as a failure.
 //!
-//! Invariant: what is in the table was said by a test of this run.
+//! Invariant: the table contains only results from this run.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "the lines are what this program is for")]
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ const TESTS: &str = "package(fluvial-tests) & test(/^hub_(clocks|damage|disks|fa
 #[derive(Debug, Parser)]
 #[command(name = "faults", about = "Runs all tests of hubs under faults and prints their figures")]
 struct Arguments {
-    /// What the tests draw from; one that no run had before, if none is given.
+    /// Random seeds; a fresh one is used if none is given.
     seeds: Vec<u64>,
 }
 

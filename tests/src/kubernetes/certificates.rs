@@ -1,14 +1,14 @@
-//! Who is who in a cluster of a test: one authority, and certificates and kubeconfigs by it.
+//! A test cluster's PKI: one CA that issues certificates and kubeconfigs.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use serde_json::{Value, json};
 
-/// What everybody in the cluster trusts.
+/// The cluster's CA.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// In PEM.
+/// A certificate and key, in PEM.
 pub struct Identity {
     pub certificate: String,
     pub key: String,
@@ -28,7 +28,7 @@ impl Authority {
         self.0.pem()
     }
 
-    /// A certificate for a user of a group, which also serves at `hosts`.
+    /// Issues a client certificate for a user and group, also valid as a server certificate for `hosts`.
     pub fn issue(&self, user: &str, group: &str, hosts: &[&str]) -> Identity {
         let hosts: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("usual names");
@@ -40,7 +40,7 @@ impl Authority {
         Identity { certificate: certificate.pem(), key: key.serialize_pem() }
     }
 
-    /// What such a user reaches `server` with. JSON is YAML.
+    /// Builds a kubeconfig for the user, as JSON, which is valid YAML.
     pub fn kubeconfig(&self, server: &str, user: &str, group: &str) -> Value {
         let Identity { certificate, key } = self.issue(user, group, &[]);
         let [ca, certificate, key] = [self.pem(), certificate, key].map(|pem| STANDARD.encode(pem));

@@ -1,4 +1,4 @@
-//! Many pods at a time, which run nothing: what counts is which nodes they are given.
+//! Creates many no-op pods to observe where they are scheduled.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use super::Cluster;
 use crate::federation::DEADLINE;
 use crate::wait::wait_for;
 
-/// How much longer it may take for each pod.
+/// Extra timeout per pod.
 const FOR_A_POD: Duration = Duration::from_millis(200);
 
 impl Cluster {
-    /// How many of so many new pods, which ask for so many processors and read a claim, land on each node.
+    /// Creates pods that mount a PVC, and counts them by node. `pods` is the count and the CPU request.
     #[track_caller]
     pub fn land(&self, name: &str, claim: &str, pods: (usize, &str), labels: &Value) -> BTreeMap<String, usize> {
         let (count, processors) = pods;

@@ -11,11 +11,10 @@ use tempfile::TempDir;
 use super::succeed;
 use crate::bed::bed_bin;
 
-/// The image that every node has, with the programs of busybox. Without a command it waits until it is told to end, so
-/// that it also serves as the container that holds a pod's namespaces.
+/// The busybox image on every node. By default it sleeps until SIGTERM, so it doubles as the pause image.
 pub const BUSYBOX: &str = "docker.io/local/busybox:1";
 
-/// What is to become an image.
+/// An image under construction.
 #[derive(Debug)]
 pub struct Image {
     root: TempDir,
@@ -23,14 +22,14 @@ pub struct Image {
 }
 
 impl Image {
-    /// An image of one program of this machine, which it runs, with the libraries that it needs.
+    /// An image with one host program as its entrypoint, plus its shared libraries.
     #[track_caller]
     pub fn of(program: &Path) -> Self {
         let name = program.file_name().expect("a program has a name").to_str().expect("a UTF-8 name");
         let root = tempfile::tempdir().expect("a temporary folder can be made");
         let image = Self { root, entrypoint: vec![format!("/bin/{name}")] };
         image.add(program, &format!("bin/{name}"));
-        // It fails for a program without libraries.
+        // `ldd` fails for static binaries, so ignore its status.
         let libraries = Command::new("ldd").arg(program).output().expect("ldd is installed").stdout;
         let libraries = String::from_utf8(libraries).expect("it is text");
         for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
@@ -39,7 +38,7 @@ impl Image {
         image
     }
 
-    /// The interpreter that the test bed uses, as `python3`, with the modules that belong to it.
+    /// An image with the test bed's `python3` and its standard library.
     #[track_caller]
     pub fn python() -> Self {
         let where_it_is = "import os, sys, sysconfig\n\
@@ -51,7 +50,7 @@ impl Image {
         let root = image.root.path();
         symlink(program.file_name().expect("a program has a name"), root.join("bin/python3"))
             .expect("a link can be made");
-        // Where it looks when there are none around it.
+        // Python falls back to this path if it finds no standard library near the executable.
         let to = root.join(modules.strip_prefix("/").expect("the path is absolute"));
         std::fs::create_dir_all(&to).expect("a folder can be made");
         let archive = root.join("modules.tar");
@@ -82,7 +81,7 @@ impl Image {
         std::fs::copy(file, at).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
 
-    /// Writes it to `folder`, as `name` with a registry and a version, such as [`BUSYBOX`].
+    /// Saves the image in `folder`. `name` includes the registry and tag, like [`BUSYBOX`].
     #[track_caller]
     pub fn save(&self, name: &str, folder: &Path) -> PathBuf {
         let work = tempfile::tempdir().expect("a temporary folder can be made");

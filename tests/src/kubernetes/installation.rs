@@ -1,4 +1,4 @@
-//! A real cluster that becomes a member as users have it: by one command, which installs an image of the program.
+//! A real cluster that joins the way users do: with one command that installs the agent image.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use super::{Cluster, Node, succeed};
 use crate::bed::fluvial_bin;
 use crate::federation::{Federation, said};
 
-/// What the cluster's machines call the image.
+/// The agent image name.
 const IMAGE: &str = "docker.io/local/fluvial:1";
 
 /// A cluster with one real node, which has the image, and a hub that the cluster's pods reach.
@@ -17,13 +17,13 @@ pub struct Installation {
 }
 
 impl Installation {
-    /// Starts all of it. The cluster is no member yet.
+    /// Starts everything, without joining the cluster.
     #[track_caller]
     pub fn prepare() -> Self {
         let mut cluster = Cluster::start();
         let node = cluster.node("one");
         let federation = Federation::start_at(&cluster.network.address(0));
-        // Without what debuggers need, which is most of it.
+        // Strip debug symbols, which are most of the binary.
         let (program, archive) = (federation.folder().join("fluvial"), federation.folder().join("image.tar"));
         succeed(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
         succeed(Command::new(&program).args(["member", "image", "--image", IMAGE]).arg(&archive));
@@ -31,10 +31,10 @@ impl Installation {
         Self { federation, node, cluster }
     }
 
-    /// Makes the cluster a member of this name.
+    /// Joins the cluster under this name.
     ///
     /// # Errors
-    /// What the command says.
+    /// The command's stderr.
     pub fn join(&self, name: &str) -> Result<String, String> {
         let token = self.federation.token(&["--cluster", name]);
         let mut join = Command::new(fluvial_bin());
@@ -49,7 +49,7 @@ impl Installation {
         self.cluster.until_read_again(pod, expected, || self.logs());
     }
 
-    /// Why something is not as it should be.
+    /// Logs and object listings for failure messages.
     pub fn logs(&self) -> String {
         let of = |what: &str| {
             let selector = format!("--selector=app.kubernetes.io/name={what}");

@@ -1,6 +1,6 @@
-//! A machine of a cluster: processes, mounts and a network of its own, which are namespaces of this one.
+//! A simulated machine: its own PID, mount and network namespaces.
 //!
-//! Invariant: its processes and mounts end with it, and it ends when it is dropped or the test is gone, killed too
+//! Invariant: its processes and mounts are removed when it is dropped or the test exits, even by SIGKILL
 //! (`machine.sh`).
 
 use std::ffi::OsStr;
@@ -17,21 +17,21 @@ use crate::wait::wait_for;
 /// A machine that runs.
 #[derive(Debug)]
 pub struct Machine {
-    /// Its first process.
+    /// The machine's init process.
     first: Pid,
-    /// What started that, and ends after it. The first process reads from the test by it.
+    /// The parent of init, which outlives it. Init reads the test's pipe through this process's stdin.
     starter: Child,
 }
 
 impl Machine {
-    /// Starts one with its script and output in `folder`; `unshare` is that program in the machine's network, `setup` what the
-    /// machine runs first: a script and its arguments.
+    /// Starts a machine with its script and log in `folder`. `unshare` is that command in the machine's network
+    /// namespace; `setup` is a startup script and its arguments.
     #[track_caller]
     pub fn start(mut unshare: Command, folder: &Path, setup: &[&Path]) -> Self {
         let script = folder.join("machine.sh");
         std::fs::write(&script, include_str!("machine.sh")).expect("a file can be written");
         let log = File::create(folder.join("machine.log")).expect("a file can be written");
-        // What is unmounted outside goes here as well: disks of other tests.
+        // Slave propagation lets host unmounts, such as other tests' disks, take effect here.
         unshare
             .args(["--pid", "--mount", "--propagation=slave", "--mount-proc", "--fork", "sh"])
             .arg(script)
@@ -53,7 +53,8 @@ impl Machine {
         command
     }
 
-    /// A command that runs `program` with its processes and mounts, and the network of the test. It ends with the test.
+    /// A command that runs `program` in the machine's PID and mount namespaces but the test's network. It dies with the
+    /// test.
     pub fn neighbour(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.first)).args(["--pid", "--mount", "setpriv", "--pdeathsig=KILL"]);
@@ -61,7 +62,7 @@ impl Machine {
         command
     }
 
-    /// A path of the machine as the test reaches it, with what is mounted there.
+    /// Maps a path in the machine's mount namespace to one that the test can access.
     pub fn path(&self, path: &Path) -> PathBuf {
         Path::new("/proc").join(self.first.to_string()).join("root").join(path.strip_prefix("/").unwrap_or(path))
     }
@@ -69,7 +70,7 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // The first process is gone when all others are, and then its starter ends.
+        // Init exits once all other processes have, and then its parent exits.
         let _ = kill(self.first, Signal::SIGKILL);
         let _ = self.starter.wait();
     }

@@ -7,21 +7,21 @@ use crate::wait::wait_for;
 
 /// A cluster with one real node, whose agent runs there, and a hub.
 pub struct Member {
-    // The agent goes first, its machine after it.
+    // Field order drops the agent before its machine.
     pub agent: Option<Process>,
     pub federation: Federation,
     pub node: Node,
     pub cluster: Cluster,
 }
 
-/// What `deploy/` has for clusters.
+/// The path of a file under `deploy/`.
 #[must_use]
 pub fn deployed(path: &str) -> String {
     repo_root().join("deploy").join(path).display().to_string()
 }
 
 impl Cluster {
-    /// Tells the API server of our kinds, and waits until it has them.
+    /// Installs the CRDs and waits until they are established.
     #[track_caller]
     pub fn define_kinds(&self) {
         let definitions = deployed("crds");
@@ -30,7 +30,7 @@ impl Cluster {
         self.kubectl(&established).expect("the kinds are there");
     }
 
-    /// A hub, and an agent with these arguments that looks after the cluster, beside no kubelet. The hub knows it as `name`.
+    /// Starts a hub and a cluster agent with these arguments and no kubelet. The cluster joins as `name`.
     #[track_caller]
     pub fn looked_after(&self, name: &str, arguments: &[&str]) -> Federation {
         let mut federation = Federation::start(1, &[]);
@@ -43,7 +43,7 @@ impl Cluster {
 }
 
 impl Member {
-    /// Starts all of it; the hub knows the cluster as `k`.
+    /// Starts everything. The cluster joins as `k`.
     #[track_caller]
     pub fn start() -> Self {
         let mut cluster = Cluster::start();
@@ -61,7 +61,7 @@ impl Member {
         member
     }
 
-    /// Runs the agent, which has ended or was never there.
+    /// Starts or restarts the agent.
     pub fn run_agent(&mut self) {
         let mut command = self.node.neighbour(fluvial_bin());
         command.args(["member", "run", "--node-name=one", "--kubelet=/var/lib/kubelet", "--platform=kubernetes"]);
@@ -71,7 +71,7 @@ impl Member {
         self.agent = Some(Process::start(&mut command, &self.federation.folder().join("member-k.log")));
     }
 
-    /// What the agent has said.
+    /// The agent's log.
     pub fn log(&self) -> String {
         self.federation.log("member-k")
     }
@@ -82,8 +82,8 @@ impl Member {
         self.cluster.until_read_again(pod, expected, || [self.node.logs(), self.log()].join("\n"));
     }
 
-    /// The mount processes of the node, and its mounts of datasets that its kubelet asked for: those of tests beside this one are
-    /// in its table too, if they were there before it.
+    /// The node's mount process ids and its number of dataset mounts. Counts only the kubelet's, since the mount table
+    /// may include those of concurrent tests.
     pub fn mounts(&self) -> (Vec<String>, usize) {
         let run = |program: &str, arguments: &[&str]| {
             let output = self.node.command(program).args(arguments).output().expect("the node has the program");

@@ -21,14 +21,14 @@ const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 /// Control groups whose processes have just ended are busy for a moment.
 const REMOVAL_DEADLINE: Duration = Duration::from_secs(20);
 
-/// The node; its machine loses its power when it is dropped.
+/// A node. Dropping it kills all its processes.
 #[derive(Debug)]
 pub struct Node {
     pub name: String,
     /// Its address, for the cluster and the test.
     pub address: String,
     machine: Machine,
-    // These go after what uses them.
+    // Dropped after the machine that uses them.
     _groups: Groups,
     folder: TempDir,
 }
@@ -37,17 +37,17 @@ pub struct Node {
 #[derive(Debug)]
 struct Groups(String);
 
-/// What a node must know.
+/// A node's configuration.
 pub struct Plan<'a> {
     pub name: &'a str,
     pub address: &'a str,
-    /// The first three numbers of its pods' addresses.
+    /// The first three octets of the pod subnet.
     pub pods: &'a str,
-    /// Where names of services are asked for.
+    /// The cluster DNS address.
     pub names: &'a str,
-    /// Tells it from all nodes of the machine.
+    /// A cgroup name that is unique on the host.
     pub group: String,
-    /// For the files that [`Node::start`] refers to.
+    /// Names and contents of the files that [`Node::start`] refers to.
     pub files: Vec<(&'static str, String)>,
 }
 
@@ -74,7 +74,7 @@ fn remove_group(folder: &Path) -> std::io::Result<()> {
 
 fn containerd_settings(folder: &Path) -> String {
     let folder = folder.display();
-    // Some machines do not let anybody lower the score by which the kernel chooses what to kill.
+    // Some hosts forbid lowering `oom_score_adj`.
     format!(
         r#"version = 2
 disabled_plugins = ["io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.zfs", "io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.devmapper"]
@@ -100,7 +100,7 @@ fn kubelet_settings(plan: &Plan<'_>, folder: &Path) -> Value {
         "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
         "cgroupDriver": "cgroupfs", "cgroupRoot": format!("/{}", plan.group), "failCgroupV1": false,
         "enforceNodeAllocatable": [], "failSwapOn": false,
-        // The disk is everybody's: its room is no reason to remove pods or images.
+        // The disk is shared, so disable eviction and image GC on low space.
         "evictionHard": {}, "imageGCHighThresholdPercent": 100, "localStorageCapacityIsolation": false,
         "protectKernelDefaults": true, "resolvConf": "", "clusterDNS": [plan.names], "clusterDomain": "cluster.local",
     })
@@ -116,7 +116,7 @@ fn network_settings(pods: &str) -> Value {
 }
 
 fn proxy_settings(name: &str, folder: &Path) -> Value {
-    // Zero leaves the settings of the whole machine alone.
+    // Zero values leave the host's conntrack settings unchanged.
     json!({
         "apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration", "mode": "nftables",
         "hostnameOverride": name,
@@ -126,7 +126,7 @@ fn proxy_settings(name: &str, folder: &Path) -> Value {
 }
 
 impl Node {
-    /// Starts one; `unshare` is that program in its network.
+    /// Starts a node. `unshare` is that command in the node's network namespace.
     #[track_caller]
     pub(super) fn start(plan: Plan<'_>, unshare: Command) -> Self {
         let folder = tempfile::Builder::new().prefix("node-").tempdir().expect("a temporary folder can be made");
@@ -158,12 +158,13 @@ impl Node {
         self.machine.command(program)
     }
 
-    /// The same, with the network of the test: it reaches the test's hubs, and the cluster. Killed, it is gone at once.
+    /// Like `command`, but in the test's network, so it reaches both the hubs and the cluster. Killing it takes effect
+    /// immediately.
     pub fn neighbour(&self, program: impl AsRef<OsStr>) -> Command {
         self.machine.neighbour(program)
     }
 
-    /// A path of the node as the test reaches it, with what is mounted there: `/var/lib/kubelet` is the kubelet's folder.
+    /// Maps a node path, such as `/var/lib/kubelet`, to one that the test can access.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         self.machine.path(path.as_ref())
     }
@@ -174,7 +175,7 @@ impl Node {
         self.load(&image.save(&format!("docker.io/local/{name}:1"), self.folder.path()));
     }
 
-    /// Gives the node the image of an archive.
+    /// Imports an image archive.
     #[track_caller]
     pub fn load(&self, archive: &Path) {
         let mut import = self.command("ctr");
@@ -182,7 +183,7 @@ impl Node {
         succeed(&mut import);
     }
 
-    /// The last lines of each log: why it does not work.
+    /// The last lines of each log, for failure messages.
     pub fn logs(&self) -> String {
         let logs = ["machine.log", "log/import.log", "log/containerd.log", "log/kubelet.log", "log/kube-proxy.log"];
         logs.map(|name| last_lines(&self.folder.path().join(name))).join("\n")
@@ -204,7 +205,7 @@ impl Drop for Groups {
     fn drop(&mut self) {
         let since = Instant::now();
         for folder in folders_of(&self.0) {
-            // Without a panic: the test may be in one already.
+            // Do not panic: the test may already be unwinding.
             while folder.exists() && remove_group(&folder).is_err() && since.elapsed() < REMOVAL_DEADLINE {
                 std::thread::sleep(Duration::from_millis(10));
             }

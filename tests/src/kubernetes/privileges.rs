@@ -1,4 +1,4 @@
-//! What programs may do with the API server, and what of it they have done: by its audit log.
+//! Compares granted RBAC privileges with those used, according to the API server's audit log.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ pub(super) const AUDITED: &str = "audited";
 /// A verb and a resource with its group, such as `patch datasets.data.fluid.io/status`.
 type Privilege = String;
 
-/// What somebody has asked for.
+/// The privileges that requests used, by outcome.
 #[derive(Debug, Default)]
 pub struct Requests {
     pub allowed: BTreeSet<Privilege>,
@@ -21,7 +21,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Whether there was an occasion for a privilege.
+    /// Whether any allowed request used the privilege.
     #[must_use]
     pub fn needed(&self, privilege: &str) -> bool {
         match privilege.split_once('*') {
@@ -31,7 +31,7 @@ impl Requests {
     }
 }
 
-/// Has the API server write down who asked for what, of [`AUDITED`] and of the pods that are no part of Kubernetes.
+/// An audit policy that logs requests from [`AUDITED`] and from service accounts outside `kube-system`.
 pub(super) fn policy() -> Value {
     json!({
         "apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
@@ -86,7 +86,7 @@ impl Cluster {
         std::fs::read_to_string(self.file("audit.log")).expect("the API server has a log")
     }
 
-    /// What the pods of a namespace have asked for so far.
+    /// The requests made so far by a namespace's service accounts.
     #[track_caller]
     pub fn requests_of(&self, namespace: &str) -> Requests {
         let user = format!("system:serviceaccount:{namespace}:");

@@ -1,4 +1,4 @@
-//! Pods that read a dataset again and again, and say what they read.
+//! Pods that read a dataset in a loop and log its checksum.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{BUSYBOX, Cluster};
 use crate::wait::wait_for;
 
-/// For a pod to start, and to read twice.
+/// Timeout for a pod to start and read twice.
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// A pod that runs a command of a shell; `/data` is the claim.
@@ -27,15 +27,15 @@ pub fn with_claim(name: &str, claim: &str, command: &str) -> Value {
 }
 
 impl Cluster {
-    /// Makes a pod that says the digest of `/data/PATH` again and again; `/data` is the claim.
+    /// Creates a pod that repeatedly logs the digest of `/data/PATH`, with the PVC mounted at `/data`.
     #[track_caller]
     pub fn reader(&self, name: &str, claim: &str, path: &str) {
         let sum = format!("while sha256sum /data/{path}; do sleep 0.1; done");
         self.create(&with_claim(name, claim, &sum).to_string()).expect("the pod is made");
     }
 
-    /// Waits until a pod has read twice more: the second time began after this call. Everything that it ever said must be
-    /// `expected`; if it does not, `logs` say why.
+    /// Waits for two more reads by a pod, so that one started after this call. Every logged line must equal `expected`;
+    /// `logs` supplies diagnostics on failure.
     #[track_caller]
     pub fn until_read_again(&self, pod: &str, expected: &str, logs: impl Fn() -> String) {
         let reads = || {

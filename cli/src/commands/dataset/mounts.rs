@@ -45,7 +45,7 @@ fn split(text: &str) -> (&str, Option<&str>) {
         return (uri, Some(path));
     }
     match text.rsplit_once("=/") {
-        // The last one counts: a location that holds "=/" itself is written with a path.
+        // Split at the last "=/": a location that contains one needs an explicit path.
         Some((location, _)) if !location.is_empty() => (location, Some(&text[location.len() + 1..])),
         _ => (text, None),
     }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn one_mount_is_the_root_unless_it_says_otherwise() {
+    fn single_mount_defaults_to_the_root() {
         for (text, point, path) in [
             ("s3://bucket/a", "s3://bucket/a", "/"),
             ("s3://bucket/a=/x/y/", "s3://bucket/a", "/x/y"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relative_folder_must_be_there() {
+    fn relative_directory_must_exist() {
         let here = std::env::current_dir().unwrap().canonicalize().unwrap();
         assert_eq!(location_uri(".").unwrap(), format!("file://{}", here.display()));
         assert!(location_uri("./no such folder").unwrap_err().to_string().contains("no folder here"));

@@ -14,7 +14,7 @@ use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::output::{self, Listing};
 
-/// Entries of one answer: the most that a hub gives.
+/// Entries per page: the hub's maximum.
 pub(super) const PAGE: &str = "10000";
 
 #[derive(Debug, Args)]
@@ -85,7 +85,7 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
             query.extend(version.as_deref().map(|root| ("root", root)));
             query.extend(after.as_deref().map(|name| ("after", name)));
             let mut page = client::get(client, &client::with_query(&url, query), JSON).await?;
-            // One version throughout, even if the dataset gets another meanwhile.
+            // Pin the version, in case the dataset changes between pages.
             version = version.or_else(|| page.get("root").and_then(Value::as_str).map(str::to_owned));
             let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
                 bail!("the hub's answer has no items");
@@ -140,7 +140,7 @@ fn line(item: &Value, long: bool) -> String {
         "symlink" => 'l',
         _ => '-',
     };
-    // Sources that keep no time say 1970, or nothing.
+    // Sources without timestamps report 1970, or nothing.
     let time: String = text(item, "mtime").chars().take(19).collect();
     format!("{letter} {:<4} {size:>14} {time:<19} {name}{mark}\n", text(item, "mode"))
 }
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_a_dataset_and_a_path() {
+    fn argument_splits_into_dataset_and_path() {
         assert_eq!(place("d"), ("d", ""));
         assert_eq!(place("d:a:b/c"), ("d", "a:b/c"));
         assert_eq!(joined("", "a"), "a");

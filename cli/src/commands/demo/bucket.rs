@@ -1,8 +1,8 @@
-//! The bucket behind the demo's S3 endpoint: objects are files in a folder, named by their keys, with an index in memory.
+//! The bucket behind the demo's S3 endpoint: objects are files named by their keys, with an in-memory index.
 //!
-//! Invariants: an object appears by one rename, whole, and then in the index; a page of a listing costs what it shows.
-//! Deliberately absent: everything that the index would have to survive, and calls that a migration does not make: it is
-//! a store to show one with, not to keep data in.
+//! Invariants: an object is published by an atomic rename and then added to the index; listing a page costs time
+//! proportional to its size. Deliberately absent: persistence of the index, and calls that a migration does not make.
+//! This store is only for the demo.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,9 +23,9 @@ use tokio::fs::File;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio_util::io::ReaderStream;
 
-/// What S3 gives in one page of a listing.
+/// The page size of S3 listings.
 const PAGE: i32 = 1000;
-/// Read at a time from a file that is sent.
+/// The read buffer size for sending a file.
 const CHUNK: usize = 256 * 1024;
 
 /// One bucket of objects.
@@ -33,7 +33,7 @@ pub(super) struct Bucket {
     name: String,
     /// Objects, by their keys.
     objects: PathBuf,
-    /// Bytes on their way to an object.
+    /// The staging directory for uploads.
     incoming: PathBuf,
     index: Mutex<Index>,
 }
@@ -42,7 +42,7 @@ pub(super) struct Bucket {
 struct Index {
     objects: BTreeMap<String, Object>,
     uploads: BTreeMap<String, Upload>,
-    /// Numbers files and versions: no two are alike.
+    /// A counter for unique file names and ETags.
     next: u64,
 }
 
@@ -53,7 +53,7 @@ struct Object {
     metadata: Option<Metadata>,
 }
 
-/// A file of bytes and what names this version of them.
+/// A data file with its length and ETag.
 #[derive(Clone)]
 struct Content {
     file: PathBuf,
@@ -96,7 +96,7 @@ impl Bucket {
         index.next
     }
 
-    /// A new file, and the content that it will be.
+    /// Creates an empty staging file.
     async fn new_file(&self) -> S3Result<(File, Content)> {
         let number = self.number();
         let file = self.incoming.join(number.to_string());
@@ -120,7 +120,7 @@ impl Bucket {
         Ok(content)
     }
 
-    /// Makes a content an object, visible at once and whole.
+    /// Atomically publishes staged content as an object.
     async fn publish(&self, key: String, mut content: Content, metadata: Option<Metadata>) -> S3Result<String> {
         if let Some(path) = self.path(&key) {
             if let Some(parent) = path.parent() {
@@ -134,7 +134,8 @@ impl Bucket {
         Ok(etag)
     }
 
-    /// The file of a key; none if no file can have that name, such as a folder's mark: it stays among the incoming.
+    /// The file path for a key; `None` if the key is not a valid file name, such as a directory marker. Such objects
+    /// stay in the staging directory.
     fn path(&self, key: &str) -> Option<PathBuf> {
         let good = key.split('/').all(|name| !["", ".", ".."].contains(&name) && !name.contains('\0'));
         good.then(|| self.objects.join(key))
@@ -149,7 +150,7 @@ fn length(bytes: u64) -> Option<i64> {
     i64::try_from(bytes).ok()
 }
 
-/// A key as a listing in URL encoding shows it: names may have characters that XML has not.
+/// URL-encodes a key for a listing, since keys may contain characters that XML does not allow.
 fn encoded(key: &str) -> String {
     let mut out = String::with_capacity(key.len());
     for byte in key.bytes() {

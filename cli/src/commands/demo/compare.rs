@@ -1,4 +1,4 @@
-//! Whether two folders hold the same files, byte for byte: the demo's own look, which trusts no digest of ours.
+//! Compares two directories byte for byte: the demo's independent check, which does not rely on Fluvial's digests.
 
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-/// Read at a time from each side.
+/// The read buffer size for each side.
 const CHUNK: usize = 256 * 1024;
 
 /// Files and bytes that were found to be the same.
@@ -16,9 +16,9 @@ pub(super) struct Same {
     pub bytes: u64,
 }
 
-/// Compares every file below `one` with the one of the same path below `other`, and counts that there are no more.
+/// Checks that `one` and `other` contain the same files with the same contents.
 ///
-/// Links and folders without files are left out: an object store has no place for them.
+/// Symlinks and empty directories are ignored, since object stores cannot represent them.
 ///
 /// # Errors
 /// At the first difference, with the path.
@@ -60,7 +60,7 @@ fn files(root: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Bytes of two files that are the same.
+/// Checks that two files are equal, and returns their size.
 fn file(one: &Path, other: &Path) -> Result<u64> {
     let open = |path: &Path| File::open(path).with_context(|| format!("opening {}", path.display()));
     let (mut left, mut right) = (BufReader::with_capacity(CHUNK, open(one)?), open(other)?);
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_differs_is_named() {
+    fn differences_are_reported_with_their_path() {
         let folder = tempfile::tempdir().unwrap();
         let (one, other) = (folder.path().join("one"), folder.path().join("other"));
         for root in [&one, &other] {

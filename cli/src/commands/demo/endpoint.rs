@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::bucket::Bucket;
 
-/// After a failed accept, such as for want of file descriptors.
+/// The delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// An endpoint that serves until it is stopped.
@@ -52,7 +52,7 @@ impl Endpoint {
                             let service = service.clone();
                             connections.spawn(async move {
                                 let server = Builder::new(TokioExecutor::new());
-                                // How a connection ends is its client's to say.
+                                // Connection errors are reported by the client.
                                 let _ = server.serve_connection(TokioIo::new(socket), service).await;
                             });
                         }
@@ -70,7 +70,7 @@ impl Endpoint {
         format!("http://{}", self.address)
     }
 
-    /// The access key and the secret key that it wants.
+    /// The access key and secret key that the endpoint accepts.
     pub(super) fn keys(&self) -> (&str, &str) {
         (&self.access_key, &self.secret_key)
     }

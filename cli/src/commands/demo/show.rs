@@ -26,7 +26,7 @@ impl Show {
         output::print(&format!("[{}/{}] {what}", self.current, self.steps))
     }
 
-    /// Something to know of the step.
+    /// Prints a detail line for the current step.
     pub(super) fn note(&self, what: &str) -> Result<()> {
         what.lines().try_for_each(|line| output::print(&format!("      {line}")))
     }

@@ -1,4 +1,4 @@
-//! `fluvial hub keys|rotate`: the keys that all hubs share, and replacing one while everything goes on.
+//! `fluvial hub keys|rotate`: show the keys that all hubs share, and rotate them without downtime.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::args::duration;
 use crate::client::{self, JSON};
 use crate::output;
 
-/// A key by its name.
+/// Parses the name of a shared key.
 fn named() -> impl TypedValueParser<Value = SharedKey> {
     let names = PossibleValuesParser::new(SharedKey::ALL.map(SharedKey::as_str));
     names.try_map(|name| SharedKey::named(&name).ok_or("hubs share no such key"))
@@ -40,7 +40,7 @@ pub(crate) struct Rotate {
     timeout: Duration,
 }
 
-/// How far one is to wait.
+/// The rotation stage to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Until {
     Used,
@@ -108,7 +108,7 @@ fn is_over(state: &Value) -> bool {
     state.get("phase").and_then(Value::as_str) == Some("Steady")
 }
 
-/// Waits until a rotation has come as far as that, and gives its last state.
+/// Waits until a rotation reaches the stage `until`, and returns its last state.
 async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -> Result<Value> {
     let deadline = Instant::now() + within;
     let mut last = Value::Null;

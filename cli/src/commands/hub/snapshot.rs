@@ -1,7 +1,7 @@
-//! `fluvial hub snapshot`: the hub into a file, a hub from a file, and what is in a file.
+//! `fluvial hub snapshot`: save, restore and inspect hub snapshots.
 //!
-//! Invariants: a file appears under its name when it is whole and on the disk, in place of an older one; the password
-//! leaves this process only as the key that is derived from it, and is part of no error.
+//! Invariants: a file atomically replaces an older one once it is complete and synced; only a key derived from the
+//! password leaves this process, and the password appears in no error.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -79,7 +79,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Restore { file, data_dir, listen, kubeconfig, advertise, password, settle } => {
             let password = given(&password)?;
             let options = RestoreOptions { file, password, data_dir: data_dir.clone(), listen, advertise, settle };
-            // It reads and writes files, and has a processor busy.
+            // Restoring does blocking I/O and is CPU-heavy.
             let report = tokio::task::spawn_blocking(move || snapshot::restore(options)).await??;
             let url = format!("https://{}", report.record.advertise);
             write_private(&kubeconfig, &run::admin_kubeconfig(&data_dir, &url)?)?;
@@ -108,8 +108,8 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-/// A password that is not on the command line itself. A wrong usage ends the process without repeating what was given,
-/// which may be the password.
+/// Reads a password from `env:NAME` or `file:PATH`. Anything else exits with a usage error that does not echo the
+/// input, which may be the password.
 fn given(text: &str) -> Result<SecretString> {
     if !["env:", "file:", "@"].iter().any(|prefix| text.starts_with(prefix)) {
         let message = "--password: expected env:NAME or file:PATH; others can see what is on a command line\n";
@@ -118,11 +118,11 @@ fn given(text: &str) -> Result<SecretString> {
     secret_value(text).context("reading the password")
 }
 
-/// Has a hub save itself into `file`.
+/// Downloads a snapshot from the hub into `file`.
 async fn save(client: &Client, file: &Path, password: SecretString) -> Result<Contents> {
     let shown = || format!("writing {}", file.display());
     let folder = file.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // Only its owner may read it; it goes if anything fails.
+    // The temporary file is readable only by its owner, and is removed on failure.
     let mut part = tempfile::Builder::new().prefix(".fluvial-snapshot-").tempfile_in(folder).with_context(shown)?;
     let derivation = Derivation::fresh();
     let key = {

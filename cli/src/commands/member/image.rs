@@ -1,8 +1,8 @@
-//! `fluvial member image`: this program as an image for Kubernetes clusters, without a registry or a builder of images.
+//! `fluvial member image`: packages this program as a container image, without a registry or an image builder.
 //!
-//! The image has the program, the libraries that it is linked with, the authorities that this machine trusts and a bill of what is
-//! in it ([`materials`]), and nothing else: no shell, no package. The same program makes the same image, to the byte. The file is an archive of the Open Container
-//! Initiative, which is also what `docker load` reads.
+//! The image contains only the program, its shared libraries, this machine's trusted CA certificates and an SBOM
+//! ([`materials`]): no shell, no packages. The same program yields a byte-identical image. The output is an OCI
+//! archive, which `docker load` also reads.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -17,9 +17,9 @@ use sha2::{Digest as _, Sha256};
 use super::manifest::IMAGE;
 use super::materials;
 
-/// The program's place in the image.
+/// The program's path in the image.
 const PROGRAM: &str = "fluvial";
-/// Where programs look for the authorities that they trust.
+/// The standard path of the CA bundle.
 const AUTHORITIES: &str = "etc/ssl/certs/ca-certificates.crt";
 
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ impl Options {
     }
 }
 
-/// The name as registries and machines of a cluster know it: with a registry and a version.
+/// The fully qualified image name, with registry and tag.
 fn full_name(name: &str) -> Result<String> {
     let wrong = || format!("--image {name} is no name of an image: write REGISTRY/NAME:VERSION");
     ensure!(!name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '@'), wrong());
@@ -57,7 +57,7 @@ fn full_name(name: &str) -> Result<String> {
     Ok(format!("{registry}/{path}{version}"))
 }
 
-/// The files of the image, as the archive that a layer is.
+/// Builds the image's layer as a tar archive.
 fn layer(program: &Path) -> Result<Vec<u8>> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("reading {}", file.display()));
     let found = libraries(program)?.into_iter();
@@ -83,7 +83,7 @@ fn layer(program: &Path) -> Result<Vec<u8>> {
     layer.into_inner().context("packing the image")
 }
 
-/// The libraries of a program, as the system finds them.
+/// The shared libraries of a program, as resolved by `ldd`.
 fn libraries(program: &Path) -> Result<Vec<String>> {
     let output = match Command::new("ldd").env("LC_ALL", "C").arg(program).output() {
         Ok(output) => output,
@@ -91,7 +91,7 @@ fn libraries(program: &Path) -> Result<Vec<String>> {
         Err(error) => return Err(error).context("running `ldd`"),
     };
     let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    // It calls that a failure.
+    // `ldd` reports a static binary as a failure.
     if failed.contains("not a dynamic executable") {
         return Ok(Vec::new());
     }
@@ -99,7 +99,7 @@ fn libraries(program: &Path) -> Result<Vec<String>> {
     Ok(said.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
 }
 
-/// Of a file that belongs to nobody in particular and was made at no time.
+/// A reproducible tar header, without owner or timestamp.
 fn header(size: u64, mode: u32) -> tar::Header {
     let mut header = tar::Header::new_gnu();
     header.set_size(size);
@@ -113,7 +113,7 @@ fn archive(name: &str, layer: &[u8], file: impl Write) -> Result<()> {
     let mut archive = tar::Builder::new(file);
     let mut add =
         |at: &str, content: &[u8]| archive.append_data(&mut header(content.len() as u64, 0o644), at, content).map(drop);
-    // Refers to a part by its digest, under which it is in the archive.
+    // Returns a blob's path in the archive and its descriptor.
     let part = |kind: &str, content: &[u8]| {
         let digest = hex::encode(Sha256::digest(content));
         let described = json!({
@@ -147,7 +147,7 @@ fn archive(name: &str, layer: &[u8], file: impl Write) -> Result<()> {
     let index = json!({
         "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [image],
     });
-    // What `docker` looked for before it knew the other one.
+    // The legacy manifest, for Docker versions without OCI support.
     let docker = json!([{ "Config": config_at, "RepoTags": [name], "Layers": [layer_at] }]);
     let text = |value: Value| value.to_string().into_bytes();
     add("oci-layout", &text(json!({ "imageLayoutVersion": "1.0.0" })))?;
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_has_the_name_that_machines_look_for() {
+    fn image_names_are_fully_qualified() {
         for (given, expected) in [
             ("fluvial:0.1.0", "docker.io/library/fluvial:0.1.0"),
             ("team/fluvial", "docker.io/team/fluvial:latest"),

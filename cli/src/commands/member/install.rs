@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 use super::manifest::Options;
 
-/// Who these objects belong to, in server-side apply.
+/// The field manager for server-side apply.
 const MANAGER: &str = "fluvial-install";
 /// The agent's Secret, and the label of its pods.
 const MEMBER: &str = "fluvial-member";
-/// Fluid's Deployment that looks after Datasets.
+/// The name of Fluid's dataset controller Deployment.
 const FLUID: &str = "dataset-controller";
 const DEFINITION: &str = "CustomResourceDefinition";
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -112,7 +112,7 @@ async fn fluid(client: &Client) -> Result<Option<String>> {
     Ok(found.items.first().and_then(kube::ResourceExt::namespace))
 }
 
-/// What the hub calls the cluster, if it has joined.
+/// The cluster's name on the hub, if it has joined.
 async fn joined(secrets: &Api<Secret>) -> Result<Option<String>> {
     let secret = secrets.get_opt(MEMBER).await.context("looking for the agent's identity")?;
     let Some(agent) = secret.and_then(|secret| secret.data?.remove("agent.json")) else { return Ok(None) };
@@ -120,7 +120,7 @@ async fn joined(secrets: &Api<Secret>) -> Result<Option<String>> {
     Ok(agent["cluster"].as_str().map(str::to_owned))
 }
 
-/// What keeps the agent from joining, as far as its pod says.
+/// Why the agent has not joined yet, from its pod's status.
 async fn state(client: &Client, namespace: &str) -> Result<String> {
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let ours = ListParams::default().labels(&format!("app.kubernetes.io/name={MEMBER}"));
@@ -139,7 +139,7 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
     Ok(format!("the agent is {}{why}", status.phase.unwrap_or_default()))
 }
 
-/// Makes the cluster have every object. Definitions of kinds that somebody else has made stay as they are.
+/// Applies every object in the manifest. CRDs installed by others are left unchanged.
 async fn apply(client: &Client, manifest: &str) -> Result<()> {
     let mut kinds: HashMap<TypeMeta, (ApiResource, Scope)> = HashMap::new();
     let mut namespace = None;
@@ -171,7 +171,8 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
                 continue;
             }
         }
-        // What is in no namespace goes with the agent's, which is applied first.
+        // Cluster-scoped objects are owned by the agent's namespace, which is applied first, so they are deleted with
+        // it.
         if scope == Scope::Cluster && types.kind != DEFINITION {
             object.metadata.owner_references = namespace.clone().map(|namespace| vec![namespace]);
         }

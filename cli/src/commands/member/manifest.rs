@@ -1,6 +1,6 @@
-//! What makes a Kubernetes cluster a member, as YAML: the chart of `deploy/chart`, filled in.
+//! Renders the chart in `deploy/chart`, which makes a Kubernetes cluster a member.
 //!
-//! The chart's templates have nothing but values in them, so that Helm and this program come to the same.
+//! The templates use only value substitution, so that Helm and this program produce the same output.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -8,14 +8,14 @@ use serde_json::json;
 
 use crate::args::join_token;
 
-/// Except the definitions of kinds, which are made from the kinds.
+/// The chart's templates. CRDs are generated from the kinds instead.
 const TEMPLATES: [&str; 4] = [
     include_str!("../../../../deploy/chart/templates/cluster.yaml"),
     include_str!("../../../../deploy/chart/templates/access.yaml"),
     include_str!("../../../../deploy/chart/templates/member.yaml"),
     include_str!("../../../../deploy/chart/templates/node.yaml"),
 ];
-/// What the program is called in the registry of the cluster's machines, if nothing else is said.
+/// The default image name.
 pub(super) const IMAGE: &str = concat!("fluvial:", env!("CARGO_PKG_VERSION"));
 
 #[derive(Debug, Args)]
@@ -25,25 +25,25 @@ pub(crate) struct Options {
     pub(super) hub: String,
     #[arg(long, env = "FLUVIAL_TOKEN", hide_env_values = true, value_parser = join_token)]
     pub(super) token: String,
-    /// Of a Kubernetes cluster: the image that its machines run, with this program as its entrypoint.
+    /// Kubernetes only: the agent image, with this program as its entrypoint.
     #[arg(long, default_value = IMAGE)]
     image: String,
-    /// Of a Kubernetes cluster: the namespace of the agent, which is nobody else's.
+    /// Kubernetes only: the agent's dedicated namespace.
     #[arg(long, default_value = "fluvial-system")]
     pub(super) namespace: String,
-    /// Of a Kubernetes cluster: the folder of its kubelets.
+    /// Kubernetes only: the kubelet's root directory.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/kubelet")]
     kubelet: String,
-    /// Of a Kubernetes cluster: the folder in which each machine has its identity and its cache.
+    /// Kubernetes only: the host directory for each node's identity and cache.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/fluvial")]
     folder: String,
-    /// Of a Kubernetes cluster: the cache of each machine, as for `node run --tier`; an SSD tier in that folder if not given.
+    /// Kubernetes only: each node's cache tier, as for `node run --tier`. Defaults to an SSD tier in --folder.
     #[arg(long, value_name = "MEDIUM=DIR[:BYTES[:HIGH-LOW]]")]
     cache: Option<String>,
-    /// Of a Kubernetes cluster: the folder of each machine that datasets may show by `local://`. It is only read.
+    /// Kubernetes only: the host directory that datasets may use through `local://`. It is only read.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/fluvial/local")]
     local: String,
-    /// Of a Kubernetes cluster where Fluid runs: leave its Datasets to Fluid, and tell the hub of them.
+    /// Kubernetes only: let an existing Fluid keep serving its Datasets, and register them with the hub.
     #[arg(long)]
     pub(super) adopt: bool,
     /// Of a Kubernetes cluster: the priority class of the agent's pods. The default shields them from the OOM killer.
@@ -58,10 +58,10 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// All objects, the namespace and the definitions of kinds first.
+    /// Renders all objects, with the namespace and CRDs first.
     ///
     /// # Errors
-    /// When an option is none that the cluster could use.
+    /// If an option is invalid.
     pub(super) fn render(&self) -> Result<String> {
         if let Some(cache) = &self.cache {
             super::tier(cache).map_err(anyhow::Error::msg)?;
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_chart_begins_with_the_values_of_the_options() {
+    fn chart_defaults_match_the_option_defaults() {
         let values: Value = serde_yaml_ng::from_str(include_str!("../../../../deploy/chart/values.yaml")).unwrap();
         let options = Options { hub: String::new(), token: String::new(), ..options() };
         for (name, value) in values.as_object().unwrap() {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_machine_has_is_refused() {
+    fn invalid_options_and_templates_are_rejected() {
         for wrong in [
             Options { cache: Some("TAPE=/t".to_owned()), ..options() },
             Options { folder: "data".to_owned(), ..options() },

@@ -1,18 +1,18 @@
-//! The bill of materials of the image, which is in it: a document of SPDX 2.3, as scanners of images read it.
+//! The SBOM included in the image: an SPDX 2.3 document for image scanners.
 //!
-//! It names the packages that are linked into the program, and each library of the machine that is packed beside it, by its digest.
+//! It lists the packages linked into the program, and each bundled system library with its digest.
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// Its place in the image.
+/// The SBOM's path in the image.
 pub(super) const PLACE: &str = "fluvial.spdx.json";
 /// Name, version and licence of each package, a line for each; made by the build.
 const PACKAGES: &str = include_str!(concat!(env!("OUT_DIR"), "/packages"));
 const DOCUMENT: &str = "SPDXRef-DOCUMENT";
 const UNSAID: &str = "NOASSERTION";
 
-/// The bill for the program and these other files: the place and the content of each. It is the same for the same files.
+/// Builds the SBOM for the program and these `(path, content)` files. The output is deterministic.
 pub(super) fn bill(files: &[(String, Vec<u8>)]) -> Vec<u8> {
     let package = |id: usize, name: &str| {
         json!({
@@ -25,7 +25,7 @@ pub(super) fn bill(files: &[(String, Vec<u8>)]) -> Vec<u8> {
         let mut linked = package(id, name);
         linked["versionInfo"] = json!(version);
         if !licence.is_empty() {
-            // What older packages write for "or" is no expression any more.
+            // Older packages write "/" for OR, which is not a valid SPDX expression.
             linked["licenseDeclared"] = json!(licence.replace('/', " OR "));
         }
         linked["externalRefs"] = json!([{
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_names_what_is_linked_and_nothing_that_only_builds_or_tests() {
+    fn sbom_lists_linked_packages_but_no_build_or_test_dependencies() {
         let library = ("lib/libc.so.6".to_owned(), b"content".to_vec());
         let bill: Value = serde_json::from_slice(&bill(&[library])).unwrap();
         let names: Vec<_> = bill["packages"].as_array().unwrap().iter().map(|p| p["name"].as_str().unwrap()).collect();

@@ -1,4 +1,4 @@
-//! Whatever is sent, the answer is a Status and the state is unchanged.
+//! Bad input always yields a Status and leaves the state unchanged.
 
 use std::sync::OnceLock;
 
@@ -13,7 +13,7 @@ use super::super::Caller;
 use super::harness::*;
 
 #[tokio::test]
-async fn strangers_and_agents_are_kept_out() {
+async fn anonymous_callers_and_agents_are_rejected() {
     let hub = Hub::start().await;
     for path in [DATASETS, "/apis", "/openapi/v3", "/nowhere", "/apis/fluvial.io/v1alpha1/query"] {
         let anonymous = hub.send(Request::builder().uri(path).body(Body::empty()).unwrap()).await;

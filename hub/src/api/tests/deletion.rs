@@ -7,7 +7,7 @@ use super::harness::*;
 use crate::clock::SystemClock;
 
 #[tokio::test]
-async fn an_object_without_finalizers_goes_at_once() {
+async fn object_without_finalizers_is_deleted_immediately() {
     let hub = Hub::start().await;
     let created = hub.post(DATASETS, &dataset("d")).await.ok(201);
     let gone = hub.delete(&format!("{DATASETS}/d")).await.ok(200);
@@ -65,7 +65,7 @@ async fn a_collection_is_deleted_by_selector() {
 }
 
 #[tokio::test]
-async fn dependents_go_when_their_owners_have_gone() {
+async fn dependents_are_collected_after_their_owners_are_deleted() {
     let hub = Hub::start().await;
     let owner = hub.post(DATASETS, &dataset("owner")).await.ok(201);
     let reference = |uid: &serde_json::Value, kind: &str| json!([{ "apiVersion": "data.fluid.io/v1alpha1", "kind": kind, "name": "owner", "uid": uid }]);
@@ -89,7 +89,7 @@ async fn dependents_go_when_their_owners_have_gone() {
 }
 
 #[tokio::test]
-async fn orphans_are_let_go() {
+async fn orphan_policy_keeps_dependents() {
     let hub = Hub::start().await;
     let owner = hub.post(DATASETS, &dataset("owner")).await.ok(201);
     let mut body = json!({ "metadata": { "name": "mine" } });
@@ -106,7 +106,7 @@ async fn orphans_are_let_go() {
 }
 
 #[tokio::test]
-async fn a_namespace_takes_its_contents_along() {
+async fn deleting_a_namespace_deletes_its_contents() {
     let hub = Hub::start().await;
     let created = hub.post(NAMESPACES, &json!({ "metadata": { "name": "team" } })).await.ok(201);
     assert_eq!(created["status"]["phase"], "Active");
@@ -130,7 +130,7 @@ async fn a_namespace_takes_its_contents_along() {
 }
 
 #[tokio::test]
-async fn an_empty_namespace_goes_at_once_and_default_never() {
+async fn empty_namespace_is_deleted_immediately_and_default_is_protected() {
     let hub = Hub::start().await;
     hub.post(NAMESPACES, &json!({ "metadata": { "name": "team" } })).await.ok(201);
     hub.delete(&format!("{NAMESPACES}/team")).await.ok(200);

@@ -20,7 +20,7 @@ use crate::rights::Rights;
 use crate::run::HubStore;
 use crate::vault::{KEY_BYTES, Vault};
 
-/// No condition is waited for longer.
+/// Timeout for every wait.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A single node has no peers.
@@ -33,7 +33,7 @@ impl PeerConnector for NoPeers {
     }
 }
 
-/// The API and what is under it.
+/// The API and its backing store.
 pub struct Hub {
     pub store: RaftStore,
     pub state: ApiState,
@@ -43,7 +43,7 @@ pub struct Hub {
     _dir: tempfile::TempDir,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Reply {
     pub code: u16,
@@ -58,7 +58,7 @@ impl Reply {
         self.body["message"].as_str().unwrap_or_default()
     }
 
-    /// Asserts the code and hands the body on.
+    /// Asserts the status code and returns the body.
     #[track_caller]
     pub fn ok(self, code: u16) -> Value {
         assert_eq!(self.code, code, "{}", self.text);
@@ -99,14 +99,14 @@ impl Hub {
         Self { store, router: router(state.clone()), state, rights, following, _dir: dir }
     }
 
-    /// A fresh hub with the roles that every fleet begins with.
+    /// A fresh hub with the default roles.
     pub async fn with_roles() -> Self {
         let hub = Self::start().await;
         ensure_roles(&hub.state.objects, &SystemClock).await.unwrap();
         hub
     }
 
-    /// Waits until what was written is in force.
+    /// Waits until the cached access rules satisfy `condition`.
     pub async fn settled(&self, condition: impl Fn(&Rights) -> bool) {
         let mut changed = self.rights.changed();
         let met = async {

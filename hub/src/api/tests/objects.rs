@@ -21,7 +21,7 @@ async fn a_created_object_gets_its_identity_and_can_be_read() {
 }
 
 #[tokio::test]
-async fn what_the_hub_owns_cannot_be_set_from_outside() {
+async fn clients_cannot_set_server_managed_fields() {
     let hub = Hub::start().await;
     let mut body = dataset("d");
     body["metadata"]["uid"] = json!("mine");
@@ -40,7 +40,7 @@ async fn what_the_hub_owns_cannot_be_set_from_outside() {
 }
 
 #[tokio::test]
-async fn a_generated_name_is_unique_and_none_at_all_is_refused() {
+async fn generated_names_are_unique_and_a_missing_name_is_rejected() {
     let hub = Hub::start().await;
     let mut body = dataset("");
     let refused = hub.post(DATASETS, &body).await;
@@ -96,7 +96,7 @@ async fn a_stale_update_is_a_conflict_and_an_unconditional_one_is_not() {
 }
 
 #[tokio::test]
-async fn status_is_written_through_its_own_door_only() {
+async fn status_is_written_only_through_its_subresource() {
     let hub = Hub::start().await;
     hub.post(DATASETS, &dataset("d")).await.ok(201);
     let path = format!("{DATASETS}/d");
@@ -213,7 +213,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_list_is_cut_into_pages_of_one_state() {
+async fn all_pages_of_a_list_show_one_revision() {
     let hub = Hub::start().await;
     for name in ["a", "b", "c", "d", "e"] {
         let mut body = dataset(name);
@@ -244,7 +244,7 @@ async fn a_list_is_cut_into_pages_of_one_state() {
 }
 
 #[tokio::test]
-async fn versions_say_how_fresh_or_how_old_a_list_is() {
+async fn resource_version_controls_list_freshness() {
     use fluvial_raft::Store as _;
     let hub = Hub::start().await;
     let first =
@@ -283,7 +283,7 @@ async fn tables_and_bare_metadata_are_served_on_request() {
 }
 
 #[tokio::test]
-async fn the_catalog_answers_what_was_written_before() {
+async fn query_sees_earlier_writes() {
     let hub = Hub::start().await;
     hub.populate().await;
     let path = "/apis/fluvial.io/v1alpha1/query";

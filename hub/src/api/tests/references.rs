@@ -1,4 +1,4 @@
-//! Admission: what an object refers to must be there.
+//! Admission: referenced objects must exist.
 
 use fluvial_model::kinds::{CacheLocation, JoinToken};
 use fluvial_model::resource::Resource as _;
@@ -52,7 +52,7 @@ async fn a_migration_needs_its_dataset_and_its_storage() {
 }
 
 #[tokio::test]
-async fn one_dataset_is_migrated_once_at_a_time() {
+async fn concurrent_migrations_of_one_dataset_conflict() {
     let hub = Hub::start().await;
     hub.populate().await;
     let creations = (0..4).map(|i| {
@@ -72,7 +72,7 @@ async fn one_dataset_is_migrated_once_at_a_time() {
 }
 
 #[tokio::test]
-async fn what_the_hub_writes_is_read_only_to_users() {
+async fn hub_managed_kinds_are_read_only_to_users() {
     let hub = Hub::start().await;
     let caches = "/apis/fluvial.io/v1alpha1/namespaces/default/cachelocations";
     let tokens = "/apis/fluvial.io/v1alpha1/jointokens";

@@ -1,4 +1,4 @@
-//! What a user without a role may do: see what there is to discover, and nothing else.
+//! A user without a role gets discovery and nothing else.
 
 use axum::body::Body;
 use fluvial_certs::Identity;
@@ -69,7 +69,7 @@ async fn a_user_without_a_role_is_refused_every_verb_of_every_kind_and_changes_n
 }
 
 #[tokio::test]
-async fn a_refusal_reads_like_that_of_kubernetes() {
+async fn forbidden_message_matches_kubernetes() {
     let hub = Hub::start().await;
     let rest = r#"in API group "data.fluid.io" in the namespace "default""#;
     let reply = hub.send(by_ann("DELETE", &format!("{DATASETS}/x"), "")).await;
@@ -84,7 +84,7 @@ async fn a_refusal_reads_like_that_of_kubernetes() {
 }
 
 #[tokio::test]
-async fn a_user_without_a_role_discovers_and_is_shown_nothing() {
+async fn user_without_a_role_gets_discovery_but_no_rows() {
     let hub = Hub::with_roles().await;
     hub.settled(|rights| rights.policy().rules(Who { user: "ann", groups: &[] }, "").count() >= 3).await;
     for path in ["/api", "/apis", "/api/v1", "/apis/data.fluid.io/v1alpha1", "/openapi/v3"] {
@@ -95,7 +95,7 @@ async fn a_user_without_a_role_discovers_and_is_shown_nothing() {
     let answer = hub.send(by_ann("POST", "/apis/fluvial.io/v1alpha1/query", &question)).await;
     assert_eq!((answer.code, answer.body), (200, json!([])));
     assert_eq!(hub.send(by_ann("GET", "/apis/fluvial.io/v1alpha1/query/schema", "")).await.code, 200);
-    // Who takes the role away takes it from all.
+    // Deleting the binding revokes query access for everyone.
     hub.delete("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/system:query").await.ok(200);
     hub.settled(|rights| rights.policy().rules(Who { user: "ann", groups: &[] }, "").count() == 3).await;
     let refused = hub.send(by_ann("POST", "/apis/fluvial.io/v1alpha1/query", &question)).await;

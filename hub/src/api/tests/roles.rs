@@ -1,4 +1,4 @@
-//! What roles, bindings and quotas that users write come to.
+//! The effect of user-written roles, bindings and quotas.
 
 use axum::body::Body;
 use fluvial_certs::Identity;
@@ -35,7 +35,7 @@ fn binding(name: &str, role: &str, user: &str) -> Value {
     })
 }
 
-/// Gives `user` a ClusterRole in a namespace, and waits until it is in force.
+/// Binds a ClusterRole to `user` in a namespace and waits for it to take effect.
 async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
     let path = format!("{RBAC}/namespaces/{namespace}/rolebindings");
     hub.post(&path, &binding(&format!("{user}-{role}"), role, user)).await.ok(201);
@@ -43,7 +43,7 @@ async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
 }
 
 #[tokio::test]
-async fn a_binding_opens_its_own_namespace_and_closes_it_when_it_goes() {
+async fn binding_grants_access_to_its_namespace_until_deleted() {
     let hub = Hub::with_roles().await;
     hub.post(NAMESPACES, &json!({ "metadata": { "name": "other" } })).await.ok(201);
     hub.post(DATASETS, &dataset("d")).await.ok(201);
@@ -62,7 +62,7 @@ async fn a_binding_opens_its_own_namespace_and_closes_it_when_it_goes() {
     let other = "/apis/data.fluid.io/v1alpha1/namespaces/other/datasets";
     assert_eq!(hub.send(by("ann", "GET", other, &Value::Null)).await.code, 403);
 
-    // A watch that is open hears of it, and nothing else any more.
+    // An open watch receives the denial and no further events.
     let mut request = by("ann", "GET", &format!("{DATASETS}?watch=1&resourceVersion=1"), &Value::Null);
     request.extensions_mut().insert(hub.rights.clone());
     let response = hub.router.clone().oneshot(request).await.unwrap();
@@ -80,7 +80,7 @@ async fn a_binding_opens_its_own_namespace_and_closes_it_when_it_goes() {
 }
 
 #[tokio::test]
-async fn nobody_hands_out_what_they_do_not_have() {
+async fn users_cannot_grant_permissions_they_lack() {
     let hub = Hub::with_roles().await;
     give(&hub, "default", "admin", "ann").await;
     let roles = format!("{RBAC}/namespaces/default/roles");
@@ -98,14 +98,14 @@ async fn nobody_hands_out_what_they_do_not_have() {
     assert_eq!(hub.send(by("ann", "PATCH", &format!("{roles}/team:read"), &wider)).await.code, 403);
     let label = json!({ "metadata": { "labels": { "a": "b" } } });
     hub.send(by("ann", "PATCH", &format!("{roles}/team:read"), &label)).await.ok(200);
-    // Bindings alike; a role that is not there is no role of hers.
+    // The same holds for bindings; she cannot bind a missing role.
     hub.send(by("ann", "POST", &bindings, &binding("bob-edit", "edit", "bob"))).await.ok(201);
     let beyond = hub.send(by("ann", "POST", &bindings, &binding("bob", "cluster-admin", "bob"))).await;
     assert_eq!(beyond.code, 403, "{}", beyond.text);
     assert_eq!(hub.send(by("ann", "POST", &bindings, &binding("bob", "nothing", "bob"))).await.code, 404);
     let cluster_wide = format!("{RBAC}/clusterrolebindings");
     assert_eq!(hub.send(by("ann", "POST", &cluster_wide, &binding("ann", "view", "ann"))).await.code, 403);
-    // `bind` lifts it for the role that it names, `escalate` for the roles that it names.
+    // `bind` and `escalate` waive the check for the roles they name.
     let rules = json!([
         { "verbs": ["bind"], "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["clusterroles"],
           "resourceNames": ["cluster-admin"] },
@@ -128,14 +128,14 @@ async fn nobody_hands_out_what_they_do_not_have() {
     hub.settled(|rights| rights.policy().decide(Who { user: "ann", groups: &[] }, bind).is_ok()).await;
     hub.send(by("ann", "POST", &bindings, &binding("bob", "cluster-admin", "bob"))).await.ok(201);
     hub.send(by("ann", "POST", &roles, &role("more", "fluvial.io", "clusters"))).await.ok(201);
-    // What a binding gives cannot be exchanged.
+    // A binding's `roleRef` is immutable.
     let exchanged =
         json!({ "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "view" } });
     assert_eq!(hub.merge(&format!("{bindings}/bob"), &exchanged).await.code, 422);
 }
 
 #[tokio::test]
-async fn a_question_shows_the_rows_that_its_asker_may_list() {
+async fn query_returns_only_rows_the_caller_may_list() {
     let hub = Hub::with_roles().await;
     hub.populate().await;
     for namespace in ["red", "blue"] {
@@ -163,7 +163,7 @@ async fn a_question_shows_the_rows_that_its_asker_may_list() {
     ] {
         assert_eq!(ask("ann", sql).await, (200, json!([{ "n": count }])), "{sql}");
     }
-    // Every way round the views.
+    // Attempts to bypass the views.
     for sql in [
         "SELECT name FROM main.datasets",
         "SELECT count(*) FROM main.datasets",
@@ -201,7 +201,7 @@ async fn a_question_shows_the_rows_that_its_asker_may_list() {
 }
 
 #[tokio::test]
-async fn reviews_say_what_the_rules_say() {
+async fn access_reviews_agree_with_the_rules() {
     let hub = Hub::with_roles().await;
     give(&hub, "default", "view", "ann").await;
     let review = |kind: &str| format!("/apis/authorization.k8s.io/v1/{kind}");
@@ -230,7 +230,7 @@ async fn reviews_say_what_the_rules_say() {
 }
 
 #[tokio::test]
-async fn a_user_of_the_hub_has_no_more_groups_than_its_maker_may_act_as() {
+async fn new_user_is_limited_to_groups_the_creator_may_impersonate() {
     let hub = Hub::with_roles().await;
     let users = "/apis/fluvial.io/v1alpha1/users";
     let user = |name: &str, groups: Value| json!({ "metadata": { "name": name }, "spec": { "groups": groups } });
@@ -258,7 +258,7 @@ async fn a_user_of_the_hub_has_no_more_groups_than_its_maker_may_act_as() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_has_no_more_than_its_quota_however_many_ask_at_once() {
+async fn quota_holds_under_concurrent_creates() {
     let hub = Hub::start().await;
     let quotas = "/apis/fluvial.io/v1alpha1/namespaces/default/quotas";
     let quota = json!({ "metadata": { "name": "q" }, "spec": { "objects": { "datasets": 3 } } });
@@ -278,7 +278,7 @@ async fn a_namespace_has_no_more_than_its_quota_however_many_ask_at_once() {
     // A dry run is refused alike; another namespace, and another kind, are not counted.
     assert_eq!(hub.post(&format!("{DATASETS}?dryRun=All"), &dataset("x")).await.code, 403);
     hub.post(SECRETS, &json!({ "metadata": { "name": "s" } })).await.ok(201);
-    // What is deleted makes room; the status follows.
+    // Deleting frees quota, and the status reflects it.
     hub.delete(&format!("{DATASETS}/first")).await.ok(200);
     crate::quota::refresh(&hub.state.objects).await.unwrap();
     assert_eq!(hub.get(&format!("{quotas}/q")).await.ok(200)["status"]["objects"]["datasets"], made);

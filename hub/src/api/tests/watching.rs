@@ -53,7 +53,7 @@ fn labelled(name: &str, tier: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_watch_shows_what_is_there_and_then_what_changes() {
+async fn watch_sends_existing_objects_then_changes() {
     let hub = Hub::start().await;
     hub.post(DATASETS, &dataset("a")).await.ok(201);
     let mut stream = Stream::open(&hub, &format!("{DATASETS}?watch=true"), "").await;
@@ -116,7 +116,7 @@ async fn the_initial_state_ends_with_a_bookmark() {
 }
 
 #[tokio::test]
-async fn a_forgotten_version_is_gone() {
+async fn watch_from_a_compacted_revision_returns_410() {
     let hub = Hub::start().await;
     let a = hub.post(DATASETS, &dataset("a")).await.ok(201);
     hub.post(DATASETS, &dataset("b")).await.ok(201);

@@ -1,5 +1,5 @@
-//! What the planner remembers of each dataset: what other things ask of all of them at once. A dataset itself is read from
-//! the catalog when it is looked at, so that a million of them fit into memory.
+//! A compact index of datasets, for queries across all of them. Full objects are read from the catalog when reconciled,
+//! so that a million datasets fit in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::names::DatasetName;
 
-/// When a dataset is looked at again whose sources were due and have not been listed.
+/// Requeue delay for a dataset whose scan is due but has not happened.
 const AGAIN: SignedDuration = SignedDuration::from_secs(1);
 
-/// What one dataset has in one Storage.
+/// One dataset's usage of one Storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Home {
     storage: Arc<str>,
@@ -24,20 +24,20 @@ struct Home {
 #[derive(Debug)]
 struct Known {
     labels: Arc<Labels>,
-    /// Its place in the queue of those whose sources are to be listed.
+    /// When its next scan is due: its key in the scan queue.
     due: Option<Timestamp>,
     homes: Box<[Home]>,
 }
 
-/// Datasets with the same labels, which are alike to every selector: by namespace, then by labels.
+/// One namespace's datasets grouped by label set; a selector matches a whole group or none of it.
 type Alike = BTreeMap<Arc<Labels>, BTreeSet<DatasetName>>;
 
-/// All datasets there are.
+/// The index of all datasets.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct Datasets {
     known: BTreeMap<DatasetName, Known>,
     alike: BTreeMap<String, Alike>,
-    /// Those whose sources are to be listed, by the time from when on.
+    /// The scan queue, ordered by due time.
     due: BTreeSet<(Timestamp, DatasetName)>,
     /// Homes and bytes in each Storage.
     usage: BTreeMap<Arc<str>, (u64, u64)>,
@@ -59,12 +59,12 @@ impl Chosen<'_> {
     }
 }
 
-/// What is new of a dataset for others.
+/// How a dataset update affects other objects.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct News {
-    /// Other Placements may choose it now.
+    /// Its labels changed, so different Placements may select it.
     pub(super) labels: bool,
-    /// Storages in which it has something else than before.
+    /// The Storages whose usage changed.
     pub(super) storages: Vec<Arc<str>>,
 }
 
@@ -82,7 +82,7 @@ impl Datasets {
         self.usage.get(storage).copied().unwrap_or_default()
     }
 
-    /// Those of a namespace that a Placement chooses, as [`fluvial_model::placement::chooses`] says of each.
+    /// The namespace's datasets that a Placement selects, consistent with [`fluvial_model::placement::chooses`].
     pub(in crate::planner) fn chosen(&self, namespace: &str, choice: &DatasetChoice) -> Chosen<'_> {
         let selected = |labels: &Labels| choice.selector.as_ref().is_some_and(|selector| selector.matches(labels));
         let all = self.alike.get(namespace).into_iter().flatten();
@@ -126,7 +126,7 @@ impl Datasets {
         news
     }
 
-    /// The Storages in which it had something.
+    /// Removes a dataset and returns the Storages it used.
     pub(super) fn remove(&mut self, name: &DatasetName) -> Vec<Arc<str>> {
         let Some(old) = self.known.remove(name) else { return Vec::new() };
         self.part(name, &old.labels);
@@ -136,7 +136,7 @@ impl Datasets {
         self.account(&old.homes, &[])
     }
 
-    /// Those whose sources are to be listed now, at most so many: who waits for longest comes first, and then last.
+    /// Returns up to `most` datasets whose scan is due, most overdue first, and requeues them at the back.
     pub(super) fn take_due(&mut self, now: Timestamp, most: usize) -> Vec<DatasetName> {
         let due = self.due.iter().take_while(|(due, _)| *due <= now).take(most);
         let due: Vec<(Timestamp, DatasetName)> = due.cloned().collect();
@@ -151,7 +151,7 @@ impl Datasets {
         due.into_iter().map(|(_, name)| name).collect()
     }
 
-    /// One text for all that name a Storage.
+    /// Interns a Storage name.
     fn storage(&mut self, name: &str) -> Arc<str> {
         match self.usage.get_key_value(name) {
             Some((known, _)) => known.clone(),
@@ -163,7 +163,7 @@ impl Datasets {
         }
     }
 
-    /// Counts other homes than before; the Storages that they are in.
+    /// Moves usage from the `old` homes to the `new` ones and returns the affected Storages.
     fn account(&mut self, old: &[Home], new: &[Home]) -> Vec<Arc<str>> {
         for home in old {
             let (homes, bytes) = self.usage.entry(home.storage.clone()).or_default();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_finds_each_dataset_once_as_it_is_labelled_now() {
+    fn selection_returns_each_dataset_once_by_current_labels() {
         let mut datasets = Datasets::default();
         for (name, label) in [("a", "x"), ("b", "x"), ("c", "y"), ("d", "z")] {
             assert!(put(&mut datasets, dataset(name, label, &[])).labels);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_storages_hold_is_what_their_homes_do() {
+    fn storage_usage_is_the_sum_of_its_homes() {
         let mut datasets = Datasets::default();
         put(&mut datasets, dataset("a", "x", &[("one", 10), ("two", 10)]));
         let news = put(&mut datasets, dataset("b", "x", &[("one", 5)]));
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_are_due_take_turns() {
+    fn due_datasets_are_taken_round_robin() {
         let mut datasets = Datasets::default();
         for name in ["a", "b", "c"] {
             let (name, mut dataset) = dataset(name, "x", &[]);

@@ -1,7 +1,7 @@
-//! What must be looked at again.
+//! The planner's work queue.
 //!
-//! Datasets come in two ways. Those that something happened to are looked at first. When something changed that concerns
-//! thousands, or everything is new to this hub, they take turns, some at a time, so that no newer wish waits behind them.
+//! Datasets have two priorities. Those affected by an individual event come first. Bulk changes affecting thousands,
+//! and a new leader's initial resync, are processed in low-priority batches so that they do not delay newer requests.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -10,14 +10,14 @@ use super::entry::Named;
 use super::names::DatasetName;
 use super::operations::OperationKey;
 
-/// As many at once are looked at first, too.
+/// Batches up to this size still get high priority.
 const FEW: usize = 1000;
 
-/// Datasets that take turns.
+/// A round-robin queue of datasets.
 #[derive(Debug, Default)]
 struct Turns {
     waiting: BTreeSet<DatasetName>,
-    /// Who had the last turn: the next in order is next, so that none is passed over for those that come again and again.
+    /// The last dataset taken. Resuming after it keeps frequently requeued datasets from starving the others.
     last: Option<DatasetName>,
 }
 
@@ -36,7 +36,7 @@ impl Turns {
     }
 }
 
-/// What must be looked at again.
+/// The objects to reconcile.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct Dirty {
     pub(super) placements: BTreeSet<Named>,
@@ -51,16 +51,16 @@ pub(in crate::planner) struct Dirty {
 }
 
 impl Dirty {
-    /// Something happened to this one.
+    /// Enqueues a dataset at high priority.
     pub(in crate::planner) fn dataset(&mut self, name: DatasetName) {
         self.first.waiting.insert(name);
     }
-    /// Something changed that concerns all of these.
+    /// Enqueues datasets, at low priority if there are many.
     pub(in crate::planner) fn datasets(&mut self, names: Vec<DatasetName>) {
         let turns = if names.len() <= FEW { &mut self.first } else { &mut self.later };
         turns.waiting.extend(names);
     }
-    /// All of these are to be looked at, in turns.
+    /// Enqueues datasets at low priority.
     pub(super) fn all_datasets(&mut self, names: BTreeSet<DatasetName>) {
         self.later.waiting.extend(names);
     }
@@ -74,7 +74,7 @@ impl Dirty {
             self.clusters.insert(name.to_owned());
         }
     }
-    /// Whether something waits that was marked while others were looked at.
+    /// Whether anything is still queued.
     pub(in crate::planner) fn waits(&self) -> bool {
         let datasets = !self.first.waiting.is_empty() || !self.later.waiting.is_empty();
         let others = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
@@ -83,7 +83,7 @@ impl Dirty {
             || !self.operations.is_empty()
             || others.iter().any(|set| !set.is_empty())
     }
-    /// How many datasets take turns.
+    /// The length of the low-priority dataset queue.
     pub(in crate::planner) fn in_turns(&self) -> usize {
         self.later.waiting.len()
     }
@@ -96,7 +96,7 @@ impl Dirty {
     pub(in crate::planner) fn take_orphans(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.orphans)
     }
-    /// Those that come first, at most so many; when there are none, of those that take turns.
+    /// Takes up to `most` high-priority datasets, or low-priority ones if there are none.
     pub(in crate::planner) fn take_datasets(&mut self, most: usize) -> Vec<DatasetName> {
         let turns = if self.first.waiting.is_empty() { &mut self.later } else { &mut self.first };
         turns.take(most)
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_marked_again_waits_until_the_others_had_their_turn() {
+    fn requeued_dataset_waits_behind_the_others() {
         let mut turns = Turns::default();
         turns.waiting.extend(names(&["a", "b", "c", "d"]));
         assert_eq!(turns.take(2), names(&["a", "b"]));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happened_to_one_comes_before_what_concerns_thousands() {
+    fn single_event_has_priority_over_bulk_changes() {
         let mut dirty = Dirty::default();
         dirty.datasets((0..=FEW).map(|n| DatasetName::new("ns", &format!("{n:05}"))).collect());
         dirty.dataset(DatasetName::new("ns", "new"));

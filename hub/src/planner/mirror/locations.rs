@@ -1,4 +1,4 @@
-//! The CacheLocations that are written, as fingerprints: they are only ever asked whether they say what is true now.
+//! The stored CacheLocations, kept as fingerprints because the planner only checks whether they are up to date.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -9,14 +9,14 @@ use fluvial_model::store::Revision;
 
 use super::names::DatasetName;
 
-/// A location that is written.
+/// A stored location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::planner) struct Located {
     pub(in crate::planner) revision: Revision,
     fingerprint: u64,
 }
 
-/// All of them, by `NAMESPACE/DATASET.CLUSTER`: the name of a dataset has no dots.
+/// All locations, keyed by `NAMESPACE/DATASET.CLUSTER`. Dataset names contain no dots.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct Locations {
     known: BTreeMap<Box<str>, Located>,
@@ -30,7 +30,7 @@ impl Locations {
         self.known.insert(key.into(), Located { revision, fingerprint });
     }
 
-    /// The dataset that it was about.
+    /// Removes a location and returns its dataset.
     pub(super) fn remove(&mut self, key: &str) -> Option<DatasetName> {
         self.known.remove(key)?;
         Some(dataset(key).into())
@@ -40,7 +40,7 @@ impl Locations {
         self.known.get(&*format!("{namespace}/{name}"))
     }
 
-    /// The names of a dataset's, and how they stand.
+    /// A dataset's locations, with their names.
     pub(in crate::planner) fn of(&self, dataset: &DatasetName) -> impl Iterator<Item = (&str, &Located)> {
         let start = format!("{dataset}.");
         let skipped = dataset.namespace().len() + 1;
@@ -48,12 +48,12 @@ impl Locations {
         from.take_while(move |(key, _)| key.starts_with(&start)).map(move |(key, located)| (&key[skipped..], located))
     }
 
-    /// The datasets that have any, some more than once.
+    /// The datasets that have locations; may contain duplicates.
     pub(super) fn datasets(&self) -> impl Iterator<Item = &str> {
         self.known.keys().map(|key| dataset(key))
     }
 
-    /// Whether that is written; the time of the report alone is no news.
+    /// Whether the stored status equals `status`, ignoring the report time.
     pub(in crate::planner) fn says(&self, located: &Located, status: Option<&CacheLocationStatus>) -> bool {
         located.fingerprint == self.fingerprint(status)
     }
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dataset_has_its_own_locations_and_a_later_report_of_the_same_is_no_news() {
+    fn locations_are_indexed_by_dataset_and_ignore_report_time() {
         let mut locations = Locations::default();
         for name in ["d.a", "d.b", "d-2.a", "c.d"] {
             locations.put(&location(name, 1), Revision(7));

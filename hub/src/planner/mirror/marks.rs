@@ -1,4 +1,4 @@
-//! Who is to be looked at again when something changes, or time goes by.
+//! Decides which objects to enqueue on each event or tick.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,18 @@ use jiff::Timestamp;
 
 use super::{AnyOperation, CachedOperation, DatasetName, Dependent, Mirror, Named, OperationKey, work};
 
-/// Datasets whose sources are due that are looked at for that in one second.
+/// Maximum datasets enqueued per second for due scans.
 const DUE_AT_ONCE: usize = 5_000;
 
 impl Mirror {
-    /// Everything is to be looked at, as after taking the lead.
+    /// Enqueues everything, as after becoming the leader.
     pub(in crate::planner) fn mark_all(&mut self) {
         self.dirty.placements.extend(self.placements.keys().cloned());
         self.mark_operations(|_| true);
         self.dirty.repositories.extend(self.repositories.keys().cloned());
         self.dirty.storages.extend(self.storages.keys().cloned());
         self.dirty.clusters.extend(self.clusters.keys().cloned());
-        // What belongs to objects that were deleted while nobody led.
+        // Leftovers of objects deleted while there was no leader.
         let operations: BTreeSet<String> =
             self.assignments.keys().chain(self.reports.keys()).map(|(_, id)| id.clone()).collect();
         for id in operations {
@@ -37,7 +37,7 @@ impl Mirror {
         self.mounts.iter().map(|(named, at)| DatasetName::new(&named.0, &at.value.spec.dataset))
     }
 
-    /// Unfinished operations are looked at every tick: their waiting may be over, or a race was lost.
+    /// Enqueues unfinished operations on every tick: a wait may have ended, or a write may have conflicted.
     pub(in crate::planner) fn mark_unfinished(&mut self) {
         self.mark_operations(|operation| !operation.phase().is_final() || operation.repeats());
         self.dirty.repositories.extend(self.repositories.keys().cloned());
@@ -45,7 +45,7 @@ impl Mirror {
         self.dirty.clusters.extend(leaving.map(|(name, _)| name.clone()));
     }
 
-    /// Datasets whose sources are to be listed now, and Placements whose choice time alone may change.
+    /// Enqueues datasets whose scan is due and Placements whose decision may change with time.
     pub(in crate::planner) fn mark_due(&mut self, now: Timestamp) {
         let due = self.datasets.take_due(now, DUE_AT_ONCE);
         self.dirty.datasets(due);
@@ -53,8 +53,8 @@ impl Mirror {
         self.dirty.placements.extend(again.map(|(key, _)| key.clone()));
     }
 
-    /// A cluster changed: every choice of clusters may, and what it has to do itself. Datasets follow where a choice is
-    /// another one than before; those that wait for a cluster to list their sources are looked at with the next tick.
+    /// Handles a cluster change: enqueues all Placements and the cluster's own work. Other datasets follow if a
+    /// placement decision changes; those waiting for a cluster to scan them are enqueued on the next tick.
     pub(super) fn mark_steered_by(&mut self, cluster: &str) {
         self.dirty.placements.extend(self.placements.keys().cloned());
         let there = self.upkeep.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
@@ -65,15 +65,15 @@ impl Mirror {
         self.mark_unfinished();
     }
 
-    /// A Storage changed: every choice may.
+    /// Handles a Storage change, which may affect every placement decision.
     pub(super) fn mark_everything_placed(&mut self) {
         self.dirty.placements.extend(self.placements.keys().cloned());
         self.dirty.datasets(self.datasets.names().cloned().collect());
         self.mark_unfinished();
     }
 
-    /// A Placement came, or changed from `old`: if it wishes for something else now, those are looked at that it chooses or
-    /// has chosen.
+    /// Handles a created or updated Placement. If its spec differs from `old`, enqueues it and the datasets that either
+    /// spec selects.
     pub(super) fn mark_wish(&mut self, placement: &Named, old: Option<PlacementSpec>) {
         let Some(new) = self.placements.get(placement).map(|at| at.value.spec.clone()) else { return };
         if old.as_ref() != Some(&new) {
@@ -82,7 +82,7 @@ impl Mirror {
         }
     }
 
-    /// The datasets that any of these wishes chooses.
+    /// Enqueues the datasets selected by any of these specs.
     pub(super) fn mark_chosen<'a>(&mut self, namespace: &str, wishes: impl IntoIterator<Item = &'a PlacementSpec>) {
         let chosen = wishes.into_iter().flat_map(|wish| self.datasets.chosen(namespace, &wish.datasets).names());
         let chosen: BTreeSet<DatasetName> = chosen.collect();

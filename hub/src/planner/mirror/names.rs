@@ -1,4 +1,4 @@
-//! The names of datasets, as everything that is known of them shares them.
+//! Reference-counted dataset names, shared by all indexes.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -16,7 +16,7 @@ impl DatasetName {
         Self(format!("{namespace}/{name}").into())
     }
 
-    /// Of the key under which a dataset is stored.
+    /// Parses a dataset's store key.
     pub(super) fn of_key(key: &str) -> Option<Self> {
         key.strip_prefix(&Dataset::INFO.prefix()).map(Self::from)
     }
@@ -33,7 +33,7 @@ impl DatasetName {
         &self.0
     }
 
-    /// Where the dataset is stored.
+    /// The dataset's store key.
     pub(in crate::planner) fn key(&self) -> String {
         format!("{}{self}", Dataset::INFO.prefix())
     }

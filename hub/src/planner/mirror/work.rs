@@ -1,9 +1,9 @@
-//! The work of datasets' upkeep: which assignments and reports there are of each dataset, and in each cluster.
+//! The dataset controller's assignments and reports, indexed by dataset and by cluster.
 //!
-//! There is at least one for each cached dataset, so that an assignment is kept as a fingerprint, not as it stands: it is
-//! only ever asked whether it is still what is wanted. Reports are what decisions are made from, and are kept.
+//! Every cached dataset has at least one assignment, and the planner only compares it with the desired one, so a
+//! fingerprint suffices. Reports are inputs to decisions and are kept whole.
 //!
-//! Deliberately absent: the work of operations, of which there are few ([`super::Mirror::assignments`]).
+//! Deliberately absent: the work of operations, which are few ([`super::Mirror::assignments`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -14,11 +14,10 @@ use fluvial_model::meta::ObjectMeta;
 use fluvial_model::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 
-/// The kinds of work that a dataset's upkeep owns, as their ids begin.
+/// Id prefixes of the work owned by the dataset controller.
 const OWN_WORK: [&str; 4] = ["scan", "cache", "remove", "mount"];
 
-/// The dataset whose upkeep owns the work, as `NAMESPACE/NAME`: ids begin with the kind of work and the dataset, and a
-/// dataset's work has more to its name than that.
+/// The dataset that owns the work, as `NAMESPACE/NAME`. Its ids have the form `KIND/NAMESPACE/NAME/…`.
 pub(super) fn owner(id: &str) -> Option<&str> {
     let (kind, rest) = id.split_once('/')?;
     let (namespace, others) = rest.split_once('/')?;
@@ -26,17 +25,17 @@ pub(super) fn owner(id: &str) -> Option<&str> {
     OWN_WORK.contains(&kind).then(|| &rest[..namespace.len() + 1 + name.len()])
 }
 
-/// An assignment as it stands.
+/// A summary of a stored assignment.
 #[derive(Debug)]
 pub(in crate::planner) struct Assigned {
     pub(in crate::planner) revision: Revision,
-    /// Another work has another one, but for one chance in 2^64.
+    /// Hash of the work; the chance of a collision is one in 2^64.
     fingerprint: u64,
     /// The version that a cache is to hold.
     pub(in crate::planner) root: Option<Box<str>>,
 }
 
-/// What there is of one id in one cluster.
+/// The assignment and report for one id in one cluster.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct Piece {
     pub(in crate::planner) assigned: Option<Assigned>,
@@ -51,10 +50,10 @@ pub(in crate::planner) struct AssignedCache<'a> {
     pub report: Option<&'a CacheReport>,
 }
 
-/// Id and cluster: the pieces of one dataset stand together.
+/// Id and cluster, ordered so that a dataset's entries are adjacent.
 type Place = (Arc<str>, Arc<str>);
 
-/// All upkeep's work.
+/// All work of the dataset controller.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct UpkeepWork {
     pieces: BTreeMap<Place, Piece>,
@@ -82,7 +81,7 @@ impl UpkeepWork {
         self.change(cluster, id, |piece| piece.report = None);
     }
 
-    /// Whether that is what is assigned.
+    /// Whether the stored assignment equals `work`.
     pub(in crate::planner) fn is(&self, assigned: &Assigned, work: &Work) -> bool {
         assigned.fingerprint == self.fingerprints.hash_one(work)
     }
@@ -91,7 +90,7 @@ impl UpkeepWork {
         self.pieces.get(&(id.into(), cluster.into()))
     }
 
-    /// Cluster, id and what there is, of one dataset, given as `NAMESPACE/NAME`.
+    /// Cluster, id and entry for all work of the dataset `NAMESPACE/NAME`.
     pub(in crate::planner) fn of(&self, dataset: &str) -> impl Iterator<Item = (&str, &str, &Piece)> {
         OWN_WORK.into_iter().flat_map(move |kind| {
             let start: Arc<str> = format!("{kind}/{dataset}/").into();
@@ -114,20 +113,20 @@ impl UpkeepWork {
         })
     }
 
-    /// The ids of what there is in a cluster.
+    /// The work ids in a cluster.
     pub(in crate::planner) fn in_cluster(&self, cluster: &str) -> impl Iterator<Item = &str> {
         let from: Place = (cluster.into(), "".into());
         let there = self.by_cluster.range(from.clone()..).take_while(move |(of, _)| *of == from.0);
         there.map(|(_, id)| &**id)
     }
 
-    /// The datasets that have any, each as `NAMESPACE/NAME`, some more than once.
+    /// The datasets that have work, as `NAMESPACE/NAME`; may contain duplicates.
     pub(super) fn owners(&self) -> impl Iterator<Item = &str> {
         self.pieces.keys().filter_map(|(id, _)| owner(id))
     }
 
     fn piece(&mut self, cluster: &str, id: &str) -> &mut Piece {
-        // Texts that others have already are shared with them.
+        // Intern the strings by reusing those of existing entries.
         let cluster: Arc<str> = cluster.into();
         let near = self.by_cluster.range((cluster.clone(), "".into())..).next();
         let cluster = near.map(|(near, _)| near).filter(|near| **near == cluster).cloned().unwrap_or(cluster);
@@ -184,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_is_known_again_and_another_is_not() {
+    fn fingerprint_matches_only_the_same_work() {
         let mut work = UpkeepWork::default();
         work.assign("a", "cache/ns/d/uid", &cache("r1"), Revision(1));
         let assigned = work.get("a", "cache/ns/d/uid").and_then(|piece| piece.assigned.as_ref()).unwrap();
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn only_upkeeps_work_has_an_owner() {
+    fn only_dataset_work_has_a_dataset_owner() {
         assert_eq!(owner("cache/ns/d/uid"), Some("ns/d"));
         assert_eq!(owner("remove/ns/d/place"), Some("ns/d"));
         for other in ["migrate/ns/d/uid", "repository/-/r/uid", "cache/ns/d", "cache", ""] {

@@ -1,6 +1,6 @@
-//! ③⑧ Reconciles a flow: begins the operations of its steps, one after the other, and says how the whole stands.
+//! ③⑧ DataFlow: starts each step's operation in order and aggregates their status.
 //!
-//! An operation is admitted as one that a user makes, and is written together with the note that it was begun.
+//! A step's operation passes the same admission as a user's, and is created in the transaction that records its start.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +23,13 @@ use crate::planner::context::PlannerContext;
 use crate::planner::mirror::{Mirror, Slots};
 use crate::quota;
 
-/// The label of an operation: the flow that it is a step of.
+/// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";
 
-/// Why an operation does not begin.
+/// Why a step's operation cannot be created.
 struct Refused {
     why: String,
-    /// Waiting does not help.
+    /// Whether the failure is permanent.
     for_good: bool,
 }
 
@@ -81,7 +81,7 @@ impl Handler for DataFlow {
     }
 }
 
-/// Adds the operation of a step to a change; or why there can be none.
+/// Adds the creation of a step's operation to `change`, or returns why it was rejected.
 async fn make(
     context: &PlannerContext,
     change: &mut Change,

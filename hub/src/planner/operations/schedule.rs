@@ -1,6 +1,7 @@
-//! ③⑧ Reconciles operations that repeat: begins their runs, says how the newest one stands, and forgets old ones.
+//! ③⑧ Reconciles scheduled and event-triggered operations: starts runs, reports the latest run's status, and prunes old
+//! runs.
 //!
-//! A run is written together with the note that it was begun, so that a hub that lost the lead in between begins none twice.
+//! A run is created in the transaction that records its start, so a leader change cannot start it twice.
 
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Repeated, SourceHook};
@@ -18,9 +19,9 @@ use crate::planner::context::PlannerContext;
 use crate::planner::mirror::{At, Mirror, Named};
 use crate::quota;
 
-/// The label of a run: the operation that it is one of.
+/// The label that names a run's parent operation.
 pub const RUN_OF: &str = "fluvial.io/run-of";
-/// Before the names of the finalizers that the hub gives out.
+/// The prefix of the hub's own finalizers.
 const OWN: &str = "fluvial.io/";
 
 /// Reconciles an operation that repeats.
@@ -34,7 +35,7 @@ pub(super) async fn reconcile<O: Handler>(
     let mut change = Change::default();
     let meta = operation.meta().clone();
     if meta.deletion_timestamp.is_some() {
-        // Its runs go as all that is owned does, and clean up after themselves.
+        // The runs are garbage-collected as dependents and do their own cleanup.
         operation.meta_mut().finalizers.retain(|finalizer| !finalizer.starts_with(OWN));
         match operation.meta().finalizers.is_empty() {
             true => change.delete(operation.key(), at.revision),
@@ -74,7 +75,7 @@ pub(super) async fn reconcile<O: Handler>(
     if let Some(name) = &next.begin
         && let Err(why) = add_run(context, &mut change, &operation, name).await?
     {
-        // It stays due.
+        // Keep the old status so that the run stays due.
         next.status = before.cloned().unwrap_or_default();
         next.status.message = format!("the next run cannot begin: {why}");
     }
@@ -86,7 +87,7 @@ pub(super) async fn reconcile<O: Handler>(
     Ok(())
 }
 
-/// Cancels the runs of one that was deleted. They go as all does whose owner is gone, in time.
+/// Cancels the runs of a deleted operation. The garbage collector deletes them later.
 pub(super) async fn cancel_runs<O: Handler>(
     context: &PlannerContext,
     mirror: &Mirror,
@@ -108,7 +109,7 @@ fn runs_of<'a, O: Handler>(mirror: &'a Mirror, namespace: &str, name: &str) -> V
     mirror.operations.with_prefix(namespace, &format!("{name}-")).collect()
 }
 
-/// Adds a run to a change; or why there can be none now.
+/// Adds the creation of a run to `change`, or returns why it cannot start now.
 async fn add_run<O: Repeated>(
     context: &PlannerContext,
     change: &mut Change,
@@ -131,14 +132,14 @@ async fn add_run<O: Repeated>(
     begin(meta, context.clock.now());
     meta.labels.clone_from(&owner.labels);
     meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
-    // What the hub holds every operation of the kind by.
+    // Inherit the hub's finalizers for this kind.
     meta.finalizers = owner.finalizers.iter().filter(|finalizer| finalizer.starts_with(OWN)).cloned().collect();
     meta.owner_references = vec![OwnerReference { controller: Some(true), ..of.as_owner() }];
     change.put(context, &run, None)?;
     Ok(Ok(()))
 }
 
-/// How things stand that an operation runs on.
+/// The current state of each of the operation's event triggers.
 async fn events<O: Repeated>(
     context: &PlannerContext,
     mirror: &Mirror,
@@ -168,7 +169,7 @@ async fn version<O: Repeated>(objects: &Objects, operation: &O) -> Result<String
     Ok(dataset.and_then(|stored| stored.object.status?.root).unwrap_or_default())
 }
 
-/// How many events that are meant were told to a hook.
+/// The hook's uid and its count of matching events; empty if there are none.
 async fn told(objects: &Objects, namespace: &str, rule: &EventRule) -> Result<String, ObjectError> {
     let name = rule.hook.as_deref().unwrap_or_default();
     let Some(hook) = objects.get::<SourceHook>(namespace, name, Consistency::Stale).await? else {
@@ -180,19 +181,19 @@ async fn told(objects: &Objects, namespace: &str, rule: &EventRule) -> Result<St
     Ok(if count == 0 { String::new() } else { format!("{} {count}", hook.object.metadata.uid) })
 }
 
-/// When a cluster that is meant has come to a state last; what was seen, if that was later.
+/// The latest transition of a matching cluster into `state`, or `seen` if that is later.
 fn turned(mirror: &Mirror, rule: &EventRule, state: ClusterState, seen: &str) -> String {
     let is_meant = |name: &str| rule.cluster.as_deref().is_none_or(|meant| meant == name);
     let turned = mirror.clusters.iter().filter(|(name, cluster)| is_meant(name) && cluster.state() == state);
     let times = turned.filter_map(|(name, cluster)| {
         let since = cluster.status.as_ref()?.state_since?;
-        // As many digits each, so that they stand in their order.
+        // Zero-padded so that the strings sort by time.
         Some(format!("{:020} {name}", since.as_millisecond()))
     });
     times.max().filter(|last| last.as_str() > seen).unwrap_or_else(|| seen.to_owned())
 }
 
-/// `below` while a cache that is meant has less of the dataset than it is to have.
+/// Returns `below` while a matching cache holds less than the rule's percentage of the dataset.
 fn below(mirror: &Mirror, rule: &EventRule, (namespace, name): (&str, &str)) -> String {
     let is_meant = |cluster: &str| rule.cluster.as_deref().is_none_or(|meant| meant == cluster);
     let level = u128::from(rule.percent.unwrap_or_default());
@@ -206,7 +207,7 @@ fn below(mirror: &Mirror, rule: &EventRule, (namespace, name): (&str, &str)) -> 
     if is_below { "below".to_owned() } else { String::new() }
 }
 
-/// Which end another operation has come to, if it is one that is meant.
+/// The uid and finish time of the rule's operation, if it ended in the expected phase.
 fn ended(mirror: &Mirror, namespace: &str, rule: &EventRule) -> Option<String> {
     let meant = rule.operation.as_ref()?;
     let operation = &mirror.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;

@@ -1,4 +1,4 @@
-//! What stands in the audit trail after calls over real TLS.
+//! The audit log after requests over real TLS.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn bob() -> Identity {
     Identity::User { name: "bob".to_owned(), groups: vec!["team".to_owned()] }
 }
 
-/// The rows of a question.
+/// Runs a query and returns its rows.
 async fn ask(hub: &TestHub, sql: &str) -> Vec<Value> {
     let body = json!({ "sql": sql });
     let (status, bytes) = hub.rest(Some(&user()), "POST", &format!("{FLEET}/query"), body).await;
@@ -50,7 +50,7 @@ async fn join(hub: &TestHub, token: &str) -> Result<v1::JoinResponse, tonic::Sta
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_change_each_refusal_and_each_reading_of_a_secret_is_recorded_without_its_value() {
+async fn writes_denials_and_secret_reads_are_audited_without_values() {
     let hub = TestHub::start().await;
     let ann = user();
     let secret = json!({ "metadata": { "name": "s" }, "stringData": { "password": "hunter2" } });
@@ -64,7 +64,7 @@ async fn each_change_each_refusal_and_each_reading_of_a_secret_is_recorded_witho
     assert_eq!(call(None, "DELETE", &format!("{SECRETS}/s"), json!({})).await, 401);
     assert_eq!(call(Some(&cluster("alpha")), "GET", SECRETS, Value::Null).await, 403);
     assert_eq!(call(Some(&ann), "DELETE", &format!("{SECRETS}/s"), json!({})).await, 200);
-    // What changes nothing is no change.
+    // Dry runs and ordinary reads are not audited.
     let namespace = json!({ "metadata": { "name": "n" } });
     assert_eq!(call(Some(&ann), "POST", "/api/v1/namespaces?dryRun=All", namespace).await, 201);
     assert_eq!(call(Some(&ann), "GET", "/api/v1/namespaces", Value::Null).await, 200);
@@ -87,7 +87,7 @@ async fn each_change_each_refusal_and_each_reading_of_a_secret_is_recorded_witho
     assert_eq!(lines.len(), 8, "{lines:#?}");
     let rows = ask(&hub, "SELECT message FROM audit WHERE verb = 'list' AND \"user\" = 'user/ann'").await;
     assert_eq!(rows[0]["message"], "as user/bob");
-    // The change's record has the revision of the change, and who it was.
+    // A write's entry has its revision and caller.
     let rows = ask(&hub, "SELECT * FROM audit WHERE verb = 'delete' AND code = 200").await;
     assert_eq!((&rows[0]["groups"], &rows[0]["count"]), (&json!("[\"system:masters\"]"), &json!(1)));
     assert!(rows[0]["address"].as_str().unwrap().starts_with("127.0.0.1:"), "{rows:?}");
@@ -100,7 +100,7 @@ async fn each_change_each_refusal_and_each_reading_of_a_secret_is_recorded_witho
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_and_certificates_are_recorded_and_no_secret_of_them() {
+async fn tokens_and_certificates_are_audited_without_secrets() {
     let hub = TestHub::start().await;
     let (status, bytes) =
         hub.rest(Some(&user()), "POST", &format!("{FLEET}/tokens"), json!({ "cluster": "alpha" })).await;
@@ -126,7 +126,7 @@ async fn tokens_and_certificates_are_recorded_and_no_secret_of_them() {
     ] {
         recorded(&hub, &line).await;
     }
-    // The use of the token, what it brought about and its record are one: they have one revision.
+    // Consuming the token, its effects and its audit entry share one revision.
     let rows = ask(&hub, "SELECT message, revision FROM audit WHERE verb = 'consume' AND code = 200").await;
     assert_eq!(rows[0]["message"], "cluster/alpha");
     let whole = json!(ask(&hub, "SELECT * FROM audit").await).to_string();
@@ -136,7 +136,7 @@ async fn tokens_and_certificates_are_recorded_and_no_secret_of_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flood_of_refusals_is_counted_and_hardly_written() {
+async fn flood_of_denials_is_coalesced() {
     const CALLS: usize = 2000;
     let hub = TestHub::start().await;
     let stream = crate::peers::dial(&hub.address(), hub.tls(None, fluvial_certs::tls::ALPN_H2)).await.unwrap();
@@ -159,13 +159,13 @@ async fn a_flood_of_refusals_is_counted_and_hardly_written() {
     let records = eventually("all refusals are counted", counted).await;
     assert!(records <= 32, "{records} records");
     assert_eq!(ask(&hub, "SELECT * FROM audit").await.len() - before, usize::try_from(records).unwrap());
-    // Nobody who watches is told.
+    // The revision is unchanged, so no watcher is woken.
     assert_eq!(fluvial_raft::Store::revision(hub.hub.store()), revision);
     hub.hub.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_refused_just_before_the_end_is_written() {
+async fn buffered_denials_are_flushed_at_shutdown() {
     let hub = TestHub::start().await;
     hub.rest(Some(&bob()), "GET", SECRETS, Value::Null).await;
     let TestHub { hub, directory, .. } = hub;

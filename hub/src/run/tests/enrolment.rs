@@ -1,4 +1,4 @@
-//! Who gets in, and what they may call then.
+//! Enrolment, and which services each identity may call.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ async fn join_node(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_joins_a_cluster_that_has_an_agent_and_renews_for_itself_alone() {
+async fn node_joins_an_existing_cluster_and_renews_only_its_own_identity() {
     let hub = TestHub::start().await;
     let key = KeyPair::generate().unwrap();
     let early = join_node(&hub, &hub.token("alpha").await, "alpha", "n-1", &key).await.unwrap_err();
@@ -73,7 +73,7 @@ async fn refusal(hub: &TestHub, token: &str, cluster: &str) -> Code {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_makes_a_cluster_once_and_the_same_key_may_ask_again() {
+async fn token_is_single_use_but_the_same_key_may_retry() {
     let hub = TestHub::start().await;
     let (token, key) = (hub.token("alpha").await, KeyPair::generate().unwrap());
     for _ in 0..2 {
@@ -93,7 +93,7 @@ async fn a_token_makes_a_cluster_once_and_the_same_key_may_ask_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newcomer_that_names_no_cluster_becomes_the_one_of_its_token() {
+async fn join_without_a_cluster_name_uses_the_tokens_cluster() {
     let hub = TestHub::start().await;
     let token = hub.token("alpha").await;
     assert_eq!(join(&hub, &token, "", &KeyPair::generate().unwrap()).await.unwrap().cluster, "alpha");
@@ -104,7 +104,7 @@ async fn a_newcomer_that_names_no_cluster_becomes_the_one_of_its_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_is_expired_altered_unknown_or_anothers_is_refused() {
+async fn expired_altered_unknown_or_mismatched_token_is_rejected() {
     let hub = TestHub::start().await;
     let an_hour_ago = Timestamp::now().checked_sub(SignedDuration::from_hours(1)).unwrap();
     let request = TokenRequest { cluster: "alpha".to_owned(), ..TokenRequest::default() };
@@ -122,7 +122,7 @@ async fn a_token_that_is_expired_altered_unknown_or_anothers_is_refused() {
     let other_secret =
         good.replacen(&part(2), &part(2).chars().rev().collect::<String>().replace(['w', '8', '4', '0'], "A"), 1);
     let refused = refusal(&hub, &other_secret, "alpha").await;
-    // Turned round, the last character may carry bits that no secret has.
+    // After reversal, the last character may have invalid trailing bits.
     assert!(matches!(refused, Code::Unauthenticated | Code::InvalidArgument), "{refused:?}");
 
     assert!(hub.hub.objects().list::<Cluster>(Consistency::Linearizable).await.unwrap().is_empty());
@@ -154,7 +154,7 @@ async fn users_mint_tokens_by_rest_and_agents_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_service_refuses_those_it_is_not_for() {
+async fn every_service_rejects_the_wrong_identity_type() {
     let hub = TestHub::start().await;
     for identity in [Some(cluster("alpha")), Some(user()), None] {
         let expected = if identity.is_some() { Code::PermissionDenied } else { Code::Unauthenticated };
@@ -170,7 +170,7 @@ async fn every_service_refuses_those_it_is_not_for() {
         let expected = if identity.is_some() { Code::PermissionDenied } else { Code::Unauthenticated };
         assert_eq!(session.map(|_| ()).unwrap_err().code(), expected, "{identity:?}");
     }
-    // A hub's certificate does not speak for another hub.
+    // A hub cannot claim another hub's id.
     let stranger = fluvial_certs::Identity::Hub { id: 99 };
     let mut request = tonic::Request::new(v1::PeerVoteRequest::default());
     request.metadata_mut().insert(fluvial_raft::PEER_METADATA_FROM, "1".parse().unwrap());

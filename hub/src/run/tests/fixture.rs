@@ -24,10 +24,10 @@ use crate::peers::dial;
 use crate::run::home::Home;
 use crate::run::{Hub, HubConfig, InitOptions, RunningHub, init};
 
-/// Far more than anything here takes, so that only what never happens fails.
+/// A generous timeout, so that only real hangs fail.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
-/// A clock that stands.
+/// A fixed clock.
 pub(super) struct At(pub(super) Timestamp);
 
 impl Clock for At {
@@ -50,7 +50,7 @@ pub(super) fn user() -> Identity {
     Identity::User { name: "ann".to_owned(), groups: vec!["system:masters".to_owned()] }
 }
 
-/// Waits until `condition` gives something.
+/// Polls until `condition` returns `Some`.
 pub(super) async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, condition: impl Fn() -> F) -> T {
     let waiting = async {
         loop {
@@ -78,11 +78,11 @@ impl TestHub {
         Self::run(directory, listener).await
     }
 
-    /// Starts what a directory holds.
+    /// Starts the hub in an existing data directory.
     pub(super) async fn run(directory: TempDir, listener: TcpListener) -> Self {
         let mut config = HubConfig::new(directory.path());
         config.listener = Some(listener.into());
-        // Assignments and datasets are made up here; the planner would put them right.
+        // Tests fabricate assignments and datasets, which the planner would overwrite.
         config.plans = false;
         let hub = Hub::start(config).await.unwrap();
         assert!(hub.ready(LIMIT).await, "the hub is ready");

@@ -32,14 +32,14 @@ async fn another(first: &TestHub, id: u64) -> TestHub {
     TestHub::run(directory, listener).await
 }
 
-/// Waits until so many hubs vote.
+/// Waits until there are `expected` voters.
 async fn voters(hub: &TestHub, expected: usize) {
     let count = || hub.hub.store().members().into_iter().filter(|m| m.role == Role::Voter).count();
     eventually("the hubs vote", || async { (count() == expected).then_some(()) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_joins_by_token_and_what_one_writes_the_other_watches() {
+async fn hub_joins_by_token_and_replicates_writes() {
     let one = TestHub::start().await;
     let two = another(&one, 2).await;
     voters(&one, 2).await;
@@ -88,7 +88,7 @@ async fn an_agent_is_served_by_any_hub_and_by_one_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_is_not_joined_with_a_clusters_token_or_by_another_fleets() {
+async fn hub_join_rejects_cluster_tokens_and_foreign_fleets() {
     let (one, foreign) = (TestHub::start().await, TestHub::start().await);
     let options = |hub: &TestHub, token: String, directory: &tempfile::TempDir| JoinOptions {
         hub_url: hub.address(),
@@ -108,7 +108,7 @@ async fn a_hub_is_not_joined_with_a_clusters_token_or_by_another_fleets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hub_goes_on_from_its_data_directory() {
+async fn hub_restarts_from_its_data_directory() {
     let hub = TestHub::start().await;
     hub.put("/test/a", b"1".to_vec()).await;
     let address = hub.hub.address();

@@ -1,4 +1,4 @@
-//! Notifications of stores: who may send them, and what comes of them.
+//! Object store notifications: authentication and effects.
 
 use axum::http::StatusCode;
 use base64::Engine as _;
@@ -49,12 +49,12 @@ async fn changes(hub: &TestHub, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_notification_counts_for_the_datasets_that_it_is_about() {
+async fn notification_is_counted_for_affected_datasets() {
     let hub = hub_with_hook(TOKEN).await;
     let (status, said) = tell(&hub, PATH, TOKEN, put("one/file")).await;
     assert_eq!((status, &said["datasets"]), (StatusCode::OK, &json!(["both", "one"])));
     assert_eq!([changes(&hub, "one").await, changes(&hub, "other").await, changes(&hub, "both").await], [1, 0, 1]);
-    // Until a listing has begun, more of them are no news.
+    // Further notifications are coalesced until a scan starts.
     tell(&hub, PATH, TOKEN, put("one/file")).await;
     assert_eq!(changes(&hub, "one").await, 1);
     let (status, said) = tell(&hub, PATH, TOKEN, json!({ "Records": [] })).await;
@@ -78,7 +78,7 @@ async fn many_notifications_at_once_are_all_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_without_the_token_is_heard_or_learns_anything() {
+async fn caller_without_the_token_is_rejected_and_learns_nothing() {
     let hub = hub_with_hook(TOKEN).await;
     let (status, refusal) = tell(&hub, PATH, "wrong", put("one/file")).await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
@@ -97,7 +97,7 @@ async fn nobody_without_the_token_is_heard_or_learns_anything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_notification_is_refused_and_says_what_would_be_right() {
+async fn malformed_notification_is_rejected_with_a_hint() {
     let hub = hub_with_hook(TOKEN).await;
     let (status, said) = tell(&hub, PATH, TOKEN, json!({ "Records": [{ "s3": { "bucket": { "name": 1 } } }] })).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
@@ -110,7 +110,7 @@ async fn what_is_no_notification_is_refused_and_says_what_would_be_right() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_event_that_is_told_twice_counts_once() {
+async fn duplicate_event_is_counted_once() {
     let hub = hub_with_hook(TOKEN).await;
     let path = PATH.replace("notifications", "events");
     let event = |id: u32| json!({ "specversion": "1.0", "id": id.to_string(), "source": "/ci", "type": "built" });

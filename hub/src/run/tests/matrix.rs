@@ -1,7 +1,8 @@
-//! Every call × every identity, over real TLS: what is not written here as open is closed.
+//! The authorization matrix: every call × every identity, over real TLS. Anything not listed as allowed must be denied.
 //!
-//! [`grpc`] has one line for each method of the protocol's descriptors, [`rest`] one for each kind and each route; what has
-//! no line fails. [`callers`] are the identities. [`isolation`] is about whose things a caller touches that may call.
+//! [`grpc`] has a row per method in the protocol's descriptors, [`rest`] one per kind and route; a missing row fails
+//! the test. [`callers`] defines the identities. [`isolation`] checks that authorized callers reach only their own
+//! data.
 
 mod callers;
 mod grpc;

@@ -1,4 +1,4 @@
-//! What clusters bring, and what they cannot touch.
+//! Registration of datasets and operations by clusters, and its isolation.
 
 use std::collections::BTreeMap;
 
@@ -44,14 +44,14 @@ impl Agent {
         Ok(self.0.offer(v1::Offering { offer }).await?.into_inner().name)
     }
 
-    /// Offers an operation, and returns how it stands; nothing if nobody has looked at it yet.
+    /// Registers an operation and returns its status; `None` until it is reconciled.
     async fn operate(&mut self, offer: &OperationOffer) -> Result<Option<OperationStatus>, Status> {
         let offer = serde_json::to_vec(offer).unwrap().into();
         let standing = self.0.offer_operation(v1::OperationOffering { offer }).await?.into_inner();
         Ok(serde_json::from_slice(&standing.status).unwrap())
     }
 
-    /// Says which datasets of `team` there are, and returns how many the hub has let go.
+    /// Reports which datasets of `team` exist and returns how many objects the hub deregistered.
     async fn keep(&mut self, names: &[&str]) -> u64 {
         let named = |name: &&str| v1::OfferedName { namespace: "team".into(), name: (*name).into() };
         let offered = v1::Offered { names: names.iter().map(named).collect(), operations: Vec::new() };
@@ -73,7 +73,7 @@ async fn dataset(hub: &TestHub, name: &str) -> Option<Dataset> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_cluster_has_its_own_dataset_of_a_name_and_no_others() {
+async fn same_name_from_two_clusters_gives_separate_datasets() {
     let hub = TestHub::start().await;
     let (mut alpha, mut beta) = (Agent::new(&hub, "alpha"), Agent::new(&hub, "beta"));
     assert_eq!(alpha.offer("set", "one").await.unwrap(), "set");
@@ -81,7 +81,7 @@ async fn each_cluster_has_its_own_dataset_of_a_name_and_no_others() {
     let mounts = async |name| dataset(&hub, name).await.unwrap().spec.mounts[0].mount_point.clone();
     assert_eq!((mounts("set").await.as_str(), mounts("set-beta").await.as_str()), ("s3://one/", "s3://two/"));
 
-    // Again, and changed: the same object, at its next generation only if something changed.
+    // Registering again updates the same object, and bumps the generation only on a change.
     assert_eq!(alpha.offer("set", "one").await.unwrap(), "set");
     assert_eq!(dataset(&hub, "set").await.unwrap().metadata.generation, 1);
     assert_eq!(alpha.offer("set", "three").await.unwrap(), "set");
@@ -97,11 +97,11 @@ async fn each_cluster_has_its_own_dataset_of_a_name_and_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_users_made_is_no_clusters_whatever_it_is_called() {
+async fn cluster_cannot_take_over_a_user_created_dataset() {
     let hub = TestHub::start().await;
     let mut agent = Agent::new(&hub, "alpha");
     assert_eq!(agent.offer("other", "one").await.unwrap(), "other");
-    // The label is not what gives a right.
+    // The label does not confer ownership.
     let own = json!({
         "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset",
         "metadata": { "name": "set", "labels": { CLUSTER_LABEL: "alpha" } },
@@ -111,7 +111,7 @@ async fn what_users_made_is_no_clusters_whatever_it_is_called() {
     assert_eq!(code, StatusCode::CREATED);
     assert_eq!(agent.offer("set", "one").await.unwrap(), "set-alpha");
 
-    // Made anew by a user under the name that the cluster's had.
+    // A user recreates the object under the name that the cluster's had.
     let (code, _) = hub.rest(Some(&user()), "DELETE", &format!("{DATASETS}/set-alpha"), json!({})).await;
     assert_eq!(code, StatusCode::OK);
     let mut again = own.clone();
@@ -129,7 +129,7 @@ async fn what_users_made_is_no_clusters_whatever_it_is_called() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copies_of_record_outlive_the_cluster_that_brought_the_dataset() {
+async fn dataset_with_homes_survives_deregistration() {
     let hub = TestHub::start().await;
     let mut agent = Agent::new(&hub, "alpha");
     agent.offer("set", "one").await.unwrap();
@@ -171,7 +171,7 @@ async fn an_offer_is_checked_like_any_dataset() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_is_done_once_and_ends_when_its_cluster_does_not_have_it_any_more() {
+async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     let hub = TestHub::start().await;
     let (mut alpha, mut beta) = (Agent::new(&hub, "alpha"), Agent::new(&hub, "beta"));
     clusters(&hub).await;
@@ -188,7 +188,7 @@ async fn a_load_is_done_once_and_ends_when_its_cluster_does_not_have_it_any_more
     assert_eq!((first.spec.cluster.as_str(), first.metadata.labels[CLUSTER_LABEL].as_str()), ("alpha", "alpha"));
     alpha.operate(&offer).await.unwrap();
     assert_eq!(found().await.unwrap().metadata.uid, first.metadata.uid);
-    // It is no business of another cluster, whatever that knows of it.
+    // Another cluster cannot touch it, even knowing its name.
     assert_eq!(beta.operate(&offer).await.unwrap_err().code(), Code::AlreadyExists);
     beta.keep(&[]).await;
     assert!(found().await.is_some());
@@ -196,7 +196,7 @@ async fn a_load_is_done_once_and_ends_when_its_cluster_does_not_have_it_any_more
     assert_eq!(alpha.keep(&["set"]).await, 1);
     assert_eq!(found().await, None);
 
-    // Made anew by a user under the name that the cluster's had.
+    // A user recreates the object under the name that the cluster's had.
     alpha.operate(&offer).await.unwrap();
     let path = format!("/apis/data.fluid.io/v1alpha1/namespaces/team/dataloads/{}", offer.name);
     assert_eq!(hub.rest(Some(&user()), "DELETE", &path, json!({})).await.0, StatusCode::OK);
@@ -225,7 +225,7 @@ fn migration(to: &str) -> OperationOffer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_has_only_its_own_datasets_migrated_and_only_to_where_it_may() {
+async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     let hub = TestHub::start().await;
     let (mut alpha, mut beta) = (Agent::new(&hub, "alpha"), Agent::new(&hub, "beta"));
     clusters(&hub).await;
@@ -253,7 +253,7 @@ async fn a_cluster_has_only_its_own_datasets_migrated_and_only_to_where_it_may()
         let objects = hub.hub.objects();
         objects.get::<DataMigrate>("team", &offer.name, Consistency::Linearizable).await.unwrap().unwrap().object
     };
-    // What the hub's users change counts until the cluster changes something.
+    // Edits made on the hub hold until the cluster changes the operation.
     let mut paused = found().await;
     paused.spec.pause = true;
     hub.put(&paused.key(), serde_json::to_vec(&paused).unwrap()).await;

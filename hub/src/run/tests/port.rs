@@ -5,7 +5,7 @@ use tokio::net::TcpListener;
 use crate::run::{PORT_WITHIN, RunError, listen};
 
 #[tokio::test(start_paused = true)]
-async fn a_port_that_is_about_to_be_free_is_waited_for_and_no_other() {
+async fn listen_waits_for_a_busy_port_then_times_out() {
     let before = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = before.local_addr().unwrap();
     let waiting = tokio::spawn(listen(address));

@@ -1,4 +1,4 @@
-//! What was allowed once may be taken back, at once.
+//! Revocation takes effect immediately.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
     let (key, value) = revocation("alpha", Timestamp::now());
     hub.put(&key, value).await;
     let cut = async { while agent.next().await.is_ok() {} };
-    // A second is the promise; the rest is for a busy machine.
+    // The guarantee is one second; the rest is slack for a busy machine.
     tokio::time::timeout(Duration::from_secs(5), cut).await.expect("the session ends at once");
 
     let mut client = fluvial_proto::v1::agent_service_client::AgentServiceClient::new(old);
-    // Refused or cut off, as the call meets the connection's end.
+    // Denied or disconnected, depending on the race with the connection's close.
     assert!(client.session(futures::stream::empty()).await.is_err());
 
-    // A certificate that is issued from now on is another matter, and so is another cluster.
+    // Newly issued certificates and other clusters are unaffected.
     let mut fresh = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
     fresh.welcome().await;
     bystander.say(fluvial_proto::v1::agent_message::Message::Heartbeat(Default::default())).await;
@@ -39,13 +39,13 @@ async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_ends_when_its_certificate_does() {
+async fn connection_closes_when_its_certificate_expires() {
     let hub = TestHub::start().await;
     register(&hub, "alpha").await;
     let brief = hub.tls_for(Some(&cluster("alpha")), ALPN_H2, Duration::from_secs(3));
     let mut agent = Agent::connect(channel(hub.address(), brief), "i", 0, 0).await;
     agent.welcome().await;
-    // Without an end it would go on: this agent says nothing for less time than makes a hub give up on it.
+    // The wait is shorter than the hub's idle timeout, so only expiry can end the session.
     let ended = async { while agent.next().await.is_ok() {} };
     tokio::time::timeout(LIMIT / 2, ended).await.expect("the session ends with the certificate");
     hub.hub.shutdown().await;

@@ -1,4 +1,4 @@
-//! Rights over real TLS, at every door that users come in by.
+//! Authorization of every user-facing endpoint, over real TLS.
 
 use axum::http::StatusCode;
 use fluvial_certs::Identity;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::fixture::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_alone_opens_no_door_but_discovery() {
+async fn certificate_without_a_role_allows_only_discovery() {
     let hub = TestHub::start().await;
     let ann = Identity::User { name: "ann".to_owned(), groups: vec!["team".to_owned()] };
     let fleet = "/apis/fluvial.io/v1alpha1";
@@ -30,7 +30,7 @@ async fn a_certificate_alone_opens_no_door_but_discovery() {
         let (status, _) = hub.rest(Some(&user()), method, &path, body).await;
         assert_ne!(status, StatusCode::FORBIDDEN, "{path}");
     }
-    // What everybody may is in force as soon as this hub has read it.
+    // The default roles take effect once this hub has loaded them.
     eventually("discovery", || async {
         let (status, _) = hub.rest(Some(&ann), "GET", "/apis", Value::Null).await;
         (status == StatusCode::OK).then_some(())

@@ -1,4 +1,4 @@
-//! Keys that all hubs share are replaced: what agents and users of one hub see of it, and what a snapshot in between holds.
+//! Rotation of the shared keys, as seen by one hub's agents and users and by a snapshot taken midway.
 
 use axum::http::StatusCode;
 use base64::Engine as _;
@@ -53,7 +53,7 @@ async fn told_to_renew(agent: &mut Agent) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn agents_are_told_to_renew_and_what_the_former_authority_issued_ends_with_it() {
+async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
     let mut hub = TestHub::start().await;
     register(&hub, "alpha").await;
     let former = hub.authority.spki_pin().to_hex();
@@ -62,7 +62,7 @@ async fn agents_are_told_to_renew_and_what_the_former_authority_issued_ends_with
     let next = used(&hub, "authority").await;
     assert_ne!(next, former);
     told_to_renew(&mut agent).await;
-    // One that comes with a certificate of the former is told at once.
+    // An agent that connects with a certificate from the old CA is told immediately.
     let mut late = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
     told_to_renew(&mut late).await;
     let (status, why) = ask(&hub, "authority", json!({ "action": "finish" })).await;
@@ -80,7 +80,7 @@ async fn agents_are_told_to_renew_and_what_the_former_authority_issued_ends_with
         matches!(status.code(), Code::Cancelled | Code::Unavailable | Code::Unknown | Code::PermissionDenied),
         "{status:?}"
     );
-    // Nobody is let in any more by a certificate of the former.
+    // Credentials from the old CA no longer work.
     eventually("a caller who knows the former authority alone believes nobody", || async {
         crate::peers::dial(&hub.address(), old.clone()).await.is_err().then_some(())
     })
@@ -94,7 +94,7 @@ async fn agents_are_told_to_renew_and_what_the_former_authority_issued_ends_with
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_in_the_middle_of_rotations_makes_a_hub_that_goes_on() {
+async fn hub_restored_mid_rotation_continues_the_rotation() {
     let hub = TestHub::start().await;
     let secret = |name: &str| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "stringData": { "v": name } });
     assert_eq!(hub.rest(Some(&user()), "POST", SECRETS, secret("early")).await.0, StatusCode::CREATED);
@@ -117,7 +117,7 @@ async fn a_snapshot_in_the_middle_of_rotations_makes_a_hub_that_goes_on() {
         assert_eq!(opened(&new, name).await, (StatusCode::OK, json!(STANDARD.encode(name))));
     }
     assert_eq!(state(&new, "secrets").await["phase"], "Steady");
-    // Whoever has a certificate of the former authority, and knows it alone, goes on until it goes.
+    // A client that has only the old CA and a certificate from it works until that CA is retired.
     new.authority = authority;
     assert_eq!(state(&new, "authority").await["phase"], "Use");
     eventually("the rotation waits for users alone", || async {
@@ -133,7 +133,7 @@ async fn a_snapshot_in_the_middle_of_rotations_makes_a_hub_that_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_makes_no_sense_is_refused_by_name_and_changes_nothing() {
+async fn invalid_rotation_requests_are_rejected_and_change_nothing() {
     let hub = TestHub::start().await;
     for (key, wish, status, why) in [
         (
@@ -164,7 +164,7 @@ async fn what_makes_no_sense_is_refused_by_name_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_handed_to_hubs_of_the_fleet_alone_and_that_is_recorded() {
+async fn shared_key_is_given_only_to_member_hubs() {
     use fluvial_proto::v1::SharedKeyRequest;
     let hub = TestHub::start().await;
     let own = fluvial_certs::Identity::Hub { id: 1 };

@@ -1,4 +1,4 @@
-//! ④⑦ What an agent is told and what becomes of what it says.
+//! ④⑦ Agent sessions: sending assignments and storing reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use tonic::{Code, Status, Streaming};
 
 use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 
-/// An agent that says what a test makes it say.
+/// A fake agent driven by the test.
 pub(super) struct Agent {
     said: mpsc::Sender<v1::AgentMessage>,
     heard: Streaming<v1::HubMessage>,
@@ -40,7 +40,7 @@ impl Agent {
         Self::connect_knowing(channel, instance, (epoch, cursor), 0).await
     }
 
-    /// The same, of an agent that has met hubs of the history `newest_epoch`.
+    /// Like `connect`, for an agent that has seen hubs of epoch `newest_epoch`.
     pub(super) async fn connect_knowing(
         channel: Channel,
         instance: &str,
@@ -73,8 +73,8 @@ impl Agent {
         }
     }
 
-    /// Everything up to the `Synced` that is not behind revision `at`: assigned and withdrawn ids with their
-    /// generations, and its revision. A hub may sync an agent that comes back before it has seen what is new.
+    /// Reads up to the first `Synced` at or after revision `at`. Returns the assigned and unassigned ids with their
+    /// generations, and that revision. A hub may send a reconnecting agent `Synced` before seeing the newest writes.
     pub(super) async fn until_synced(&mut self, at: u64) -> (Vec<(String, u64)>, Vec<(String, u64)>, u64) {
         let (mut assigned, mut withdrawn) = (Vec::new(), Vec::new());
         loop {
@@ -157,7 +157,7 @@ pub(super) async fn register(hub: &TestHub, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_is_told_everything_once_and_then_what_changed() {
+async fn agent_gets_a_full_sync_then_deltas() {
     let hub = TestHub::start().await;
     register(&hub, "alpha").await;
     let (one, two) = (assign(&hub, "alpha", "one", None).await, assign(&hub, "alpha", "two", None).await);
@@ -182,7 +182,7 @@ async fn an_agent_is_told_everything_once_and_then_what_changed() {
     assert_eq!((assigned, withdrawn), (vec![], vec![(one.0, gone.0)]));
     drop(agent);
 
-    // A cursor of another history is of no use.
+    // A cursor from another epoch forces a full sync.
     let mut agent = Agent::connect(channel, "i", 7, cursor).await;
     assert!(agent.welcome().await.full);
     assert_eq!(agent.until_synced(cursor).await.0.len(), 2);
@@ -247,7 +247,7 @@ async fn reports_are_stored_and_acknowledged_and_never_outlive_their_assignment(
     };
     let revision = eventually("the last report is stored", stored).await;
 
-    // The same again writes nothing, nor does what an earlier session brought and its hub could not write until now.
+    // Duplicates and delayed reports from an earlier session write nothing.
     for (sequence, bytes) in [(3, 3), (2, 2)] {
         agent.say(said(&id, sequence, &filling(bytes))).await;
         agent.stored().await;
@@ -270,7 +270,7 @@ async fn reports_are_stored_and_acknowledged_and_never_outlive_their_assignment(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_installation_at_a_time_speaks_for_a_cluster() {
+async fn only_one_agent_instance_per_cluster_is_accepted() {
     let hub = TestHub::start().await;
     register(&hub, "alpha").await;
     let channel = || hub.channel(Some(&cluster("alpha")));
@@ -282,7 +282,7 @@ async fn one_installation_at_a_time_speaks_for_a_cluster() {
     let mut second = Agent::connect(channel(), "two", 0, 0).await;
     assert_eq!(second.next().await.unwrap_err().code(), Code::AlreadyExists);
 
-    // The same one may come back before its old connection is known to be dead.
+    // The same instance may reconnect before its old connection is detected as dead.
     let mut again = Agent::connect(channel(), "one", 0, 0).await;
     again.welcome().await;
     let ended = loop {
@@ -338,7 +338,7 @@ async fn dataset(hub: &TestHub, identity: &Identity, content: &[u8]) {
     hub.put(&object.key(), serde_json::to_vec(&object).unwrap()).await;
 }
 
-/// Answers one question about a file with a part of `content`.
+/// Serves the read requests for one file from `content`.
 async fn answer_from(agent: &mut Agent, content: &[u8]) {
     loop {
         let ask = match agent.next().await.unwrap() {
@@ -393,7 +393,7 @@ async fn a_dataset_is_listed_and_its_file_is_read_through_its_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cursor_of_a_synced_agent_is_not_behind_what_it_was_told() {
+async fn synced_cursor_covers_all_sent_assignments() {
     let hub = TestHub::start().await;
     register(&hub, "alpha").await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;

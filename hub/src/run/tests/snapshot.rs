@@ -1,4 +1,4 @@
-//! A hub saved over the API and made anew from the file.
+//! Saving a hub snapshot over the API and restoring from the file.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -34,7 +34,7 @@ use crate::snapshot::{RestoreOptions, RestoreReport, SnapshotError, inspect, res
 const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
 const PASSWORD: &str = "correct horse";
 
-/// Cheap numbers: what they cost is not what these tests are about.
+/// Cheap KDF parameters: their cost is irrelevant to these tests.
 fn derivation() -> Derivation {
     Derivation { memory_kib: 64, iterations: 1, ..Derivation::fresh() }
 }
@@ -69,7 +69,7 @@ pub(super) async fn saved(hub: &TestHub, file: &Path) {
     std::fs::write(file, body).unwrap();
 }
 
-/// The blocks of a version with some directories, kept by the hub in `blocks`; its root.
+/// Stores a version with several directories in `blocks`. Returns its root and block hashes.
 async fn version(blocks: &Blocks) -> (String, Vec<BlockHash>) {
     let mut made = Vec::new();
     let mut builder = TreeBuilder::new(|hash: BlockHash, data: Vec<u8>| {
@@ -102,7 +102,7 @@ fn number(value: &Value) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restored_hub_has_all_of_the_snapshot_above_every_revision_and_under_new_names() {
+async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     let hub = TestHub::start().await;
     let (file, secrets) = (hub.directory.path().join("snapshot"), "/api/v1/namespaces/default/secrets");
     let (root, blocks) = version(&Blocks::open(&hub.directory.path().join("blocks")).unwrap()).await;
@@ -153,15 +153,15 @@ async fn a_restored_hub_has_all_of_the_snapshot_above_every_revision_and_under_n
     for block in blocks {
         assert!(kept.get_local(block).await.unwrap().is_some(), "{block} is not there");
     }
-    // Whoever watched is told to list.
+    // Existing watchers must relist.
     let watch = format!("{secrets}?watch=true&resourceVersion={}", since.0);
     let (status, body) = new.rest(Some(&user()), "GET", &watch, Value::Null).await;
     let told: Value = serde_json::from_slice(&body).unwrap();
     let code = told.pointer("/object/code").or_else(|| told.get("code"));
     assert_eq!(code, Some(&json!(410)), "{status} {told}");
-    // What was good for one join before is good for none.
+    // Join tokens do not survive a restore.
     assert!(new.hub.objects().list::<JoinToken>(Consistency::Stale).await.unwrap().is_empty());
-    // Hubs of before are strangers, also with a certificate that they make now.
+    // The old hubs are denied, even with a freshly issued certificate.
     let old_hub = Identity::Hub { id: old_record.node_id };
     let refused = HubServiceClient::new(new.channel(Some(&old_hub))).beats(v1::BeatsRequest::default()).await;
     let refused = refused.unwrap_err();
@@ -171,19 +171,19 @@ async fn a_restored_hub_has_all_of_the_snapshot_above_every_revision_and_under_n
     HubServiceClient::new(new.channel(Some(&own))).beats(v1::BeatsRequest::default()).await.unwrap();
     new.hub.shutdown().await;
 
-    // Saved and restored once more, everything is above again.
+    // Another restore raises the revision and epoch again.
     let (third, second) = restored(&file).await;
     assert!(second.revision > report.revision && second.epoch > report.epoch);
     third.hub.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn agents_hear_that_a_restored_hub_recovers_until_that_is_over_and_turn_from_the_one_before() {
+async fn agents_see_the_recovery_flag_and_are_refused_by_the_replaced_hub() {
     let hub = TestHub::start().await;
     let file = hub.directory.path().join("snapshot");
     register(&hub, "alpha").await;
     saved(&hub, &file).await;
-    // An agent that was welcomed by the restored hub comes to the old one, which somebody left running.
+    // An agent that has seen the restored hub connects to the old one, which was left running.
     let mut strayed = Agent::connect_knowing(hub.channel(Some(&cluster("alpha"))), "i", (1, 5), u64::MAX).await;
     let refused = strayed.next().await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
@@ -218,7 +218,7 @@ async fn agents_hear_that_a_restored_hub_recovers_until_that_is_over_and_turn_fr
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_restored_is_refused_and_nothing_is_left_of_the_try() {
+async fn failed_restore_leaves_nothing_behind() {
     let hub = TestHub::start().await;
     let (folder, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let (file, place) = (folder.path().join("snapshot"), folder.path().join("hub"));

@@ -1,4 +1,4 @@
-//! Data directories that other versions wrote: older ones open, newer ones are refused by name.
+//! Data directories from other versions: older formats open, newer ones fail with a clear error.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,7 +29,7 @@ fn unpacked(format: u32) -> TempDir {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_data_directory_of_every_earlier_format_opens_with_all_that_is_in_it() {
+async fn every_older_data_directory_format_opens_intact() {
     for format in FORMATS {
         let hub = TestHub::run(unpacked(*format), TcpListener::bind("127.0.0.1:0").await.unwrap()).await;
         let get = async |path: &str| -> Value {
@@ -55,7 +55,7 @@ async fn a_data_directory_of_every_earlier_format_opens_with_all_that_is_in_it()
             seen.extend(watch.next().await.unwrap().iter().map(|event| event.revision));
         }
         assert!(seen.is_sorted());
-        // And it goes on.
+        // New writes work too.
         let before = store.revision();
         assert!(hub.put("/registry/new", b"{}".to_vec()).await > before);
         let all = store.list(ListRequest { consistency: Consistency::Linearizable, ..ListRequest::default() }).await;
@@ -69,7 +69,7 @@ fn sql(file: &Path, statement: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_data_directory_of_a_newer_format_is_refused_by_name() {
+async fn newer_data_directory_format_fails_with_a_clear_error() {
     type Change = fn(&Path);
     let newer: [(&str, Change); 2] = [
         ("the data directory", |dir| {

@@ -1,4 +1,4 @@
-//! What a snapshot file says of itself, and how it is told from one that is damaged, newer, or another's.
+//! Snapshot metadata, and detection of corrupt, newer and foreign files.
 
 use super::*;
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ fn object(key: &str, value: &[u8]) -> Record {
     Record::Object(v1::SnapshotObject { key: key.to_owned(), value: value.to_vec().into() })
 }
 
-/// Bytes that do not shrink.
+/// Incompressible bytes.
 fn noise(seed: u8, bytes: usize) -> Vec<u8> {
     let mut noise = vec![0; bytes];
     blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut noise);
@@ -43,7 +43,7 @@ fn read(bytes: &[u8], key: &Zeroizing<[u8; KEY_BYTES]>) -> Result<Vec<Record>, S
     Ok(records)
 }
 
-/// The same bytes with a checksum that fits, as somebody would have them who wants to deceive.
+/// Recomputes the checksum, as someone tampering with the file would.
 fn resealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let end = bytes.len() - DIGEST;
     let digest = blake3::hash(&bytes[..end]);
@@ -56,7 +56,7 @@ fn several_pieces() -> Vec<Record> {
 }
 
 #[test]
-fn records_come_back_and_what_they_hold_is_not_in_the_file() {
+fn records_round_trip_and_are_encrypted() {
     let sealed = key("password");
     let mut records = several_pieces();
     records.push(object("/registry/secrets/hunter2", b"hunter2"));
@@ -73,7 +73,7 @@ fn records_come_back_and_what_they_hold_is_not_in_the_file() {
 }
 
 #[test]
-fn a_wrong_password_a_newer_format_and_a_strange_file_are_told_apart() {
+fn wrong_password_newer_format_and_foreign_file_are_distinguished() {
     let sealed = key("password");
     let bytes = written(&[object("/a", b"1")], &sealed);
     let other = sealed.0.derive(&"passw0rd".into()).unwrap();
@@ -90,7 +90,7 @@ fn a_wrong_password_a_newer_format_and_a_strange_file_are_told_apart() {
 }
 
 #[test]
-fn pieces_cannot_be_left_out_or_exchanged_and_header_and_footer_cannot_be_changed() {
+fn tampering_with_pieces_header_or_footer_is_detected() {
     let sealed = key("password");
     let bytes = written(&several_pieces(), &sealed);
     let head = MAGIC.len() + 2;
@@ -99,7 +99,7 @@ fn pieces_cannot_be_left_out_or_exchanged_and_header_and_footer_cannot_be_change
     let piece = 4 + PIECE + TAG;
     let without_second = resealed([&bytes[..first + piece], &bytes[first + 2 * piece..]].concat());
     assert!(matches!(read(&without_second, &sealed.1), Err(SnapshotError::Damaged { .. })));
-    // Cut after a whole piece, with the footer and a checksum that fits.
+    // Truncated at a piece boundary, with the footer and a valid checksum.
     let tail = bytes.len() - DIGEST - 4 - footer_length(&bytes) - 4;
     let short = resealed([&bytes[..first + piece], &bytes[tail..]].concat());
     assert!(read(&short, &sealed.1).is_err());
@@ -122,7 +122,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn any_changed_byte_and_any_cut_is_noticed(at in any::<prop::sample::Index>(), flip in 1..=255_u8, cut in any::<bool>()) {
+    fn any_byte_flip_or_truncation_is_detected(at in any::<prop::sample::Index>(), flip in 1..=255_u8, cut in any::<bool>()) {
         let sealed = key("password");
         let mut bytes = written(&[object("/a", b"1"), object("/b", &noise(9, 3000))], &sealed);
         let at = at.index(bytes.len());
@@ -137,7 +137,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_are_too_strange_for_the_reader(tail in prop::collection::vec(any::<u8>(), 0..2000)) {
+    fn arbitrary_bytes_are_rejected_without_panic(tail in prop::collection::vec(any::<u8>(), 0..2000)) {
         let sealed = key("password");
         let bytes = [&MAGIC[..], &1_u16.to_le_bytes(), &tail].concat();
         prop_assert!(read(&bytes, &sealed.1).is_err());

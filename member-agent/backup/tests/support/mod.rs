@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 pub const PASSWORD: &str = "a password: with spaces";
 
-/// A folder with a source tree, a repository and what an agent has.
+/// A temporary directory with a source tree, a repository, and an agent's block store and journal.
 pub struct Bench {
     pub folder: TempDir,
     pub location: Location,
@@ -105,7 +105,7 @@ impl Bench {
         restore(self.restore_job(id, snapshot, paths), context).await
     }
 
-    /// Runs restic on the repository; what it prints.
+    /// Runs restic on the repository and returns its output.
     pub fn restic(&self, arguments: &[&str]) -> Result<String, String> {
         restic(&self.path("repository"), PASSWORD, arguments)
     }
@@ -146,7 +146,7 @@ pub fn files_below(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Bytes that no compressor makes smaller, the same for the same seed.
+/// Deterministic, incompressible bytes.
 pub fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     let mut hasher = blake3::Hasher::new();
@@ -185,7 +185,7 @@ pub fn make_tree(root: &Path) {
     symlink("nowhere", root.join("dangling")).unwrap();
 }
 
-/// Everything that must survive of a tree.
+/// Describes everything about a tree that a restore must preserve.
 pub fn describe(root: &Path) -> Vec<String> {
     let mut lines = Vec::new();
     let mut open = vec![root.to_owned()];

@@ -1,4 +1,4 @@
-//! Answers of a writable mount, from its homes and from what is known of its inodes.
+//! A writable mount's request handlers, backed by its homes and inode table.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -22,21 +22,21 @@ use crate::write::homes::Homes;
 use crate::write::news::News;
 use crate::write::nodes::{Nodes, bad_path};
 
-/// What programs are told to read and write at a time.
+/// The preferred I/O size reported to programs.
 pub(super) const BLOCK_SIZE: u32 = 128 << 10;
-/// Inodes that are remembered, some 300 bytes each, until the kernel is asked to forget some.
+/// Inode count (about 300 bytes each) at which the kernel is asked to forget some.
 const MOST_NODES: usize = 200_000;
-/// So many at a time.
+/// Inodes to invalidate per batch.
 const FORGET_AT_ONCE: usize = 20_000;
 
-/// What answers need when they come from another thread.
+/// State shared by the handler threads.
 pub(super) struct Shared {
-    /// Others as soon as the dataset has other sources, or other keys to them; what is open stays with those before.
+    /// Replaced when the dataset's sources or credentials change. Open files keep the old homes.
     home: RwLock<Arc<Homes>>,
     nodes: Mutex<Nodes>,
-    /// Held for reading by whoever works with a path, and for writing by who moves a directory.
+    /// Read-locked by path operations; write-locked by directory renames.
     paths: RwLock<()>,
-    /// Tells the inodes and handles of this process from those that one before it gave out, which the kernel still has.
+    /// Distinguishes this process's inodes and handles from a predecessor's, which the kernel may still hold.
     pub(super) generation: Generation,
     pub(super) directories: Mutex<HashMap<u64, Arc<Vec<Listed>>>>,
     written: Mutex<HashMap<u64, bool>>,
@@ -47,7 +47,7 @@ pub(super) struct Shared {
     forgetting: AtomicBool,
 }
 
-/// To look at it while it runs.
+/// A handle for inspecting and updating the running file system.
 #[derive(Clone)]
 pub struct HomeProbe(Arc<Shared>);
 
@@ -62,19 +62,19 @@ impl HomeProbe {
         self.0.written.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Goes on with other homes.
+    /// Switches to new homes.
     pub fn replace(&self, homes: Homes) {
         *self.0.home.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(homes);
     }
 
-    /// By what the kernel is asked to forget.
+    /// Sets the notifier for invalidating kernel entries.
     pub fn notify_by(&self, notifier: Notifier) {
-        // Said once, when the session begins.
+        // Set only once, when the session starts.
         let _ = self.0.notifier.set(notifier);
     }
 }
 
-/// What a call gives, or what the program in the mount is to see.
+/// A result whose error is returned to the calling program.
 type Done<T> = io::Result<T>;
 
 impl Shared {
@@ -117,13 +117,13 @@ impl Shared {
         self.nodes().path(parent.0)?.join(name).map_err(|error| bad_path(&error))
     }
 
-    /// Works with paths that stay what they are meanwhile.
+    /// Runs `call` with directory renames blocked, so that paths stay valid.
     pub(super) fn with_paths<T>(&self, call: impl FnOnce() -> Done<T>) -> Done<T> {
         let _paths = self.paths.read().unwrap_or_else(PoisonError::into_inner);
         call()
     }
 
-    /// The home was changed.
+    /// Signals a write if the operation succeeded.
     pub(super) fn changed<T>(&self, done: Done<T>) -> Done<T> {
         if done.is_ok() {
             self.news.wrote();
@@ -138,7 +138,7 @@ impl Shared {
     }
 
     pub(super) fn attr(&self, ino: INodeNo, fh: Option<FileHandle>) -> Done<FileAttr> {
-        // Who has it open sees the file that is open, wherever its name leads by now.
+        // Prefer the open handle: the path may now refer to another file.
         let handle = {
             let nodes = self.nodes();
             fh.and_then(|fh| nodes.handle(ino.0, fh.0)).or_else(|| nodes.any_handle(ino.0))
@@ -184,7 +184,7 @@ impl Shared {
 
     pub(super) fn open(&self, ino: INodeNo, how: How) -> Done<FileHandle> {
         let file = if self.nodes().is_gone(ino.0) {
-            // By `/proc/PID/fd`: it is open already.
+            // An unlinked but open file, reopened through `/proc/PID/fd`.
             self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?
         } else {
             self.home().open(&self.path(ino)?, how)?
@@ -204,7 +204,7 @@ impl Shared {
         self.nodes().handle(ino.0, fh.0).ok_or_else(|| errno(libc::EBADF))
     }
 
-    /// What a `close` and an `fsync` wait for.
+    /// Runs the flush for `close` or `fsync`, and signals any writes.
     pub(super) fn settle(
         &self,
         ino: INodeNo,
@@ -219,7 +219,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The last close of a handle. What was written after the last flush, by a mapping, goes with it.
+    /// Handles the last close, flushing any mmap writes made since the last flush.
     pub(super) fn release(&self, ino: INodeNo, fh: FileHandle) {
         let wrote = self.written().remove(&fh.0).unwrap_or_default();
         let Some(file) = self.nodes().closed(ino.0, fh.0) else { return };
@@ -256,7 +256,7 @@ impl Shared {
 
     pub(super) fn listed(&self, ino: INodeNo, fh: FileHandle, offset: u64) -> Done<Arc<Vec<Listed>>> {
         let directories = || self.directories.lock().unwrap_or_else(PoisonError::into_inner);
-        // From the start again: as it is now.
+        // Offset 0 refreshes the listing.
         if offset > 0
             && let Some(listed) = directories().get(&fh.0)
         {
@@ -283,7 +283,7 @@ impl Shared {
         }
     }
 
-    /// Has the kernel forget names that nobody uses, if it knows too many.
+    /// Invalidates unused kernel entries if the inode table is too large.
     pub(super) fn forget_some(&self) {
         let Some(notifier) = self.notifier.get() else { return };
         if self.nodes().len() < MOST_NODES || self.forgetting.swap(true, Ordering::AcqRel) {
@@ -291,7 +291,7 @@ impl Shared {
         }
         let idle = self.nodes().idle(FORGET_AT_ONCE);
         for (parent, name) in idle {
-            // One that the kernel has forgotten by itself is as good.
+            // The kernel may have dropped the entry already.
             let _ = notifier.inval_entry(INodeNo(parent), OsStr::new(&*name));
         }
         self.forgetting.store(false, Ordering::Release);
@@ -326,7 +326,7 @@ fn shown(number: u64, attr: &Attr) -> FileAttr {
     }
 }
 
-/// A name that a dataset can hold.
+/// Validates a file name's length and encoding.
 pub(super) fn text(name: &OsStr) -> Done<String> {
     if name.as_bytes().len() > MAX_COMPONENT_BYTES {
         return Err(errno(libc::ENAMETOOLONG));

@@ -1,8 +1,7 @@
-//! A home that is a directory: every call is a call of the file system below.
+//! A home backed by a directory. Each call is forwarded to the underlying file system.
 //!
-//! Nothing outside the directory is reached: names are looked up below its open descriptor, and no link on the way is
-//! followed, whoever put it there. What is written is in the file below at once; there is nothing to stage and nothing
-//! to lose when the process dies.
+//! Nothing outside the directory is reachable: paths resolve beneath its descriptor, and symlinks are never followed.
+//! Writes go straight through, so nothing is staged, or lost if the process dies.
 
 use std::fs::{File, Permissions};
 use std::io;
@@ -32,10 +31,10 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens a directory that is there.
+    /// Opens an existing directory.
     ///
     /// # Errors
-    /// What the file system says.
+    /// If it cannot be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_RDONLY | OFlag::O_CLOEXEC;
         Ok(Self { root: nix::fcntl::open(path, flags, Mode::empty())? })
@@ -54,7 +53,7 @@ impl Directory {
     }
 }
 
-/// Opens a path below an open directory, following nothing.
+/// Opens a path beneath a directory without following symlinks.
 fn below(directory: &OwnedFd, path: &str, flags: OFlag, mode: u32) -> io::Result<OwnedFd> {
     let how = OpenHow::new()
         .flags(flags | OFlag::O_CLOEXEC | OFlag::O_NOFOLLOW)
@@ -62,14 +61,14 @@ fn below(directory: &OwnedFd, path: &str, flags: OFlag, mode: u32) -> io::Result
         .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
     loop {
         match openat2(directory, path, how) {
-            // The kernel says so when a rename crossed the look-up.
+            // The lookup raced with a rename; retry.
             Err(nix::errno::Errno::EAGAIN) => {}
             opened => return Ok(opened?),
         }
     }
 }
 
-/// An open file by a name that calls for paths take.
+/// A descriptor's `/proc/self/fd` path, for path-based calls.
 fn by_number(file: &impl AsFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_fd().as_raw_fd()))
 }
@@ -90,7 +89,7 @@ fn kind(mode: u32) -> Option<Kind> {
     }
 }
 
-/// What is known of an entry; a special file, which no dataset holds, is not there.
+/// Converts a stat result. Special files, which datasets cannot hold, yield `ENOENT`.
 fn attr(stat: &FileStat) -> io::Result<Attr> {
     let kind = kind(stat.st_mode).ok_or_else(|| errno(libc::ENOENT))?;
     Ok(Attr {
@@ -115,7 +114,7 @@ fn spec(time: Option<Time>) -> TimeSpec {
         Some(Time::At(time)) => match time.duration_since(SystemTime::UNIX_EPOCH) {
             Ok(since) => TimeSpec::from_duration(since),
             Err(before) => {
-                // Seconds before, then nanoseconds after them.
+                // Before the epoch: negative seconds plus positive nanoseconds.
                 let before = before.duration();
                 let nanoseconds = i64::from(before.subsec_nanos());
                 let seconds = -i64::try_from(before.as_secs()).unwrap_or(i64::MAX);
@@ -129,7 +128,7 @@ fn spec(time: Option<Time>) -> TimeSpec {
     }
 }
 
-/// Who owns what is made in a directory: in one with the set-group-ID bit, its group does.
+/// The owner of a new entry. A setgid parent directory passes on its group.
 fn owner(parent: &OwnedFd, maker: Maker) -> io::Result<(Option<Uid>, Option<Gid>, u32)> {
     let stat = fstat(parent)?;
     let inherits = stat.st_mode & SET_GROUP_ID != 0;
@@ -137,7 +136,7 @@ fn owner(parent: &OwnedFd, maker: Maker) -> io::Result<(Option<Uid>, Option<Gid>
     Ok((Some(Uid::from_raw(maker.owner.0)), Some(Gid::from_raw(group)), if inherits { SET_GROUP_ID } else { 0 }))
 }
 
-/// Gives away what was made, if the process may: without that right everything is its own.
+/// Ignores `EPERM` from `chown` when not root; the process then owns everything it creates.
 fn give(given: nix::Result<()>) -> io::Result<()> {
     match given {
         Err(nix::errno::Errno::EPERM) if !nix::unistd::geteuid().is_root() => Ok(()),
@@ -164,7 +163,7 @@ impl Home for Directory {
                 let directory = || kind.is_dir().then_some(Kind::Directory);
                 file.or_else(directory).or_else(|| kind.is_symlink().then_some(Kind::Link))
             });
-            // What no dataset holds is not shown: its sources cannot be listed either, and say why.
+            // Hide entries that a dataset cannot hold. A scan of the source reports them as errors.
             if let (Ok(name), Some(kind)) = (entry.file_name().into_string(), kind) {
                 let number = std::os::unix::fs::DirEntryExt::ino(&entry);
                 listed.push(Listed { name, kind, number });
@@ -180,7 +179,7 @@ impl Home for Directory {
 
     fn create(&self, path: &RelativePath, maker: Maker, how: How) -> io::Result<Arc<dyn OpenFile>> {
         let (parent, name) = self.parent(path)?;
-        // Writable for its maker whatever its mode is.
+        // The creator can write to the file regardless of its mode.
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL;
         let file = match below(&parent, name, flags, 0o600) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) && !how.exclusive => {
@@ -293,8 +292,7 @@ fn change_open(file: &impl AsFd, changes: &Changes) -> io::Result<()> {
 /// An open file of the directory.
 struct Open {
     file: File,
-    /// The same file, for writes that go to the end wherever that is by then. Pages that were written through a mapping
-    /// have their place, and come through the other one.
+    /// An `O_APPEND` descriptor for the same file. Writeback of mapped pages has fixed offsets and uses `file`.
     append: Option<File>,
 }
 
@@ -302,7 +300,7 @@ impl Open {
     fn of(parent: &OwnedFd, name: &str, how: How) -> io::Result<Self> {
         let truncate = if how.truncate { OFlag::O_TRUNC } else { OFlag::empty() };
         let access = if how.write || how.truncate { OFlag::O_RDWR } else { OFlag::O_RDONLY };
-        // A FIFO that somebody put there is not waited for.
+        // `O_NONBLOCK` avoids hanging on a FIFO.
         let file = below(parent, name, access | truncate | OFlag::O_NONBLOCK, 0)?;
         match kind(fstat(&file)?.st_mode) {
             Some(Kind::File) => {}
@@ -335,7 +333,7 @@ impl OpenFile for Open {
     fn change(&self, changes: &Changes) -> io::Result<()> {
         if let Some(size) = changes.size {
             match self.file.set_len(size) {
-                // Open for reading only, by somebody who may write.
+                // The handle is read-only, but the caller has write permission.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
                     File::options().write(true).open(by_number(&self.file))?.set_len(size)?;
                 }
@@ -352,8 +350,7 @@ impl OpenFile for Open {
         Ok(fallocate(&self.file, mode, offset, length)?)
     }
 
-    /// What was written is in the file below already; what a network file system under it has to say comes at its own
-    /// close.
+    /// The data is already written. Closing a duplicate descriptor surfaces a network file system's deferred errors.
     fn flush(&self) -> io::Result<()> {
         let copy = self.file.try_clone()?;
         Ok(nix::unistd::close(OwnedFd::from(copy))?)

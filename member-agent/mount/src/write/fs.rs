@@ -1,8 +1,7 @@
-//! What the kernel asks of a writable mount.
+//! The FUSE interface of a writable mount.
 //!
-//! Nothing that the kernel is told is good for any time: names and attributes are asked for anew whenever they are used,
-//! and pages are dropped when a file is opened, so that who opens a file sees what was closed before, on any mount. Calls
-//! block on the home, and are made on threads of their own.
+//! Entries and attributes have zero TTL, and the page cache is dropped on open, which gives close-to-open consistency
+//! across mounts. Calls block on the home, so they run on blocking threads.
 
 use std::ffi::OsStr;
 use std::io;
@@ -30,14 +29,14 @@ use crate::write::home::{Changes, Home, How, Space, errno};
 use crate::write::homes::Homes;
 use crate::write::news::News;
 
-/// How long the kernel may believe what it was told.
+/// TTL of kernel entry and attribute caches.
 const TTL: Duration = Duration::ZERO;
-/// The most that is read or written at a time.
+/// Maximum size of one read or write.
 const MOST_BYTES: u32 = 1 << 20;
-/// Reads and writes under way at a time, each with at most [`MOST_BYTES`] in memory. The kernel has one write of a file
-/// under way at a time, and [`MOST_BACKGROUND`] reads ahead: 64 MiB are taken only if 64 files are written at once.
+/// Maximum concurrent reads and writes, each buffering up to [`MOST_BYTES`]. The kernel issues one write per file and
+/// [`MOST_BACKGROUND`] readaheads at a time, so reaching 64 MiB takes 64 files being written at once.
 const TRANSFERS: usize = 64;
-/// Reads ahead that the kernel has under way.
+/// Maximum in-flight readahead requests.
 const MOST_BACKGROUND: u16 = 16;
 
 /// The file system.
@@ -69,14 +68,14 @@ fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result
 }
 
 impl HomeFs {
-    /// A file system over these homes, which says by `news` that something was written.
+    /// Creates a file system over these homes that signals writes through `news`.
     #[must_use]
     pub fn new(home: Homes, news: Arc<News>, runtime: Handle) -> Self {
         let shared = Shared::new(home, news, TRANSFERS);
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime), runtime }
     }
 
-    /// To look at it while it runs.
+    /// Returns a handle for inspecting the running file system.
     #[must_use]
     pub fn probe(&self) -> HomeProbe {
         HomeProbe::new(self.shared.clone())
@@ -117,7 +116,7 @@ impl HomeFs {
         });
     }
 
-    /// A turn for something that holds up to [`MOST_BYTES`] in memory. The kernel waits for it.
+    /// Acquires a permit to buffer up to [`MOST_BYTES`]. Blocks, applying backpressure to the kernel.
     fn turn(&self) -> Option<OwnedSemaphorePermit> {
         self.runtime.block_on(self.shared.transfers.clone().acquire_owned()).ok()
     }
@@ -130,7 +129,7 @@ impl Filesystem for HomeFs {
             | InitFlags::FUSE_AUTO_INVAL_DATA
             | InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_MAX_PAGES;
-        // What this kernel does not have is done without.
+        // Skip features that this kernel lacks.
         let _ = config.add_capabilities(wanted & config.capabilities());
         let _ = config.set_max_write(MOST_BYTES);
         let _ = config.set_max_readahead(MOST_BYTES);
@@ -289,7 +288,7 @@ impl Filesystem for HomeFs {
     }
 
     fn link(&self, _req: &Request, _ino: INodeNo, _newparent: INodeNo, _newname: &OsStr, reply: ReplyEntry) {
-        // A dataset has every file once.
+        // Datasets do not support hard links.
         reply.error(Errno::EPERM);
     }
 
@@ -365,7 +364,7 @@ impl Filesystem for HomeFs {
         let reply = self.requests.track(req, &[ino], reply);
         let turn = self.turn();
         let data = data.to_vec();
-        // Pages of a mapping have their place, whatever the file was opened with.
+        // Writeback of mapped pages has fixed offsets, even with `O_APPEND`.
         let append = how(flags).append && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         self.call([ino], reply, move |shared, reply| {
             shared.note_written(fh.0);

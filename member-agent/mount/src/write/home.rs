@@ -1,8 +1,8 @@
-//! The seam: what a home must be able to do to be written through a mount.
+//! The interface that a writable mount's backends implement.
 //!
-//! Calls block and are made from threads that may. Errors are what the program in the mount is to see. Paths are
-//! relative to the home; the root is always there. Every implementation is held to one simple file system in memory, by
-//! random operations through a mount (`mount_model` in the tests of the whole).
+//! Calls block, and run on blocking threads. Errors are returned to the calling program. Paths are relative to the
+//! home, whose root always exists. Every implementation is tested against an in-memory model, with random operations
+//! through a mount (the `mount_model` system test).
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use fluvial_model::manifest::RelativePath;
 use nix::libc;
 
-/// What an entry is. Nothing else can be made, and nothing else is shown.
+/// An entry's type. Other types are neither created nor listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A regular file.
@@ -22,14 +22,14 @@ pub enum Kind {
     Link,
 }
 
-/// What is known of an entry.
+/// An entry's attributes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attr {
-    /// The inode number that it should have, if it is free.
+    /// The preferred inode number, used if free.
     pub number: u64,
-    /// Tells one file from another that has taken its place.
+    /// Distinguishes a file from a replacement at the same path.
     pub identity: u64,
-    /// What it is.
+    /// The entry type.
     pub kind: Kind,
     /// Bytes.
     pub size: u64,
@@ -37,7 +37,7 @@ pub struct Attr {
     pub blocks: u64,
     /// Permission bits, `0o7777` at most.
     pub mode: u32,
-    /// Names that it has.
+    /// The link count.
     pub links: u32,
     /// Owner and group.
     pub owner: (u32, u32),
@@ -54,16 +54,16 @@ pub struct Attr {
 pub struct Listed {
     /// Its name.
     pub name: String,
-    /// What it is.
+    /// The entry type.
     pub kind: Kind,
     /// As [`Attr::number`].
     pub number: u64,
 }
 
-/// Who makes something, and with which permission bits.
+/// The owner and mode of a new entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Maker {
-    /// Permission bits, the umask taken away.
+    /// Permission bits, with the umask applied.
     pub mode: u32,
     /// Owner and group.
     pub owner: (u32, u32),
@@ -78,7 +78,7 @@ pub struct How {
     pub append: bool,
     /// Emptied first.
     pub truncate: bool,
-    /// Only if it is made by this call.
+    /// Fails if the file exists (`O_EXCL`).
     pub exclusive: bool,
 }
 
@@ -87,11 +87,11 @@ pub struct How {
 pub enum Time {
     /// Now, by the home's clock.
     Now,
-    /// This one.
+    /// The given time.
     At(SystemTime),
 }
 
-/// What to change of an entry.
+/// Attribute changes to apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Permission bits.
@@ -108,27 +108,27 @@ pub struct Changes {
     pub modified: Option<Time>,
 }
 
-/// Room, in bytes and entries.
+/// Capacity, in bytes and inodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
-    /// All of it.
+    /// Total bytes.
     pub bytes: u64,
-    /// What is free.
+    /// Free bytes.
     pub bytes_free: u64,
-    /// What is free for those who are not root.
+    /// Bytes available to unprivileged users.
     pub bytes_available: u64,
-    /// Entries that there can be.
+    /// Total inodes.
     pub files: u64,
-    /// Entries that can still be made.
+    /// Free inodes.
     pub files_free: u64,
 }
 
 /// A tree that is written in place.
 pub trait Home: Send + Sync + 'static {
-    /// An entry, as it is now.
+    /// Returns an entry's current attributes.
     ///
     /// # Errors
-    /// `ENOENT` if there is none; what the home says.
+    /// `ENOENT`, or a backend error.
     fn stat(&self, path: &RelativePath) -> io::Result<Attr>;
 
     /// Everything in a directory, in no order.
@@ -137,117 +137,116 @@ pub trait Home: Send + Sync + 'static {
     /// As [`Home::stat`], `ENOTDIR`.
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>>;
 
-    /// Opens a file that is there.
+    /// Opens an existing file.
     ///
     /// # Errors
-    /// As [`Home::stat`], `EISDIR`.
+    /// As [`Home::stat`], or `EISDIR`.
     fn open(&self, path: &RelativePath, how: How) -> io::Result<Arc<dyn OpenFile>>;
 
-    /// Makes a file, or opens it if it is there and need not be made.
+    /// Creates a file, or opens it if it exists.
     ///
     /// # Errors
-    /// `EEXIST` with [`How::exclusive`]; what the home says.
+    /// `EEXIST` with [`How::exclusive`], or a backend error.
     fn create(&self, path: &RelativePath, maker: Maker, how: How) -> io::Result<Arc<dyn OpenFile>>;
 
-    /// Makes a directory.
+    /// Creates a directory.
     ///
     /// # Errors
-    /// `EEXIST`; what the home says.
+    /// `EEXIST`, or a backend error.
     fn make_directory(&self, path: &RelativePath, maker: Maker) -> io::Result<()>;
 
-    /// Makes a symbolic link. Its target was checked.
+    /// Creates a symlink to an already validated target.
     ///
     /// # Errors
-    /// `EEXIST`; what the home says.
+    /// `EEXIST`, or a backend error.
     fn make_link(&self, path: &RelativePath, target: &str, maker: Maker) -> io::Result<()>;
 
-    /// The target of a symbolic link.
+    /// Returns a symlink's target.
     ///
     /// # Errors
-    /// `EINVAL` if it is none.
+    /// `EINVAL` if the entry is not a symlink.
     fn read_link(&self, path: &RelativePath) -> io::Result<String>;
 
-    /// Removes a file or a link. Who has it open keeps it.
+    /// Removes a file or symlink. Open handles stay valid.
     ///
     /// # Errors
-    /// `ENOENT`, `EISDIR`; what the home says.
+    /// `ENOENT`, `EISDIR`, or a backend error.
     fn unlink(&self, path: &RelativePath) -> io::Result<()>;
 
     /// Removes an empty directory.
     ///
     /// # Errors
-    /// `ENOENT`, `ENOTDIR`, `ENOTEMPTY`; what the home says.
+    /// `ENOENT`, `ENOTDIR`, `ENOTEMPTY`, or a backend error.
     fn remove_directory(&self, path: &RelativePath) -> io::Result<()>;
 
-    /// Renames an entry, in place of another one if `replace`.
+    /// Renames an entry, overwriting the destination if `replace`.
     ///
     /// # Errors
-    /// `EEXIST` if there is another one and it must stay; `EXDEV` for what this home cannot rename in one step, which
-    /// programs then copy and remove.
+    /// `EEXIST` if the destination exists and `replace` is false. `EXDEV` if the backend cannot rename it in one step,
+    /// so that programs fall back to copy and delete.
     fn rename(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()>;
 
-    /// Changes an entry.
+    /// Changes an entry's attributes.
     ///
     /// # Errors
-    /// What the home says; `EPERM` for what it cannot keep.
+    /// `EPERM` for attributes that the backend cannot store, or a backend error.
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()>;
 
-    /// Makes the names in a directory durable.
+    /// Makes a directory's entries durable.
     ///
     /// # Errors
-    /// What the home says.
+    /// If the backend fails.
     fn sync_directory(&self, path: &RelativePath) -> io::Result<()>;
 
-    /// The room there is.
+    /// Returns total and free capacity.
     ///
     /// # Errors
-    /// What the home says.
+    /// If the backend fails.
     fn space(&self) -> io::Result<Space>;
 }
 
-/// A file that is open, with or without a name. Closed when dropped; what it is to say of that is said by
-/// [`OpenFile::flush`].
+/// An open, possibly unlinked file. Closed on drop; close errors are reported by [`OpenFile::flush`].
 pub trait OpenFile: Send + Sync {
-    /// What it is now.
+    /// Returns the current attributes.
     ///
     /// # Errors
-    /// What the home says.
+    /// If the backend fails.
     fn attr(&self) -> io::Result<Attr>;
 
-    /// `length` bytes from `offset`; fewer at the end only.
+    /// Reads `length` bytes from `offset`; fewer only at end of file.
     ///
     /// # Errors
-    /// What the home says.
+    /// If the backend fails.
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>>;
 
-    /// Writes at `offset`, or, with `append`, at the end.
+    /// Writes at `offset` or, with `append`, at the end.
     ///
     /// # Errors
-    /// `ENOSPC` if there is no room; what the home says. Nothing is written then.
+    /// `ENOSPC`, or a backend error. Nothing is written then.
     fn write(&self, offset: u64, data: &[u8], append: bool) -> io::Result<()>;
 
-    /// Changes it.
+    /// Changes the file's attributes.
     ///
     /// # Errors
     /// As [`Home::change`].
     fn change(&self, changes: &Changes) -> io::Result<()>;
 
-    /// Makes room, as `fallocate` with this mode does.
+    /// Allocates space, like `fallocate`.
     ///
     /// # Errors
-    /// `EOPNOTSUPP` for a mode that the home does not have.
+    /// `EOPNOTSUPP` if the backend does not support the mode.
     fn reserve(&self, mode: i32, offset: u64, length: u64) -> io::Result<()>;
 
-    /// What a `close` waits for: what was written is at the home.
+    /// Writes pending data to the home. Called on `close`.
     ///
     /// # Errors
-    /// Why it is not.
+    /// If the data could not be written.
     fn flush(&self) -> io::Result<()>;
 
-    /// What was written is at the home and durable there.
+    /// Writes pending data to the home and makes it durable.
     ///
     /// # Errors
-    /// Why it is not.
+    /// If writing or syncing fails.
     fn sync(&self, data_only: bool) -> io::Result<()>;
 }
 
@@ -257,10 +256,10 @@ pub fn errno(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)
 }
 
-/// A path as the parent and the name in it.
+/// Splits a path into parent and name.
 ///
 /// # Errors
-/// `EBUSY` for the root, which is nowhere.
+/// `EBUSY` for the root, which has no parent.
 pub fn split(path: &RelativePath) -> io::Result<(RelativePath, &str)> {
     let name = path.name().ok_or_else(|| errno(libc::EBUSY))?;
     Ok((path.parent().unwrap_or_else(RelativePath::root), name))

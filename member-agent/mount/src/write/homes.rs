@@ -1,4 +1,4 @@
-//! Several homes as one, each at its path: what lies at or below the path is the home's, what lies above is only the way.
+//! Combines several homes into one tree. Each owns the subtree at its path; the directories above are synthetic.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,22 +10,22 @@ use nix::libc;
 
 use crate::write::home::{Attr, Changes, Home, How, Kind, Listed, Maker, OpenFile, Space, errno};
 
-/// Inode numbers of different homes differ in the bits above.
+/// The home's index is mixed into inode numbers above this many bits.
 const NUMBER_BITS: u32 = 56;
-/// Permission bits of a directory that is only the way to a home.
+/// Permission bits of a synthetic parent directory.
 const WAY_MODE: u32 = 0o555;
 
-/// One of them.
+/// A home and its position in the tree.
 pub struct Placed {
-    /// Where it appears; no other lies at or inside it.
+    /// The home's path. No other home is at or below it.
     pub path: RelativePath,
     /// The home.
     pub home: Arc<dyn Home>,
-    /// Nothing may be changed in it.
+    /// Whether writes are rejected.
     pub read_only: bool,
 }
 
-/// All of them, as one home.
+/// The combined tree, which itself implements `Home`.
 pub struct Homes {
     placed: Vec<Placed>,
     since: SystemTime,
@@ -34,12 +34,12 @@ pub struct Homes {
 /// Where a path leads.
 enum Found<'h> {
     Home(usize, &'h Placed, RelativePath),
-    /// To this many homes further down.
+    /// A synthetic directory above one or more homes.
     Way,
 }
 
 impl Homes {
-    /// These homes, of which none lies inside another.
+    /// Combines homes, which must not be nested.
     #[must_use]
     pub fn new(placed: Vec<Placed>) -> Self {
         Self { placed, since: SystemTime::now() }
@@ -55,16 +55,16 @@ impl Homes {
         if way { Ok(Found::Way) } else { Err(errno(libc::ENOENT)) }
     }
 
-    /// The home in which something is to be changed.
+    /// Resolves a path for writing.
     fn writable(&self, path: &RelativePath) -> io::Result<(&Placed, RelativePath)> {
         match self.find(path) {
             Ok(Found::Home(_, placed, inside)) if !placed.read_only => Ok((placed, inside)),
-            // Beside the homes, and on the way to them, there is nobody to keep it.
+            // Paths outside every home have no backing storage.
             _ => Err(errno(libc::EROFS)),
         }
     }
 
-    /// The home in which a name is to be changed, which the root of a home does not have there.
+    /// Resolves a path for create, remove or rename, none of which applies to a home's root.
     fn named(&self, path: &RelativePath) -> io::Result<(&Placed, RelativePath)> {
         let (placed, inside) = self.writable(path)?;
         if inside.is_root() { Err(errno(libc::EBUSY)) } else { Ok((placed, inside)) }
@@ -189,7 +189,7 @@ impl Home for Homes {
         }
     }
 
-    /// Of the first one: a number for all of them would be nobody's.
+    /// Reports the first home's capacity, since a sum would be meaningless.
     fn space(&self) -> io::Result<Space> {
         self.placed.first().map_or_else(|| Ok(Space::default()), |placed| placed.home.space())
     }

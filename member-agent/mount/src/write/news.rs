@@ -1,16 +1,16 @@
-//! That something was written, told in time and not too often.
+//! Debounced write notifications.
 
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// Told once nothing more was written for so long.
+/// Notify after this long without writes.
 const QUIET: Duration = Duration::from_secs(2);
-/// Told after so long although more is written all the time.
+/// Maximum notification delay under continuous writes.
 const LATEST: Duration = Duration::from_secs(10);
 
-/// What was written and not told yet.
+/// Debounces write events.
 #[derive(Debug, Default)]
 pub struct News {
     wrote: Notify,
@@ -22,7 +22,7 @@ impl News {
         self.wrote.notify_one();
     }
 
-    /// Waits until there is something to tell.
+    /// Waits until a notification is due.
     pub async fn next(&self) {
         self.wrote.notified().await;
         let latest = Instant::now() + LATEST;
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_burst_is_told_once_and_a_stream_now_and_then() {
+    async fn writes_are_debounced_with_a_maximum_delay() {
         let news = Arc::new(News::default());
         let begun = Instant::now();
         news.wrote();

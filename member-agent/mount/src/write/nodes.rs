@@ -1,7 +1,7 @@
-//! Which inode is where, for as long as the kernel remembers it.
+//! The inode table: maps the inodes that the kernel references to paths.
 //!
-//! An inode keeps its number while it is known, whatever it is renamed to; a file that takes the place of one that is
-//! still open is another inode, whoever put it there, so that the kernel never mixes their pages.
+//! An inode keeps its number across renames. A file that replaces an open one, even from outside the mount, gets a new
+//! inode, so the kernel never mixes their pages.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,7 +14,7 @@ use crate::write::home::{Attr, Kind, OpenFile, errno};
 
 /// The root.
 pub const ROOT: u64 = 1;
-/// Numbers that are given when the one that the home has is taken: above those that file systems give.
+/// Start of the fallback inode numbers, used when the home's number is taken. Above those that file systems assign.
 const OWN_NUMBERS: u64 = 1 << 63;
 
 /// An inode that the kernel knows.
@@ -23,15 +23,15 @@ struct Node {
     name: Arc<str>,
     kind: Kind,
     identity: u64,
-    /// How often the kernel was told of it.
+    /// The kernel's lookup count.
     lookups: u64,
-    /// Nothing leads to it any more.
+    /// Whether it was unlinked or replaced.
     gone: bool,
-    /// Who has it open.
+    /// Its open handles.
     handles: Vec<(u64, Arc<dyn OpenFile>)>,
 }
 
-/// All of them.
+/// The inode table.
 pub struct Nodes {
     by_number: HashMap<u64, Node>,
     by_place: HashMap<(u64, Arc<str>), u64>,
@@ -44,7 +44,7 @@ impl Default for Nodes {
     }
 }
 
-/// What a path error is to a program.
+/// Maps a path error to an errno.
 #[must_use]
 pub fn bad_path(error: &PathError) -> io::Error {
     match error {
@@ -68,10 +68,10 @@ impl Nodes {
         self.by_number.is_empty()
     }
 
-    /// Where an inode is.
+    /// Returns an inode's path.
     ///
     /// # Errors
-    /// `ESTALE` if it is nowhere.
+    /// `ESTALE` if it is unknown or unlinked.
     pub fn path(&self, number: u64) -> io::Result<RelativePath> {
         let mut names: Vec<&str> = Vec::new();
         let mut at = number;
@@ -87,25 +87,25 @@ impl Nodes {
         RelativePath::parse(&names.join("/")).map_err(|error| bad_path(&error))
     }
 
-    /// Whether nothing leads to an inode.
+    /// Whether an inode was unlinked or replaced.
     #[must_use]
     pub fn is_gone(&self, number: u64) -> bool {
         self.by_number.get(&number).is_some_and(|node| node.gone)
     }
 
-    /// What an inode is.
+    /// An inode's type.
     #[must_use]
     pub fn kind(&self, number: u64) -> Option<Kind> {
         if number == ROOT { Some(Kind::Directory) } else { self.by_number.get(&number).map(|node| node.kind) }
     }
 
-    /// The number that a name has, or would have.
+    /// A name's assigned inode number, defaulting to `number`.
     #[must_use]
     pub fn shown(&self, parent: u64, name: &str, number: u64) -> u64 {
         self.by_place.get(&(parent, Arc::from(name))).copied().unwrap_or(number)
     }
 
-    /// The inode of a name that the home was just asked for. The kernel is told of it.
+    /// Returns the inode for a name that was just looked up, and increments its lookup count.
     pub fn enter(&mut self, parent: u64, name: &str, attr: &Attr) -> u64 {
         let place = (parent, Arc::<str>::from(name));
         if let Some(number) = self.by_place.get(&place).copied()
@@ -117,7 +117,7 @@ impl Nodes {
                 node.lookups += 1;
                 return number;
             }
-            // Somebody else put another one in its place.
+            // The file was replaced externally.
             node.gone = true;
         }
         let taken = |number: u64| number <= ROOT || self.by_number.contains_key(&number);
@@ -140,7 +140,7 @@ impl Nodes {
         number
     }
 
-    /// The kernel has forgotten an inode so many times.
+    /// Decrements an inode's lookup count by `lookups`.
     pub fn forget(&mut self, number: u64, lookups: u64) {
         if let Some(node) = self.by_number.get_mut(&number) {
             node.lookups = node.lookups.saturating_sub(lookups);
@@ -213,7 +213,7 @@ impl Nodes {
         Some(file)
     }
 
-    /// Names that nobody has open, as many as are asked for: what the kernel may be asked to forget.
+    /// Up to `most` entries without open handles, as candidates for invalidation.
     #[must_use]
     pub fn idle(&self, most: usize) -> Vec<(u64, Arc<str>)> {
         let idle = self.by_number.values();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_renamed_takes_what_is_below_it_along() {
+    fn renaming_a_directory_moves_its_children() {
         let mut nodes = Nodes::default();
         let directory = nodes.enter(ROOT, "a", &attr(5, Kind::Directory));
         let file = nodes.enter(directory, "f", &attr(6, Kind::File));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_replaced_or_removed_is_nowhere_and_its_number_is_not_given_again() {
+    fn removed_inode_is_stale_and_reserved_until_forgotten() {
         let mut nodes = Nodes::default();
         let (one, two) = (nodes.enter(ROOT, "1", &attr(5, Kind::File)), nodes.enter(ROOT, "2", &attr(6, Kind::File)));
         nodes.renamed((ROOT, "1"), (ROOT, "2"));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_forgets_is_forgotten() {
+    fn inode_is_dropped_at_zero_lookups() {
         let mut nodes = Nodes::default();
         let one = nodes.enter(ROOT, "1", &attr(5, Kind::File));
         assert_eq!(nodes.enter(ROOT, "1", &attr(5, Kind::File)), one);

@@ -1,9 +1,8 @@
-//! A home that is a prefix of a bucket. A file is uploaded whole when it is closed; until then it is [`Staged`].
+//! A home backed by a bucket prefix. A file is [`Staged`] while open, and uploaded whole on close.
 //!
-//! The layout is that of the transfer crate's place, so that what is written here is listed there: a file is an object
-//! with its mode and time beside it, a link an object that is marked as one, a directory an empty object `dir/`, which
-//! is put whenever the last thing in a directory goes, so that the directory stays.
-//! Names are looked up at the store each time they are opened; attributes alone may be [`SEEN_FOR`] old.
+//! The layout matches the transfer crate's S3 backend, so scans see these writes: a file is an object with mode and
+//! mtime metadata, a symlink is a marked object, and a directory is an empty `dir/` marker, written before its last
+//! entry is removed so that it persists. Every open queries the store; only attributes are cached, for [`SEEN_FOR`].
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -24,15 +23,15 @@ use crate::write::home::{Attr, Changes, Home, How, Kind, Listed, Maker, OpenFile
 use crate::write::staged::{Context, Staged, everyone, nanoseconds, system_time};
 use crate::write::staging::{Staging, Unfinished};
 
-/// How old attributes may be that are only looked at.
+/// Attribute cache TTL.
 const SEEN_FOR: Duration = Duration::from_secs(1);
-/// Files whose attributes are remembered, some 300 bytes each.
+/// Attribute cache capacity, at about 300 bytes per file.
 const SEEN: usize = 20_000;
-/// Locks that paths share: who works with one path waits for who works with the same.
+/// Number of lock stripes that serialize operations on the same path.
 const TURNS: usize = 64;
 /// Links have no mode of their own.
 const LINK_MODE: u32 = 0o777;
-/// What a bucket is said to hold: nobody can ask it.
+/// The nominal capacity reported, since a bucket has none to query.
 const BUCKET_BYTES: u64 = 1 << 50;
 const BUCKET_FILES: u64 = 1 << 40;
 
@@ -45,10 +44,10 @@ pub struct S3Home {
 }
 
 impl S3Home {
-    /// Opens a prefix; nothing is contacted yet. `number` tells it from the mount's other homes.
+    /// Opens a prefix without contacting the store. `number` is its index among the mount's homes.
     ///
     /// # Errors
-    /// When the location cannot be used.
+    /// If the location is invalid.
     pub fn open(location: &Location, staging: Staging, number: usize, runtime: Handle) -> Result<Self, TransferError> {
         let rest = location.uri.strip_prefix("s3://").unwrap_or_default();
         let place = S3Place::new(location, rest)?;
@@ -60,10 +59,10 @@ impl S3Home {
         })
     }
 
-    /// Gives up an upload that a process before this one began.
+    /// Aborts an upload left by a previous process.
     ///
     /// # Errors
-    /// When the store refuses.
+    /// If the store rejects the request.
     pub async fn abort(&self, upload: &Unfinished) -> Result<(), TransferError> {
         let Ok(path) = RelativePath::parse(&upload.path) else { return Ok(()) };
         self.context.place.abort(&path, &upload.upload).await
@@ -87,17 +86,17 @@ impl S3Home {
         table.insert(path.clone(), Arc::downgrade(staged));
     }
 
-    /// A turn for everybody who works with these paths.
+    /// Locks the stripes of these paths.
     fn turn(&self, paths: &[&RelativePath]) -> Vec<MutexGuard<'_, ()>> {
         let mut numbers: Vec<usize> =
             paths.iter().map(|path| usize::try_from(hash(path) % TURNS as u64).unwrap_or(0)).collect();
-        // In one order, so that two who want the same two do not wait for each other.
+        // Lock in sorted order to avoid deadlock.
         numbers.sort_unstable();
         numbers.dedup();
         numbers.iter().map(|number| self.turns[*number].lock().unwrap_or_else(PoisonError::into_inner)).collect()
     }
 
-    /// What is at a path now.
+    /// Stats a path, bypassing the cache.
     fn look(&self, path: &RelativePath) -> io::Result<Found> {
         self.context.seen.remove(path);
         if path.is_root() {
@@ -121,7 +120,7 @@ impl S3Home {
         }
     }
 
-    /// What was at a path a moment ago.
+    /// Stats a path through the attribute cache.
     fn glance(&self, path: &RelativePath) -> io::Result<Found> {
         match self.context.seen.get(path) {
             Some((at, found)) if at.elapsed() < SEEN_FOR => Ok(found),
@@ -129,7 +128,7 @@ impl S3Home {
         }
     }
 
-    /// What is at a path now, if anything is.
+    /// Stats a path uncached, returning `None` if it does not exist.
     fn find(&self, path: &RelativePath) -> io::Result<Option<Found>> {
         match self.look(path) {
             Ok(found) => Ok(Some(found)),
@@ -146,7 +145,7 @@ impl S3Home {
         };
         Attr {
             number: hash(&found.path),
-            // Above those of open files.
+            // The top bit keeps this distinct from the identities of open files.
             identity: hash(&found.tag.0) | 1 << 63,
             kind,
             size,
@@ -160,7 +159,7 @@ impl S3Home {
         }
     }
 
-    /// The file of a path that is to be opened.
+    /// Returns the staged file for this object version, creating it if needed.
     fn open_file(&self, path: &RelativePath, found: &Found) -> io::Result<Arc<Staged>> {
         let entry = match &found.entry {
             Entry::File(entry) => entry,
@@ -175,7 +174,7 @@ impl S3Home {
         Ok(staged)
     }
 
-    /// Has the directory of a path stay when what is at the path goes.
+    /// Ensures that the parent directory has a marker, so it survives the removal of `path`.
     fn keep_parent(&self, path: &RelativePath) -> io::Result<()> {
         let (parent, _) = split(path)?;
         match self.context.wait(self.place().directory(&parent))? {
@@ -191,7 +190,7 @@ impl S3Home {
         self.context.wait(self.place().remove(path))
     }
 
-    /// Nothing leads to the open file of a path any more.
+    /// Marks the open file at `path`, if any, as unlinked.
     fn detach(&self, path: &RelativePath) -> io::Result<Option<Arc<Staged>>> {
         let staged = self.staged(path);
         if let Some(staged) = &staged {
@@ -201,7 +200,7 @@ impl S3Home {
         Ok(staged)
     }
 
-    /// What could not be removed or replaced is still there for who has it open.
+    /// Reattaches the open file if its removal or replacement failed.
     fn attach_if_failed(
         &self,
         path: &RelativePath,
@@ -218,7 +217,7 @@ impl S3Home {
     }
 
     fn rename_directory(&self, from: &RelativePath, to: &RelativePath) -> io::Result<()> {
-        // Objects are renamed one by one: only nothing is renamed at once.
+        // Objects can only be renamed one by one, so only empty directories are supported.
         if !self.list(from)?.is_empty() {
             return Err(errno(libc::EXDEV));
         }
@@ -238,7 +237,7 @@ impl S3Home {
 fn hash(of: &(impl Hash + ?Sized)) -> u64 {
     let mut hasher = DefaultHasher::new();
     of.hash(&mut hasher);
-    // Room for the bits by which homes and numbers of our own are told.
+    // Leave the high bits free for the home index and the fallback inode range.
     hasher.finish() >> 9
 }
 
@@ -345,7 +344,7 @@ impl Home for S3Home {
             return Err(errno(libc::EISDIR));
         }
         let staged = self.detach(path)?;
-        // One that is not at the home leaves nothing there.
+        // A file that was never uploaded has no object to delete.
         let removed = if new { Ok(()) } else { self.remove(path) };
         self.attach_if_failed(path, staged, removed)
     }
@@ -444,7 +443,7 @@ impl Home for S3Home {
         Ok(())
     }
 
-    /// A store has it durable when it says so.
+    /// A no-op: acknowledged object writes are already durable.
     fn sync_directory(&self, _path: &RelativePath) -> io::Result<()> {
         Ok(())
     }

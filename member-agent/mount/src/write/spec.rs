@@ -1,4 +1,4 @@
-//! Which homes to open, as the agent tells it.
+//! Opens the homes that the agent specifies.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,18 +18,18 @@ use crate::write::homes::{Homes, Placed};
 use crate::write::s3::S3Home;
 use crate::write::staging::{Staging, Unfinished};
 
-/// A home, with what opens it.
+/// A home and its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeSpec {
     /// Where it appears in the dataset's tree; empty for all of it.
     pub path: String,
     /// Where it is.
     pub uri: String,
-    /// Options that may be shown.
+    /// Non-secret options.
     pub options: BTreeMap<String, String>,
-    /// Options that may not.
+    /// Secret options.
     pub secrets: BTreeMap<String, String>,
-    /// Nothing may be changed in it.
+    /// Whether writes are rejected.
     pub read_only: bool,
 }
 
@@ -49,7 +49,7 @@ impl fmt::Debug for HomeSpec {
 pub struct StagingSpec {
     /// A directory of this mount alone.
     pub directory: PathBuf,
-    /// Most bytes in it.
+    /// The staging limit in bytes.
     pub most_bytes: u64,
 }
 
@@ -61,7 +61,7 @@ pub enum OpenError {
     Directory {
         /// The home.
         uri: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
@@ -70,17 +70,17 @@ pub enum OpenError {
     Store {
         /// The home.
         uri: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: TransferError,
     },
-    /// There is no writing to homes of this kind.
+    /// The URI scheme does not support writable mounts.
     #[error("open home {uri}: only file:// and s3:// can be written through a mount; mount it with --read-only")]
     Scheme {
         /// The home.
         uri: String,
     },
-    /// The path is none.
+    /// The path is invalid.
     #[error("open home {uri}: its path in the dataset: {why}")]
     Path {
         /// The home.
@@ -93,26 +93,26 @@ pub enum OpenError {
     Staging {
         /// The directory.
         directory: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
 }
 
-/// Opens homes and the room where files are staged for them, and removes what a process before this one left there.
+/// Opens the homes and their staging area, and cleans up after a previous process.
 ///
 /// # Errors
-/// The first home that cannot be opened.
+/// For the first home that cannot be opened.
 pub async fn open(specs: &[HomeSpec], staging: &StagingSpec) -> Result<(Homes, Staging), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
     let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
     Ok((place(specs, &staging, &unfinished).await?, staging))
 }
 
-/// Opens homes that are to be staged for in the same room, and gives up what was not finished before.
+/// Opens homes with an existing staging area, and aborts the `unfinished` uploads.
 ///
 /// # Errors
-/// The first home that cannot be opened.
+/// For the first home that cannot be opened.
 pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinished]) -> Result<Homes, OpenError> {
     let mut placed = Vec::new();
     for (index, spec) in specs.iter().enumerate() {
@@ -134,7 +134,7 @@ pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinish
                 let home = S3Home::open(&location, staging.clone(), index, Handle::current());
                 let home = home.map_err(|source| OpenError::Store { uri, source })?;
                 for upload in unfinished.iter().filter(|upload| upload.home == index) {
-                    // It is nobody's any more; the store's own rules for unfinished uploads are the last resort.
+                    // Best effort: the store's lifecycle rules are the fallback for orphaned uploads.
                     if let Err(error) = home.abort(upload).await {
                         tracing::warn!(error = %chain(&error), path = upload.path, "an unfinished upload is left");
                     }

@@ -1,8 +1,8 @@
-//! One file of a prefix while it is open: what was read and written of it, until it is at the home as a whole.
+//! The local copy of an open object, which buffers reads and writes until the whole file is uploaded.
 //!
-//! The file is staged sparsely, in chunks: what was not read or written is fetched from the version that was opened,
-//! and from no other, when it is needed. What is behind the end of that version is zeros. A file is uploaded under one
-//! lock: who writes meanwhile waits, so that what arrives is one moment's content.
+//! The file is staged sparsely, in chunks. Missing chunks are fetched on demand, only from the version that was opened;
+//! beyond that version's end they read as zeros. An upload holds the file's lock and blocks writers, so it stores a
+//! consistent snapshot.
 
 use std::fs::File;
 use std::io;
@@ -29,17 +29,17 @@ use crate::write::staging::{Staging, Unfinished};
 pub const CHUNK_BYTES: u64 = 1 << 20;
 /// Files up to this size are uploaded at once, larger ones in parts of at least it.
 const PART_BYTES: u64 = 8 << 20;
-/// Parts of one file that are uploaded at a time, in memory: 32 MiB, as long as 10,000 of the smallest parts are enough.
+/// Concurrent part uploads per file. They buffer 32 MiB, unless the file needs more than 10,000 minimum-size parts.
 const PARTS_AT_ONCE: usize = 4;
 
-/// What a home gives its open files.
+/// State shared by a home's open files.
 pub(super) struct Context {
     pub place: S3Place,
     pub staging: Staging,
-    /// Which home of the mount it is.
+    /// The home's index within the mount.
     pub home: usize,
     pub runtime: Handle,
-    /// What was found at paths, and when.
+    /// The attribute cache, with fetch times.
     pub seen: Cache<RelativePath, (Instant, Found)>,
 }
 
@@ -50,7 +50,7 @@ impl Context {
     }
 }
 
-/// What a program sees of a store's error.
+/// Maps a store error to an errno.
 pub(super) fn shown(error: &TransferError) -> io::Error {
     let number = match error {
         TransferError::NotFound { .. } => return errno(libc::ENOENT),
@@ -66,7 +66,7 @@ pub(super) fn shown(error: &TransferError) -> io::Error {
     errno(number)
 }
 
-/// A time as nanoseconds, as versions have it.
+/// Converts a time to Unix nanoseconds, as manifests store it.
 pub(super) fn nanoseconds(time: SystemTime) -> i64 {
     let nanoseconds = |since: std::time::Duration| i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
     match time.duration_since(SystemTime::UNIX_EPOCH) {
@@ -83,18 +83,18 @@ pub(super) fn system_time(nanoseconds: i64) -> SystemTime {
 
 struct Content {
     path: RelativePath,
-    /// Nothing leads to it any more: it is not uploaded.
+    /// Whether the file is unlinked, and so is never uploaded.
     gone: bool,
     file: File,
     size: u64,
     mode: u32,
     modified: SystemTime,
-    /// The version at the home that it is based on, and how much of it still counts.
+    /// The base object's ETag, and how many of its bytes remain valid.
     base: Option<(Tag, u64)>,
     /// Chunks that are staged.
     there: Vec<u64>,
     staged_chunks: u64,
-    /// Contents, or what is kept beside them, that are not at the home.
+    /// Whether the data or, in `dirty_metadata`, the metadata has changes to upload.
     dirty: bool,
     dirty_metadata: bool,
 }
@@ -199,7 +199,7 @@ impl Staged {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this is what there is to see, whatever the home has by now: it is newer.
+    /// Whether the file has local changes, which take precedence over the stored object.
     pub(super) fn is_newer(&self) -> bool {
         self.content().is_dirty()
     }
@@ -209,7 +209,7 @@ impl Staged {
         self.content().base.as_ref().is_some_and(|(base, _)| base == tag)
     }
 
-    /// Whether it has ever been at the home.
+    /// Whether it has a base object in the store.
     pub(super) fn is_at_home(&self) -> bool {
         self.content().base.is_some()
     }
@@ -246,7 +246,7 @@ impl Staged {
         staged
     }
 
-    /// What must come from the home of a chunk, and where it belongs.
+    /// Fetches a chunk's data from the base object, if needed, and returns it with its offset.
     fn fetch(&self, content: &Content, chunk: u64) -> io::Result<Option<(Bytes, u64)>> {
         let Some((tag, start, end)) = content.wanting(chunk) else { return Ok(None) };
         let data = self.context.wait(self.context.place.read(&content.path, Some(&tag), start, end - start))?;
@@ -261,7 +261,7 @@ impl Staged {
         let mut unstaged = Vec::new();
         for chunk in chunks(offset, end) {
             match self.stage(content, chunk) {
-                // Without room it is read through.
+                // The staging area is full: fall back to an uncached read.
                 Err(full) if full.raw_os_error() == Some(libc::ENOSPC) => {
                     unstaged.extend(self.fetch(content, chunk)?);
                 }
@@ -270,7 +270,7 @@ impl Staged {
         }
         let length = u32::try_from(end - offset).map_err(|_| errno(libc::EINVAL))?;
         let mut data = read_file(&content.file, offset, length)?;
-        // Behind the end of what is staged are zeros.
+        // Zero-fill past the end of the staged data.
         data.resize(length as usize, 0);
         for (part, start) in unstaged {
             let (from, to) = (start.max(offset), (start + part.len() as u64).min(end));
@@ -306,7 +306,7 @@ impl Staged {
         Ok(())
     }
 
-    /// Nothing leads to it any more, from now on: what is not staged of it is, for who has it open.
+    /// Marks the file unlinked, after staging all remaining chunks for its open handles.
     pub(super) fn detach(&self) -> io::Result<()> {
         let mut content = self.content();
         for chunk in chunks(0, content.size) {
@@ -322,12 +322,12 @@ impl Staged {
         Ok(())
     }
 
-    /// Something leads to it after all.
+    /// Reverts `detach`.
     pub(super) fn attach(&self) {
         self.content().gone = false;
     }
 
-    /// Puts it to another path of the home: uploaded there, unless the home has copied it.
+    /// Moves the file to `to`, uploading it unless the store has already `copied` it.
     pub(super) fn move_to(&self, to: &RelativePath, copied: Option<Tag>) -> io::Result<()> {
         let mut content = self.content();
         let from = std::mem::replace(&mut content.path, to.clone());
@@ -343,7 +343,7 @@ impl Staged {
         uploaded
     }
 
-    /// Has the home hold what this holds.
+    /// Uploads the file if it is dirty.
     fn settle(&self) -> io::Result<()> {
         let mut content = self.content();
         if !content.is_dirty() {
@@ -394,7 +394,7 @@ impl Staged {
             Ok(tag)
         });
         if uploaded.is_err() {
-            // The error that counts is the first one.
+            // Ignore abort errors, to report the original failure.
             let _ = self.context.wait(place.abort(path, &upload));
         }
         uploaded
@@ -404,7 +404,7 @@ impl Staged {
         self.context.runtime.block_on(self.gather(content, from, start, end))
     }
 
-    /// A range of the file, from where each piece of it is.
+    /// Assembles a range from staged chunks and the base object.
     async fn gather(&self, content: &Content, from: &RelativePath, start: u64, end: u64) -> io::Result<Bytes> {
         let length = u32::try_from(end - start).map_err(|_| errno(libc::EFBIG))?;
         let mut data = read_file(&content.file, start, length)?;
@@ -424,7 +424,7 @@ impl Staged {
     }
 }
 
-/// Who owns everything at a home that keeps no owners.
+/// The owner reported for all entries, since buckets store none.
 pub(super) fn everyone() -> (u32, u32) {
     (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw())
 }

@@ -1,7 +1,7 @@
-//! The room in which files are staged until they are at their home: so many bytes, and no more.
+//! The size-limited staging area for files awaiting upload.
 //!
-//! Staged files have no names, so that nothing is left of them when the process ends. Notes of uploads that were begun
-//! have names: who comes after a process that was killed gives those uploads up.
+//! Staged files are unlinked, so they vanish with the process. In-flight multipart uploads are recorded in named files,
+//! so a successor can abort them after a crash.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::write::home::errno;
 
-/// An upload that was begun.
+/// An in-flight multipart upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {
-    /// Which home of the mount, from 0.
+    /// The home's index within the mount.
     pub home: usize,
     /// The file.
     pub path: String,
-    /// The store's name for the upload.
+    /// The store's upload id.
     pub upload: String,
 }
 
@@ -33,31 +33,31 @@ struct Inner {
     next: AtomicU64,
 }
 
-/// The room. Clones are one.
+/// The staging area. Clones share state.
 #[derive(Clone)]
 pub struct Staging(Arc<Inner>);
 
-/// A note of an upload; gone when dropped.
+/// The on-disk record of an upload, deleted on drop.
 pub struct Note(PathBuf);
 
 impl Drop for Note {
     fn drop(&mut self) {
-        // One that stays has a finished upload given up once more, which is no error.
+        // A leftover record only causes a harmless abort of a finished upload.
         let _ = fs::remove_file(&self.0);
     }
 }
 
 impl Staging {
-    /// Opens a directory that is this mount's alone, and empties it. Says which uploads were not finished.
+    /// Opens and empties the mount's private directory, returning the unfinished uploads recorded there.
     ///
     /// # Errors
-    /// When the directory cannot be made or emptied.
+    /// If the directory cannot be created or emptied.
     pub fn open(directory: &Path, most: u64) -> io::Result<(Self, Vec<Unfinished>)> {
         make(directory)?;
         let mut unfinished = Vec::new();
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
-            // A note that was not written whole names no upload that was begun.
+            // Skip partially written records: no part had been uploaded yet.
             if let Ok(upload) = serde_json::from_slice(&fs::read(&path)?) {
                 unfinished.push(upload);
             }
@@ -67,15 +67,15 @@ impl Staging {
         Ok((Self(Arc::new(Inner { directory: directory.to_owned(), most, used, next })), unfinished))
     }
 
-    /// The directory goes with the mount, and who has files open then still stages.
+    /// Recreates the directory: unmounting removes it, but files that are still open need it.
     fn make_directory(&self) -> io::Result<()> {
         make(&self.0.directory)
     }
 
-    /// A new file without a name.
+    /// Creates an unlinked temporary file.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// If it cannot be created.
     pub fn file(&self) -> io::Result<File> {
         self.make_directory()?;
         let path = self.0.directory.join(self.number().to_string());
@@ -84,16 +84,16 @@ impl Staging {
         Ok(file)
     }
 
-    /// A number that was never given.
+    /// Returns a unique number.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.0.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Takes room.
+    /// Reserves space.
     ///
     /// # Errors
-    /// `ENOSPC` if there is none.
+    /// `ENOSPC` if the limit would be exceeded.
     pub fn take(&self, bytes: u64) -> io::Result<()> {
         let fits = |used: u64| used.checked_add(bytes).filter(|used| *used <= self.0.most);
         let taken = self.0.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits);
@@ -106,21 +106,21 @@ impl Staging {
         self.used().saturating_add(bytes) <= self.0.most
     }
 
-    /// Gives room back.
+    /// Releases reserved space.
     pub fn give(&self, bytes: u64) {
         self.0.used.fetch_sub(bytes, Ordering::AcqRel);
     }
 
-    /// Bytes that are taken.
+    /// The reserved bytes.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.0.used.load(Ordering::Acquire)
     }
 
-    /// Notes an upload that was begun.
+    /// Records an in-flight upload.
     ///
     /// # Errors
-    /// When it cannot be noted.
+    /// If the record cannot be written.
     pub fn note(&self, upload: &Unfinished) -> io::Result<Note> {
         self.make_directory()?;
         let path = self.0.directory.join(format!("{}.upload", self.number()));
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_so_much_room_and_no_more() {
+    fn reservations_respect_the_limit() {
         let folder = tempfile::tempdir().unwrap();
         let (staging, _) = Staging::open(folder.path(), 100).unwrap();
         staging.take(60).unwrap();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_after_a_crash_finds_uploads_and_nothing_else() {
+    fn recovery_finds_only_unfinished_uploads() {
         let folder = tempfile::tempdir().unwrap();
         let (staging, _) = Staging::open(folder.path(), 100).unwrap();
         let upload = |upload: &str| Unfinished { home: 1, path: "a/b".into(), upload: upload.into() };

@@ -1,7 +1,7 @@
-//! ⑤ The schemas of Kubernetes' own types inside of our kinds.
+//! ⑤ Schemas of the Kubernetes types embedded in our kinds.
 //!
-//! The model names such a type in the title of a schema that allows everything. Here the type's schema takes that place, so
-//! that an API server checks, fills in and explains volumes, probes and whole pods as it does elsewhere.
+//! The model emits a permissive schema titled with the type's name. This module substitutes the real schema, so that
+//! the API server validates, defaults and explains volumes, probes and pods as usual.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -14,19 +14,20 @@ use serde_json::{Map, Value, json};
 
 use super::schema::DEFAULT;
 
-/// What the name of a type in a title begins with.
+/// The prefix of type names in schema titles.
 const PREFIX: &str = "io.k8s.";
 const VOLUME: &str = "io.k8s.api.core.v1.Volume";
-/// Kubernetes' Go types have it, its schemas do not: there its fields are the volume's own.
+/// Exists in Kubernetes' Go types, but its schemas inline the fields into Volume.
 const VOLUME_SOURCE: &str = "io.k8s.api.core.v1.VolumeSource";
 const AMOUNT: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-/// What API servers fill in, which the schemas leave to their code: type, field and value.
+/// Defaults that API servers apply in code rather than by schema: type, field and value.
 const DEFAULTS: &[(&str, &str, &str)] =
     &[("io.k8s.api.core.v1.ContainerPort", "protocol", "TCP"), ("io.k8s.api.core.v1.GRPCAction", "service", "")];
 
-/// What the schemas require and API servers do not: type and field. References without a name are as old as pods.
+/// Fields that the schemas require but API servers do not: type and field. Pods have always allowed references without
+/// a name.
 const OPTIONAL: &[(&str, &str)] = &[
     ("io.k8s.api.core.v1.ConfigMapEnvSource", "name"),
     ("io.k8s.api.core.v1.ConfigMapKeySelector", "name"),
@@ -64,7 +65,7 @@ static TYPES: LazyLock<BTreeMap<String, Value>> = LazyLock::new(|| {
     if let Some(claim) = types.get_mut("io.k8s.api.core.v1.PodResourceClaim") {
         claim["properties"]["source"] = open();
     }
-    // An API server prunes what it is not told of, and the labels of a pod are wanted.
+    // The API server prunes undeclared fields, and pod labels must survive.
     types.insert(METADATA.to_owned(), open());
     if let Some(mut source) = types.get(VOLUME).cloned() {
         source.as_object_mut().map(|fields| fields.remove("required"));
@@ -74,12 +75,12 @@ static TYPES: LazyLock<BTreeMap<String, Value>> = LazyLock::new(|| {
     types
 });
 
-/// An object that is kept as it is.
+/// A schema that preserves unknown fields.
 fn open() -> Value {
     json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
 }
 
-/// Puts the schemas of the types in the places that name them.
+/// Replaces placeholders with the schemas of the types they name.
 pub(super) fn expand(schema: &mut Value) {
     if let Some(found) = named(schema) {
         let description = schema.get("description").cloned();
@@ -99,12 +100,11 @@ fn named(schema: &Value) -> Option<&'static Value> {
     title.starts_with(PREFIX).then(|| TYPES.get(title))?
 }
 
-/// The schema with the types that it refers to inside of it, and without descriptions: they are Kubernetes' to give, and
-/// many times as long as all the rest.
+/// Inlines references and drops descriptions, which are Kubernetes' own and many times longer than the rest.
 fn resolved(schema: &Value) -> Value {
     match schema {
         Value::Object(fields) => {
-            // Beside a reference there is nothing but its description.
+            // A `$ref` has no siblings except a description.
             if let Some(found) = reference(fields) {
                 return resolved(found);
             }

@@ -1,4 +1,4 @@
-//! ⑤ The structural schema of a kind: what an API server checks, prunes and fills in by.
+//! ⑤ A kind's structural schema, used by the API server for validation, pruning and defaulting.
 
 use fluvial_model::kinds::DATA_GROUP;
 use fluvial_model::resource::Kind;
@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::embedded;
 
-/// How the model marks a value that API servers fill in. What schemars calls a default is what Rust reads where nothing is
-/// given, and is nobody's wish.
+/// The model's marker for server-side defaults. A schemars `default` is only Rust's fallback for a missing field and
+/// must not be applied.
 pub(super) const DEFAULT: &str = "x-fluvial-default";
 
 /// The schema of a kind.
@@ -17,7 +17,7 @@ pub(super) fn of(kind: &Kind) -> Value {
     embedded::expand(&mut schema);
     openapi(&mut schema);
     structural(&mut schema);
-    // Every API server knows these, and refuses to be told more of them.
+    // The API server defines these fields and rejects more detailed schemas for them.
     for (field, known) in [("apiVersion", "string"), ("kind", "string"), ("metadata", "object")] {
         schema["properties"][field] = json!({ "type": known });
     }
@@ -29,11 +29,11 @@ pub(super) fn of(kind: &Kind) -> Value {
     schema
 }
 
-/// Says a schema in the words that definitions may use.
+/// Rewrites a schema into the subset allowed in CRDs.
 fn structural(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     fields.remove("default");
-    // An absent field is what `null` means to clients: API servers drop it unless they are told to keep it.
+    // Clients use `null` for "absent", and the API server drops it unless the field is nullable.
     fields.remove("nullable");
     if let Some(default) = fields.remove(DEFAULT) {
         fields.insert("default".into(), default);
@@ -44,7 +44,7 @@ fn structural(schema: &mut Value) {
     if fields.get("required").is_some_and(|required| *required == json!([])) {
         fields.remove("required");
     }
-    // Kubernetes knows numbers with a sign alone.
+    // Kubernetes has only signed integers.
     let unsigned = fields.get("format").and_then(Value::as_str).filter(|format| format.starts_with("uint"));
     if let Some(format) = unsigned {
         let most = (format == "uint32").then_some(u32::MAX);
@@ -56,8 +56,7 @@ fn structural(schema: &mut Value) {
     children(fields).into_iter().for_each(structural);
 }
 
-/// A status of a kind that Fluid has, too, is written by Fluid's controllers where those run: nothing of it is refused or
-/// pruned.
+/// Disables validation and pruning for the status of Fluid's kinds, which Fluid's controllers may write.
 fn loosen(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     for rule in ["enum", "required", "minimum", "minLength", "minItems"] {

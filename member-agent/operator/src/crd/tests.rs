@@ -1,4 +1,4 @@
-//! What every definition must be, and that what it accepts comes back from the model as it was.
+//! CRD validity, and round trips of accepted objects through the model.
 
 use std::collections::BTreeSet;
 
@@ -73,7 +73,7 @@ fn faults(schema: &Value, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// What an API server would drop of a value.
+/// Collects the fields that an API server would prune.
 fn pruned(value: &Value, schema: &Value, path: &str, found: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
@@ -91,7 +91,7 @@ fn pruned(value: &Value, schema: &Value, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// What of a value is not in another one. Absent and empty mean the same.
+/// Collects the parts of `given` missing from `read`. Absent equals empty.
 fn lost(given: &Value, read: &Value, path: &str, found: &mut Vec<String>) {
     match (given, read) {
         (Value::Object(given), _) => {
@@ -103,7 +103,7 @@ fn lost(given: &Value, read: &Value, path: &str, found: &mut Vec<String>) {
             given.iter().zip(read).for_each(|(given, read)| lost(given, read, path, found));
         }
         (Value::Bool(false), Value::Null) => {}
-        // What is meant where nothing is said is not written.
+        // Default values are not serialized.
         (Value::String(text), Value::Null) if ["", "checksum", "disk"].contains(&text.as_str()) => {}
         (Value::Array(items), Value::Null) if items.is_empty() => {}
         (given, read) if given == read => {}
@@ -111,7 +111,7 @@ fn lost(given: &Value, read: &Value, path: &str, found: &mut Vec<String>) {
     }
 }
 
-/// Reads an object as the hub does, and says what is wrong with what comes back.
+/// Decodes an object as the hub does and lists what was lost or changed.
 fn read_back(kind: &Kind, object: &Value) -> Vec<String> {
     match (kind.decode)(object) {
         Err(error) => vec![error.to_string()],
@@ -131,7 +131,7 @@ fn definitions_are_structural_and_small_enough() {
         faults(schema(&definition), "", &mut found);
         assert_eq!(found, Vec::<String>::new(), "{}", kind.info.kind);
         assert!(definition.to_string().len() < MOST_BYTES, "{}: {}", kind.info.kind, definition.to_string().len());
-        // An API server reads it with this type's names.
+        // It must deserialize as Kubernetes' own CRD type.
         serde_json::from_value::<
             k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
         >(definition)
@@ -139,8 +139,8 @@ fn definitions_are_structural_and_small_enough() {
     }
 }
 
-/// Kind, short name, whether it is a cluster's, its status, its scale (with a selector or without), and the columns that
-/// `kubectl get` shows first.
+/// Kind, short name, cluster scope, status subresource, scale subresource (with or without a selector), and the default
+/// `kubectl get` columns.
 type Line = (&'static str, &'static str, bool, bool, Option<bool>, &'static [&'static str]);
 
 const MASTERS: &[&str] = &["Master Phase", "Worker Phase", "Fuse Phase", "Age"];
@@ -171,7 +171,7 @@ const FLUID: &[Line] = &[
 ];
 
 #[test]
-fn fluids_users_find_the_names_and_columns_that_they_know() {
+fn names_and_columns_match_fluid() {
     for (name, short, cluster, status, scale, columns) in FLUID {
         let kind = kinds().find(|kind| kind.info.group == DATA_GROUP && kind.info.kind == *name).unwrap();
         let definition = definition(kind);
@@ -192,7 +192,7 @@ fn fluids_users_find_the_names_and_columns_that_they_know() {
 }
 
 #[test]
-fn what_fluids_users_write_is_neither_pruned_nor_changed() {
+fn fluid_manifests_are_neither_pruned_nor_changed() {
     let mut seen = BTreeSet::new();
     for object in manifests() {
         let kind = kind_of(&object);
@@ -210,7 +210,7 @@ fn what_fluids_users_write_is_neither_pruned_nor_changed() {
 }
 
 #[test]
-fn values_are_filled_in_where_fluid_does_and_nowhere_else() {
+fn defaults_match_fluid() {
     fn defaults(schema: &Value, path: &str, found: &mut BTreeSet<String>) {
         if let Some(value) = schema.get("default") {
             found.insert(format!("{path}={}", value.as_str().map_or_else(|| value.to_string(), Into::into)));
@@ -268,7 +268,7 @@ fn accepted(schema: &Value) -> BoxedStrategy<Value> {
             let some = properties.into_iter().map(|(name, inner)| {
                 let value = accepted(&inner);
                 let given = required.contains(&json!(name));
-                // Whole pods are many, and all read alike.
+                // Generate optional fields sparsely: pod schemas have many, and all decode alike.
                 let value = if given { value.prop_map(Some).boxed() } else { option::weighted(0.3, value).boxed() };
                 (Just(name), value)
             });
@@ -296,10 +296,10 @@ fn accepted(schema: &Value) -> BoxedStrategy<Value> {
 }
 
 #[test]
-fn what_an_api_server_accepts_the_model_reads_and_gives_back() {
+fn schema_valid_objects_round_trip_through_the_model() {
     for kind in kinds() {
         let mut schema = schema(&definition(kind)).clone();
-        // A status is written by controllers, and says more than the model reads.
+        // Controllers write the status, with more fields than the model reads.
         let fields = schema["properties"].as_object_mut().unwrap();
         for name in ["apiVersion", "kind", "metadata", "status"] {
             fields.remove(name);

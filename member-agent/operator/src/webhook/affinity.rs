@@ -1,10 +1,10 @@
-//! ⑤ Where a pod should run, by what nodes hold of the datasets that it reads. Pure.
+//! ⑤ Computes a pod's node affinity from where its datasets are cached. Pure.
 //!
-//! Nodes are told apart by how many of the pod's bytes they hold: one with all of them weighs four times as much as one with a
-//! quarter. What lies in the same zone counts as far as the profile says.
+//! Nodes are weighted by their share of the pod's bytes: one with all of them weighs four times as much as one with a
+//! quarter. The profile sets the weight of data in the same zone.
 //!
-//! Invariant: what the pod asks for itself stays, and stays as strict as it was: Kubernetes ORs the terms of a selector and ANDs
-//! what is in one, so that a requirement goes into every term.
+//! Invariant: the pod's own constraints are never loosened. Kubernetes ORs selector terms and ANDs within a term, so
+//! each requirement is added to every term.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,9 +15,9 @@ use super::profile::{NODE, Profile};
 
 /// The label that tells machines apart.
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// So many steps there are from nothing to everything.
+/// The number of weight buckets.
 const STEPS: i64 = 4;
-/// Values of a label in one rule, those with the most bytes: some 20 KiB of a pod.
+/// Maximum label values per rule, keeping those with the most bytes: about 20 KiB of pod spec.
 const MOST_VALUES: usize = 500;
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 pub(super) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -30,25 +30,25 @@ pub type Labels = BTreeMap<String, String>;
 pub struct Data {
     pub name: String,
     pub bytes: u64,
-    /// What nodes hold of it, by their names.
+    /// Cached bytes by node name.
     pub held: BTreeMap<String, u64>,
     /// Whether the pod may run only where some of it is.
     pub required: bool,
 }
 
-/// The pod as it should be, and what its maker should know.
+/// The mutated pod, and warnings for its creator.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Placed {
     pub pod: Value,
     pub warnings: Vec<String>,
 }
 
-/// Has a pod prefer nodes near its data, or require them.
+/// Adds preferred or required affinity for nodes near the pod's data.
 pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str) -> Option<Labels>) -> Placed {
     let mut placed = Placed { pod: pod.clone(), warnings: Vec::new() };
     let keys: Vec<&str> = profile.preferred.iter().map(|tier| tier.name.as_str()).collect();
     if keys.iter().copied().chain(profile.required.iter().map(String::as_str)).any(|name| names(pod, key(name))) {
-        // Who says himself how near is near enough means it.
+        // Leave alone a pod that sets its own locality constraints.
         return placed;
     }
     let known: BTreeMap<&str, Labels> =
@@ -106,12 +106,12 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
     placed
 }
 
-/// The label of nodes that a profile means.
+/// The node label for a name in the profile.
 fn key(name: &str) -> &str {
     if name == NODE { HOSTNAME } else { name }
 }
 
-/// How much of everything it is, in steps; at least one.
+/// The bucket of `held / total`; at least one.
 fn step(held: u64, total: u64) -> i64 {
     let part = i128::from(held) * i128::from(STEPS) / i128::from(total.max(1));
     i64::try_from(part).unwrap_or(STEPS).clamp(1, STEPS)
@@ -125,7 +125,7 @@ fn most(bytes: BTreeMap<String, u64>) -> Vec<(String, u64)> {
     all
 }
 
-/// Whether a pod speaks of this label of nodes.
+/// Whether the pod's node selector or affinity uses this label.
 fn names(pod: &Value, key: &str) -> bool {
     let selects = pod.pointer("/spec/nodeSelector").is_some_and(|selector| selector.get(key).is_some());
     fn speaks(value: &Value, key: &str) -> bool {
@@ -160,7 +160,7 @@ pub(super) fn require(selector: &mut Value, rules: &[Value]) {
     if terms.is_empty() {
         terms.push(json!({ "matchExpressions": rules }));
     } else {
-        // A term that says nothing selects nothing, and must not begin to.
+        // An empty term matches nothing; adding a requirement would make it match.
         let says = |term: &Value| {
             let has = |field| term.get(field).and_then(Value::as_array).is_some_and(|rules| !rules.is_empty());
             has("matchExpressions") || has("matchFields")
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_weigh_as_much_as_they_hold_and_zones_together() {
+    fn weights_follow_cached_bytes_per_node_and_zone() {
         let sets = [data("large", 800, &[("a1", 800), ("a2", 200), ("b1", 0)]), data("small", 8, &[("b1", 8)])];
         let placed = place(&json!({ "spec": {} }), &sets, &Profile::default(), labels);
         let expected = [
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_of_nearness_himself_is_left_alone() {
+    fn pod_with_its_own_locality_constraints_is_unchanged() {
         let sets = [data("one", 8, &[("a1", 8)])];
         let term = json!({ "matchExpressions": [{ "key": ZONE, "operator": "In", "values": ["b"] }] });
         for spec in [
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fleet_of_nodes_does_not_make_a_pod_of_megabytes() {
+    fn affinity_size_is_bounded_with_many_nodes() {
         let names: Vec<_> = (0..10_000).map(|number| format!("a{number}")).collect();
         let held: Vec<_> = names.iter().map(|name| (name.as_str(), 8)).collect();
         let placed = place(&json!({ "spec": {} }), &[data("one", 8, &held)], &Profile::default(), labels);

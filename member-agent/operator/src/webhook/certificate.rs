@@ -1,4 +1,4 @@
-//! ⑤ Certificates of the webhook, made by itself: the API server is told of each, and trusts no other.
+//! ⑤ The webhook's self-signed certificates, which form its whole CA bundle.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use rustls::pki_types::PrivateKeyDer;
 use thiserror::Error;
 use time::OffsetDateTime;
 
-/// How long one is good for. It is replaced after half of that.
+/// Certificate lifetime. Renewed at half of it.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Clocks may differ by this.
+/// Tolerated clock skew.
 const SKEW: Duration = Duration::from_secs(3600);
 
-/// Why there is none.
+/// Why a certificate could not be created or used.
 #[derive(Debug, Error)]
 pub(super) enum Error {
     #[error("make a certificate for the webhook")]
@@ -23,7 +23,7 @@ pub(super) enum Error {
     Show(#[from] rustls::Error),
 }
 
-/// A certificate that signs itself, and its key.
+/// A self-signed certificate and its key.
 pub(super) struct Certificate {
     certificate: rcgen::Certificate,
     key: KeyPair,
@@ -31,7 +31,7 @@ pub(super) struct Certificate {
 }
 
 impl Certificate {
-    /// For a server that is called `host`.
+    /// Generates a certificate for `host`.
     pub(super) fn new(host: String) -> Result<Self, Error> {
         let made = OffsetDateTime::now_utc();
         let mut params = CertificateParams::new(vec![host])?;
@@ -45,12 +45,12 @@ impl Certificate {
         self.certificate.pem()
     }
 
-    /// Whether it is time for the next one.
+    /// Whether renewal is due.
     pub(super) fn is_due(&self) -> bool {
         OffsetDateTime::now_utc() > self.made + LIFETIME / 2
     }
 
-    /// A server that shows it.
+    /// A TLS server config with this certificate.
     pub(super) fn server(&self) -> Result<Arc<ServerConfig>, Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let key = PrivateKeyDer::Pkcs8(self.key.serialize_der().into());

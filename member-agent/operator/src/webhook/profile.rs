@@ -1,11 +1,11 @@
-//! ⑤ Which kinds of nearness count for pods, in the format of Fluid's `webhook-plugins`. Pure.
+//! ⑤ The locality profile for pod scheduling, in the format of Fluid's `webhook-plugins`. Pure.
 
 use serde::Deserialize;
 use thiserror::Error;
 
-/// Fluid's name for the machine itself.
+/// Fluid's name for node-level locality.
 pub const NODE: &str = "fluid.io/node";
-/// Fluid's name for what puts pods near their data.
+/// The name of Fluid's data locality plugin.
 const PLUGIN: &str = "NodeAffinityWithCache";
 
 /// A label of nodes: those with the same value are near each other.
@@ -16,7 +16,7 @@ pub struct Tier {
     pub weight: i32,
 }
 
-/// What counts.
+/// The locality tiers to apply.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Profile {
@@ -34,7 +34,7 @@ impl Default for Profile {
     }
 }
 
-/// Why a profile does not count.
+/// Why a profile is invalid.
 #[derive(Debug, Error)]
 pub enum Error {
     #[error("pluginsProfile is no YAML of the form that it has")]
@@ -73,7 +73,7 @@ struct Config {
 }
 
 impl Profile {
-    /// Reads a `pluginsProfile`. One that leaves the plugin out has nothing count.
+    /// Parses a `pluginsProfile`. A plugin list that omits the plugin disables locality.
     ///
     /// # Errors
     /// See [`enum@Error`].
@@ -86,7 +86,7 @@ impl Profile {
         let Some(config) = file.plugin_config.iter().find(|config| config.name == PLUGIN) else {
             return Ok(Self::default());
         };
-        // What is not said there is none, and not what counts where nothing is said at all.
+        // Omitted fields are empty here, rather than taking the profile's defaults.
         #[derive(Default, Deserialize)]
         #[serde(default)]
         struct Args {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fluids_users_have_written_counts() {
+    fn fluid_profiles_are_parsed() {
         let args = "preferred:\n- name: fluid.io/node\n  weight: 90\n- {name: rack, weight: 40}\nrequired:\n- rack";
         let read = profile("FilePrefetcher, NodeAffinityWithCache", args).unwrap();
         let tier = |name: &str, weight| Tier { name: name.into(), weight };
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_profile_error_names_the_problem() {
         let too_much = profile("NodeAffinityWithCache", "preferred:\n- {name: rack, weight: 101}").unwrap_err();
         assert!(too_much.to_string().contains("\"rack\" has weight 101"), "{too_much}");
         assert!(matches!(profile("NodeAffinityWithCache", "preferred: 3"), Err(Error::Args(_))));

@@ -1,8 +1,8 @@
-//! ⑤ By whom a pod is given its datasets: by the agent of its machine, or, where machines have none, by a container of its own,
-//! which reads them through the other machines. Pure.
+//! ⑤ Chooses how a pod gets its datasets: from the node agent or, on nodes without one, from a sidecar that reads
+//! through other nodes. Pure.
 //!
-//! Invariants: a pod that the agents are to serve runs only where there is one; a container of ours begins before all others and
-//! ends after them, so that Jobs end.
+//! Invariants: a pod served by agents runs only on nodes that have one; the sidecar starts first and stops last, so
+//! Jobs can complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,34 +11,34 @@ use serde_json::{Value, json};
 use super::affinity::{Labels, REQUIRED, extend, require};
 use crate::machines::{TERMS, selects};
 
-/// Labels of machines without an agent, as the DaemonSet of the agents has them.
+/// Labels of the nodes that the agents' DaemonSet excludes.
 pub const WITHOUT_AGENT: [(&str, &str); 3] =
     [("type", "virtual-kubelet"), ("eks.amazonaws.com/compute-type", "fargate"), ("fluvial.io/agent", "none")];
-/// Fluid's label of pods that want a container of their own wherever they run.
+/// Fluid's pod label that requests a sidecar on any node.
 const ASKS: (&str, &str) = ("serverless.fluid.io/inject", "true");
 /// The label of machines that refuse privileged containers: no pod reads datasets there.
 const WITHOUT_MOUNTS: (&str, &str) = WITHOUT_AGENT[1];
-/// The annotation that says by whom the pod is given its datasets, and why.
+/// The annotation that records how the pod is served, and why.
 const SERVED_BY: &str = "fluvial.io/served-by";
-/// For whom the token of the pod is made.
+/// The audience of the pod's service account token.
 pub const AUDIENCE: &str = "fluvial.io";
-/// The program's place in its image.
+/// The binary's path in the image.
 const PROGRAM: &str = "/fluvial";
-/// Volumes of ours.
+/// Names of the injected volumes.
 pub(crate) const GIVEN: &str = "fluvial-given";
 const WORK: &str = "fluvial-work";
 /// The start of the annotations that become files.
 const FILES: &str = "agent.fluvial.io/";
-/// Where a volume has the dataset. Not at its top: where a container was killed, its mount stays, and the next container could not be
-/// given a volume that is one.
+/// The dataset's subdirectory in the volume. A killed container leaves its mount behind, and at the volume's root that
+/// would keep the next container from mounting the volume.
 const DATA: &str = "data";
 
-/// What a container of ours needs to join.
+/// What a sidecar needs to join the cluster's agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sidecar {
     /// The image with the program.
     pub image: String,
-    /// What it is given as files, by their names.
+    /// Configuration files, by name.
     pub given: BTreeMap<&'static str, String>,
 }
 
@@ -48,7 +48,7 @@ impl Sidecar {
         self.given.iter().map(|(name, value)| (format!("{FILES}{name}"), value.as_str()))
     }
 
-    /// The volume [`GIVEN`]: what it is given as files, and a token of the pod's for the agent of the cluster.
+    /// The projected volume [`GIVEN`]: the configuration files and the pod's token for the cluster's agent.
     pub(crate) fn volume(&self) -> Value {
         let file = |name: &&str| {
             let path = format!("metadata.annotations['{FILES}{name}']");
@@ -61,16 +61,16 @@ impl Sidecar {
     }
 }
 
-/// By whom a pod is given its datasets.
+/// How a pod gets its datasets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServedBy {
     Machine,
-    /// Why it is not the machine's agent.
+    /// From a sidecar, for this reason.
     Sidecar(&'static str),
 }
 
-/// The claims among `datasets` that some container mounts, each with the name of its volume. A pod that was made like one that we
-/// have changed has none.
+/// Volume and claim names of the `datasets` that a container mounts. Empty for a copy of a pod that already has
+/// sidecars.
 pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<(String, String)> {
     fn all<'a>(object: &'a Value, path: &'static str) -> impl Iterator<Item = &'a Value> {
         object.pointer(path).and_then(Value::as_array).into_iter().flatten()
@@ -85,7 +85,7 @@ pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<(String, String)> 
     read.map(|(volume, claim)| (volume.to_owned(), claim.to_owned())).collect()
 }
 
-/// Chooses by the machines that fit the pod, as far as labels say which do.
+/// Chooses agent or sidecar from the nodes whose labels match the pod.
 pub fn choose<'a>(pod: &Value, machines: impl Iterator<Item = (&'a str, &'a Labels)>) -> ServedBy {
     let asks = pod.pointer("/metadata/labels").and_then(|labels| labels.get(ASKS.0));
     if asks.is_some_and(|asks| asks == ASKS.1) {
@@ -105,15 +105,15 @@ pub fn choose<'a>(pod: &Value, machines: impl Iterator<Item = (&'a str, &'a Labe
     }
 }
 
-/// Has a pod run only where there is an agent.
+/// Restricts a pod to nodes with an agent.
 pub fn keep_to_agents(pod: &mut Value) {
     let rule = |(key, value): (&str, &str)| json!({ "key": key, "operator": "NotIn", "values": [value] });
     require(&mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED], &WITHOUT_AGENT.map(rule));
     pod["metadata"]["annotations"][SERVED_BY] = "the agent of its machine".into();
 }
 
-/// Gives a pod a container for each of these volumes, as [`mounted`] names them with their claims. The volumes stay, so that the claims
-/// are in use; that no container mounts them any more spares the machine the same.
+/// Injects a sidecar for each volume returned by [`mounted`]. The PVC volumes stay so that the claims count as in use,
+/// but no container mounts them, so the node does not either.
 pub fn add(pod: &mut Value, why: &str, read: &[(String, String)], sidecar: &Sidecar) {
     let own = |index: usize| format!("fluvial-{index}");
     for kind in ["containers", "initContainers"] {
@@ -130,7 +130,7 @@ pub fn add(pod: &mut Value, why: &str, read: &[(String, String)], sidecar: &Side
     }
     let containers = read.iter().enumerate().map(|(index, (_, claim))| container(claim, &own(index), &sidecar.image));
     if pod["spec"]["initContainers"].is_null() {
-        // Asking made it.
+        // The mutable indexing above inserted a null.
         pod["spec"]["initContainers"] = json!([]);
     }
     if let Some(first) = pod["spec"]["initContainers"].as_array_mut() {
@@ -146,7 +146,7 @@ pub fn add(pod: &mut Value, why: &str, read: &[(String, String)], sidecar: &Side
     pod["metadata"]["annotations"][SERVED_BY] = format!("a container of its own: {why}").into();
 }
 
-/// The container that shows the dataset of a claim in a volume of the pod, which has its name.
+/// The sidecar that mounts a claim's dataset in the pod volume `volume`, and has the same name.
 fn container(claim: &str, volume: &str, image: &str) -> Value {
     const VOLUME: &str = "/volume";
     let data = format!("{VOLUME}/{DATA}");
@@ -156,13 +156,13 @@ fn container(claim: &str, volume: &str, image: &str) -> Value {
             "node", "sidecar", "--claim", claim, "--show", data, "--pod-identity=/given",
             "--data-dir", format!("/work/{volume}"), "--tier", format!("SSD=/work/{volume}/cache:4Gi"),
         ],
-        // The others begin when the dataset is there.
+        // The other containers start once the dataset is mounted.
         "startupProbe": {
             "exec": { "command": [PROGRAM, "node", "shows", data] },
             "periodSeconds": 1, "timeoutSeconds": 5, "failureThreshold": 600,
         },
         "resources": { "requests": { "cpu": "50m", "memory": "64Mi" } },
-        // Only a privileged container may show its mounts to others.
+        // Bidirectional mount propagation requires a privileged container.
         "securityContext": { "privileged": true, "runAsUser": 0, "runAsNonRoot": false, "readOnlyRootFilesystem": true },
         "volumeMounts": [
             { "name": volume, "mountPath": VOLUME, "mountPropagation": "Bidirectional" },
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_fits_only_where_there_is_no_agent_reads_by_itself() {
+    fn pod_that_fits_only_agentless_nodes_gets_a_sidecar() {
         let machines = [
             ("real", labels(&[("gpu", "2"), ("zone", "a")])),
             ("virtual", labels(&[("type", "virtual-kubelet")])),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_container_begins_first_and_the_others_read_what_it_shows() {
+    fn sidecar_starts_first_and_other_containers_use_its_mount() {
         let mount = |name: &str| json!([{ "name": name, "mountPath": "/data" }]);
         let part = json!([{ "name": "data", "mountPath": "/part", "subPath": "a/b" }]);
         let mut pod = json!({ "spec": {

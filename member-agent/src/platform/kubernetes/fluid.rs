@@ -1,7 +1,7 @@
-//! Where Fluid serves the Datasets of a cluster (`--adopt`): what it says of its caches, and the loads that it does for the hub.
+//! Cache status and loads for clusters where Fluid serves the Datasets (`--adopt`).
 //!
-//! Each load is a DataLoad of the cluster, which Fluid's own controllers do. Invariant: of what Fluid or the cluster's users have
-//! made nothing is changed.
+//! Each load becomes a DataLoad in the cluster, run by Fluid's controllers. Invariant: objects created by Fluid or by
+//! users are never modified.
 
 use fluvial_model::desired::{DatasetKey, LoadWork};
 use fluvial_model::kinds::{DataLoad, Progress};
@@ -17,23 +17,23 @@ use serde_json::{Value, json};
 use super::{Kubernetes, away, problem, refused};
 
 impl Kubernetes {
-    /// What Fluid says of a dataset; nothing if it serves none that the hub calls so, or has not been asked yet.
+    /// Returns Fluid's status for a dataset, or `None` if Fluid does not serve it or has not been queried yet.
     #[must_use]
     pub fn adopted(&self, dataset: &DatasetKey) -> Option<Adopted> {
         self.all_adopted().get(&(dataset.namespace.clone(), dataset.name.clone())).cloned()
     }
 
-    /// Has Fluid do a load, and says how that stands.
+    /// Creates the Fluid DataLoad if needed, and returns its status.
     ///
     /// # Errors
-    /// What is in the way.
+    /// The problem that blocks the load.
     pub async fn look_at_load(&self, work: &LoadWork) -> Result<LoadReport, Problem> {
         let Some(dataset) = self.adopted(&work.dataset) else {
             let message = "it is not known yet what Fluid serves in the cluster".to_owned();
             return Err(problem("NotReady", message, true));
         };
         let (loads, kind) = self.loads(work);
-        // By its label: who may list need not be able to get.
+        // List by label: RBAC may grant `list` without `get`.
         let there = loads.list(&ListParams::default().labels(&format!("{OPERATION}={}", work.operation))).await;
         let there = there.map_err(|error| away(&error))?.items.pop();
         let there = match there {
@@ -48,10 +48,10 @@ impl Kubernetes {
         Ok(report(work, &dataset, &there.data["status"]))
     }
 
-    /// Takes away the load that Fluid was asked for.
+    /// Deletes the Fluid DataLoad.
     ///
     /// # Errors
-    /// When the API server does not answer.
+    /// If the API request fails.
     pub async fn remove_load(&self, work: &LoadWork) -> Result<(), Problem> {
         match self.loads(work).0.delete(&name(work), &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
@@ -65,7 +65,7 @@ impl Kubernetes {
     }
 }
 
-/// No user's load is called so.
+/// A DataLoad name that does not collide with users' names.
 fn name(work: &LoadWork) -> String {
     format!("fluvial-{}", work.operation)
 }
@@ -86,7 +86,7 @@ fn wanted(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
     })
 }
 
-/// What Fluid says of a load, in our words. It does not say how far it is: what its cache holds does.
+/// Converts Fluid's DataLoad status to a report. Fluid reports no progress, so the cached size is used.
 fn report(work: &LoadWork, dataset: &Adopted, status: &Value) -> LoadReport {
     let last = status["conditions"].as_array().and_then(|conditions| conditions.last());
     let said = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn fluid_is_asked_for_the_dataset_by_its_own_name_and_for_everything_if_no_path_is_given() {
+    fn dataload_uses_local_dataset_name_and_defaults_to_root() {
         let kind = fluvial_operator::resource(&DataLoad::INFO);
         let all = wanted(&work(&[]), "set", &kind);
         assert_eq!(all["spec"]["dataset"], json!({ "name": "set", "namespace": "vision" }));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_ends_as_fluid_says() {
+    fn load_phase_follows_fluid_status() {
         let (work, dataset) = (work(&[]), Adopted { cached_bytes: 7, ..Adopted::default() });
         let phase = |status: Value| report(&work, &dataset, &status).phase;
         assert_eq!(phase(Value::Null), LoadPhase::Loading);

@@ -1,8 +1,9 @@
-//! ① Lets pods of the cluster in: a pod shows the token that its kubelet gave it for us, the API server says whose it is, and a hub
-//! makes the certificate.
+//! ① Admits the cluster's pods: a pod presents a projected service account token, the API server authenticates it, and
+//! a hub issues the certificate.
 //!
-//! Invariants: a pod of our own becomes the node that it runs on, and no other; any other pod may read what a claim of its
-//! namespace is of, as if that were mounted, or give claims of its namespace, and nothing else. Their tokens are good for nothing else.
+//! Invariants: a node agent pod can join only as the node it runs on; any other pod can only read the dataset behind a
+//! PVC of its namespace, as if it had mounted it, or export PVCs of its namespace. The tokens are valid for nothing
+//! else.
 
 use fluvial_model::causes::chain;
 use fluvial_model::desired::DatasetKey;
@@ -20,30 +21,30 @@ use crate::blocks::{self, HubLink};
 use crate::csi;
 use crate::ledger::Ledger;
 
-/// Pods that are let in at a time: each costs a question to the API server and one to a hub.
+/// Maximum concurrent joins. Each costs one API server request and one hub request.
 const TURNS: usize = 16;
-/// What API servers since Kubernetes 1.30 say of a pod's token.
+/// The token review field that holds the pod's node, since Kubernetes 1.30.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
-/// The service.
+/// The join service for pods.
 pub struct Gate {
     client: Client,
     link: HubLink,
     ledger: Ledger,
-    /// The user that the pods are which are nodes.
+    /// The service account user name of node agent pods.
     account: String,
     turns: Semaphore,
 }
 
 impl Gate {
-    /// For the pods of the agent's namespace.
+    /// Creates the service. Node agent pods must run in the agent's namespace.
     #[must_use]
     pub fn new(client: Client, link: HubLink, ledger: Ledger) -> Self {
         let account = format!("system:serviceaccount:{}:{NODE}", client.default_namespace());
         Self { client, link, ledger, account, turns: Semaphore::new(TURNS) }
     }
 
-    /// Whose token it is.
+    /// Authenticates a token with a TokenReview.
     async fn user(&self, token: String) -> Result<UserInfo, Status> {
         let spec = TokenReviewSpec { token, audiences: Some(vec![AUDIENCE.to_owned()]) };
         let review = TokenReview { spec, ..TokenReview::default() };
@@ -65,13 +66,13 @@ impl Gate {
         Ok(self.link.call("let a pod in", call).await?.into_inner())
     }
 
-    /// The dataset that a claim is of.
+    /// Resolves a PVC to its dataset.
     async fn dataset_of(&self, namespace: &str, claim: &str) -> Result<DatasetKey, Status> {
         let away = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
-        // It may be there soon: whoever asks does so again.
+        // Retryable: the PVC may be bound soon.
         let not_yet = || Status::unavailable(format!("claim {namespace}/{claim} is not of a dataset (yet)"));
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
-        // The pod says the name, which becomes a part of a path.
+        // The name comes from the pod and becomes part of a URL path, so verify the returned object.
         let is_it = |found: &PersistentVolumeClaim| {
             found.name_any() == claim && found.namespace().as_deref() == Some(namespace)
         };
@@ -84,7 +85,8 @@ impl Gate {
     }
 }
 
-/// What a volume shows, if it is one of ours and belongs to the claim with this uid: a claim may name any volume.
+/// Returns the handle of a Fluvial volume, if it is bound to the PVC with this uid. A PVC can name any volume, so the
+/// binding must be checked.
 fn handle(volume: &PersistentVolume, claim: &str) -> Option<String> {
     let spec = volume.spec.as_ref()?;
     let source = spec.csi.as_ref().filter(|source| source.driver == csi::DRIVER)?;
@@ -92,13 +94,13 @@ fn handle(volume: &PersistentVolume, claim: &str) -> Option<String> {
     (owner == claim).then(|| source.volume_handle.clone())
 }
 
-/// The namespace of a pod's user.
+/// The namespace of a service account user.
 fn namespace(user: &UserInfo) -> Option<&str> {
     let (namespace, _) = user.username.as_deref()?.strip_prefix("system:serviceaccount:")?.split_once(':')?;
     Some(namespace)
 }
 
-/// The machine that a pod's user is on, if it is `account`.
+/// Returns the pod's node name, if the user is `account`.
 fn machine(user: &UserInfo, account: &str) -> Result<String, Status> {
     if user.username.as_deref() != Some(account) {
         let who = user.username.clone().unwrap_or_default();
@@ -146,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_of_the_service_account_is_the_node_that_it_runs_on() {
+    fn node_service_account_maps_to_the_pods_node() {
         let user = |name: &str, node: Option<&str>| UserInfo {
             username: Some(name.to_owned()),
             extra: node.map(|node| BTreeMap::from([(NODE_NAME.to_owned(), vec![node.to_owned()])])),
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_opens_the_volume_that_is_bound_to_it_and_no_other() {
+    fn claim_grants_access_only_to_its_bound_volume() {
         let volume = |driver: &str, uid: &str| -> PersistentVolume {
             serde_json::from_value(serde_json::json!({
                 "spec": { "csi": { "driver": driver, "volumeHandle": "vision/set" }, "claimRef": { "uid": uid } },

@@ -1,10 +1,10 @@
-//! ① An agent that runs in its cluster, as `fluvial member manifest` has it.
+//! ① An in-cluster agent, installed from `fluvial member manifest`.
 //!
-//! Its pod has no disk that lasts: its identity is kept in a Secret, where it finds its join token first. What its nodes need
-//! to join by it is in a ConfigMap. Everything that belongs to the installation goes with its namespace.
+//! The pod has no persistent disk, so its identity lives in a Secret, which initially holds the join token. A ConfigMap
+//! holds the nodes' join settings. Deleting the namespace removes the whole installation.
 //!
-//! Invariants: the key is in the Secret before a hub hears of it, so that a pod that dies while it joins can ask again; a
-//! definition of kinds is deleted only if it is ours and there is no object of it.
+//! Invariants: the key is saved to the Secret before a hub is contacted, so a pod that dies while joining can retry; a
+//! CRD is deleted only if Fluvial installed it and it has no objects.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,17 +27,17 @@ use crate::csi::DRIVER;
 use crate::identity::{self, DataDir};
 use crate::join::{self, JoinConfig};
 
-/// What the agent's objects are called: service account, Deployment, Service, Secret, ConfigMap and roles.
+/// Name of the cluster agent's service account, Deployment, Service, Secret, ConfigMap and roles.
 pub const MEMBER: &str = "fluvial-member";
-/// What the objects of the cluster's nodes are called: service account and DaemonSet.
+/// Name of the node agents' service account and DaemonSet.
 pub const NODE: &str = "fluvial-node";
 /// The port of the Service for nodes.
 pub const NODES_PORT: u16 = 7462;
 
 const KEY: &str = "key.pem";
-/// The files of an identity, `agent.json` last: where it is, the others are.
+/// The identity files. `agent.json` comes last, because its presence implies the others.
 const FILES: [&str; 4] = [KEY, "ca.pem", "cert.pem", "agent.json"];
-/// How often it is looked whether the certificate was renewed: it is good for hours after that.
+/// Poll interval for certificate renewal. The old certificate stays valid for hours afterwards.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Why an installation cannot be used.
@@ -71,7 +71,7 @@ pub struct Installation {
 }
 
 impl Installation {
-    /// The one in the namespace of the client.
+    /// The installation in the client's default namespace.
     #[must_use]
     pub fn new(client: Client) -> Self {
         let namespace = client.default_namespace().to_owned();
@@ -82,14 +82,14 @@ impl Installation {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Fills an empty data directory with the identity that is kept, or with a new one.
+    /// Fills an empty data directory with the stored identity, or joins to get one.
     ///
     /// # Errors
-    /// When the API server or the hub does not answer, or refuses.
+    /// If a request to the API server or the hub fails.
     pub async fn identify(&self, data_dir: &Path) -> Result<(), Error> {
         let dir = DataDir::open(data_dir).map_err(Error::Identity)?;
         if dir.agent().map_err(Error::Identity)?.is_some() {
-            // The container was started again: what is here is no older.
+            // The container restarted: the local identity is at least as recent as the Secret.
             return Ok(());
         }
         let secret = self.secrets().get(MEMBER).await.map_err(api("read the Secret of the agent"))?;
@@ -116,7 +116,7 @@ impl Installation {
         noted.map(drop).map_err(api("keep the identity in the Secret of the agent"))
     }
 
-    /// What pods need to join, by the names of the files that they find it in; nothing before the agent has joined.
+    /// Join settings for pods, by file name. `None` until the agent has joined.
     fn given(&self, dir: &DataDir) -> Result<Option<BTreeMap<&'static str, String>>, Error> {
         let Some(agent) = dir.agent().map_err(Error::Identity)? else { return Ok(None) };
         let authorities = files::read_public(&dir.path().join("ca.pem")).map_err(Error::File)?;
@@ -125,16 +125,16 @@ impl Installation {
         Ok(Some(given.into_iter().chain([("ca.pem", authorities)]).collect()))
     }
 
-    /// What pods get that read by themselves, as it is now.
+    /// The current sidecar configuration for reader pods.
     ///
     /// # Errors
-    /// When the identity cannot be read.
+    /// If the identity cannot be read.
     pub fn sidecar(&self, data_dir: &Path, image: &str) -> Result<Option<Sidecar>, Error> {
         let given = self.given(&DataDir::open(data_dir).map_err(Error::Identity)?)?;
         Ok(given.map(|given| Sidecar { image: image.to_owned(), given }))
     }
 
-    /// Keeps the identity of a data directory, and tells nodes how to join.
+    /// Saves the identity to the Secret and the nodes' join settings to the ConfigMap.
     async fn store(&self, dir: &DataDir) -> Result<(), Error> {
         let read = |name: &str| {
             let file = dir.path().join(name);
@@ -154,7 +154,7 @@ impl Installation {
         told.map(drop).map_err(api("tell the nodes how to join"))
     }
 
-    /// Keeps the identity whenever it was renewed, and has everything belong to the namespace; for as long as it is polled.
+    /// Saves the identity after each renewal, and sets the owner references. Never returns.
     pub async fn keep(&self, data_dir: &Path) {
         let (mut kept, mut owned) = (None, false);
         loop {
@@ -184,7 +184,7 @@ impl Installation {
         }
     }
 
-    /// Has what belongs to no namespace go with ours.
+    /// Makes the namespace own the cluster-scoped objects, so that they are deleted with it.
     async fn own(&self) -> Result<(), Error> {
         let namespaces = Api::<Namespace>::all(self.client.clone());
         let namespace = namespaces.get(&self.namespace).await.map_err(api("look at the agent's namespace"))?;
@@ -243,10 +243,10 @@ impl Installation {
         Ok(())
     }
 
-    /// Takes the whole installation away, this agent with it.
+    /// Uninstalls everything, including this agent.
     ///
     /// # Errors
-    /// When the API server does not answer, or refuses.
+    /// If an API request fails.
     pub async fn remove(&self) -> Result<(), Error> {
         self.remove_definitions(crd::kinds().chain(crd::hub_kinds()).collect()).await?;
         let namespaces = Api::<Namespace>::all(self.client.clone());

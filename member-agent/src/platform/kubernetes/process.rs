@@ -1,6 +1,6 @@
-//! Processes that the hub has the cluster run: each is a DataProcess of the cluster, which its operator looks after.
+//! Runs the hub's jobs in the cluster. Each becomes a local DataProcess, reconciled by the operator.
 //!
-//! Invariant: one that somebody else has made under the same name is left alone.
+//! Invariant: an unrelated DataProcess with the same name is never modified.
 
 use fluvial_model::desired::ProcessWork;
 use fluvial_model::kinds::{DataProcess, DataProcessStatus, OperationPhase};
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{Kubernetes, away, problem, refused};
 
-/// Bytes of a log that are read at most: who wants more asks the cluster.
+/// Maximum log bytes to read. Longer logs must be read from the cluster directly.
 const LONGEST_LOG: u64 = 64 << 20;
 
 impl Kubernetes {
@@ -25,10 +25,10 @@ impl Kubernetes {
         Api::namespaced_with(self.client.clone(), namespace, &kind)
     }
 
-    /// Has a process run as it is wanted, and says how it stands. One that has begun is not begun again.
+    /// Reconciles a job and returns its status. A job that has started is never recreated.
     ///
     /// # Errors
-    /// What is in the way.
+    /// The problem that blocks the job.
     pub async fn look_at_process(&self, work: &ProcessWork, has_begun: bool) -> Result<ProcessReport, Problem> {
         let (namespace, name) = (&work.dataset.namespace, &work.name);
         let all = self.processes(namespace);
@@ -67,10 +67,10 @@ impl Kubernetes {
         Ok(ProcessReport { phase, message: status.message, result, problem: failed })
     }
 
-    /// Has a process rest, if it has begun.
+    /// Pauses a job, if it has started.
     ///
     /// # Errors
-    /// When the API server does not answer.
+    /// If an API request fails.
     pub async fn pause_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
         let there = all.get_opt(&work.name).await.map_err(|error| away(&error))?;
@@ -83,10 +83,10 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Has a process stopped that is not wanted any more, and forgets it.
+    /// Stops and deletes an unassigned job.
     ///
     /// # Errors
-    /// When the API server does not answer.
+    /// If an API request fails.
     pub async fn remove_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
         let there = all.get_opt(&work.name).await.map_err(|error| away(&error))?;
@@ -99,10 +99,10 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// What the pods of a process have written, from `offset` on.
+    /// Returns the logs of a job's pods, starting at `offset`.
     ///
     /// # Errors
-    /// When the API server does not say.
+    /// If an API request fails.
     pub async fn process_log(&self, operation: &str, offset: u64, length: u32) -> Result<Vec<u8>, Problem> {
         let of_it = ListParams::default().labels(&format!("{OPERATION}={operation}"));
         let all = Api::<Pod>::all(self.client.clone());
@@ -121,7 +121,7 @@ impl Kubernetes {
             let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace().unwrap_or_default());
             match pods.logs(&pod.name_any(), &part).await {
                 Ok(said) => text.extend(said.into_bytes()),
-                // It has not begun, or is gone.
+                // The pod has not started, or is gone.
                 Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
                 Err(error) => return Err(away(&error)),
             }
@@ -131,7 +131,7 @@ impl Kubernetes {
     }
 }
 
-/// Whether an object of the cluster is what came of a work.
+/// Whether the object was created for this work.
 fn is_its(object: &DynamicObject, work: &ProcessWork) -> bool {
     object.annotations().get(OPERATION) == Some(&work.operation)
 }

@@ -1,4 +1,4 @@
-//! ⑤ Datasets of a cluster that Fluid serves: what its cache holds is told, and loads are its.
+//! ⑤ Adopted datasets, served by Fluid: reports Fluid's cache status and delegates loads to it.
 
 use std::time::Duration;
 
@@ -9,12 +9,11 @@ use super::cache::FOLLOW_EVERY;
 use super::{Trouble, Works};
 use crate::platform::kubernetes::Kubernetes;
 
-/// How often the API server is asked how a load stands.
+/// Poll interval for a load's status.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 impl Works {
-    /// Tells what Fluid's cache holds of a dataset, for as long as that is wanted. Our own mounts are served by the native engine,
-    /// as their files are read.
+    /// Reports Fluid's cache status until cancelled. Fluvial's own mounts are served on demand by the native engine.
     pub(super) async fn follow_adopted(
         &self,
         id: &str,
@@ -24,7 +23,7 @@ impl Works {
     ) -> Result<Report, Trouble> {
         let mut told = None;
         loop {
-            // Nothing is said before Fluid was heard: it would be taken for an empty cache.
+            // Wait for Fluid's status; an earlier report would look like an empty cache.
             if let Some(said) = kubernetes.adopted(&work.dataset) {
                 let held = self.engine.status(&work.dataset.uid).await?.unwrap_or_default();
                 let cached_bytes = said.cached_bytes.max(held.cached_bytes);
@@ -38,7 +37,7 @@ impl Works {
         }
     }
 
-    /// Has Fluid do a load, and follows it to its end.
+    /// Delegates a load to Fluid and polls until it finishes.
     pub(super) async fn adopted_load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, Trouble> {
         let Some(kubernetes) = &self.peers.kubernetes else { return Err(Trouble::Cancelled) };
         let mut told = None;
@@ -55,7 +54,7 @@ impl Works {
         }
     }
 
-    /// Takes away the load that Fluid was asked for.
+    /// Deletes the Fluid DataLoad.
     pub(super) async fn remove_adopted_load(&self, work: &LoadWork) -> Result<(), Trouble> {
         match &self.peers.kubernetes {
             Some(kubernetes) => kubernetes.remove_load(work).await.map_err(Trouble::Problem),

@@ -1,4 +1,4 @@
-//! Backups, restores, and what repositories need.
+//! Backups, restores and repository maintenance.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -21,10 +21,10 @@ use crate::ledger::Secrets;
 use crate::reconciler::locate;
 use crate::reconciler::report::{self, Trouble};
 
-/// Under this name restic lists our snapshots.
+/// The host name that restic shows for our snapshots.
 const HOST: &str = "fluvial";
 
-/// A restore that is not at its end.
+/// Builds the report of an unfinished restore.
 pub(super) fn unfinished(copy: MigrateReport) -> Report {
     Report::Restore(RestoreReport { copy, snapshot: None, catalog: None })
 }
@@ -82,7 +82,8 @@ impl Works {
         Ok(Report::Backup(BackupReport { progress, written: Some(written), problem: None }))
     }
 
-    /// Retention and check after a backup. The snapshot stands: what cannot be done now is only remarked.
+    /// Applies retention and checks the repository after a backup. The snapshot is already saved, so failures only add
+    /// a remark.
     async fn look_after(
         &self,
         work: &BackupWork,
@@ -174,7 +175,7 @@ impl Works {
             Ok((problems, open.snapshots()))
         });
         let (problems, found) = done.await?;
-        // What a check found wrong may be the reason why they cannot be listed.
+        // Corruption found by the check may be why listing snapshots failed.
         let found = match found {
             Err(_) if problems.as_ref().is_some_and(|problems| !problems.is_empty()) => (Vec::new(), 0),
             found => found?,
@@ -185,7 +186,7 @@ impl Works {
     }
 }
 
-/// A repository's place and password.
+/// Resolves a repository's location and password.
 fn target(endpoint: &Endpoint, secrets: &Secrets) -> Result<Target, Trouble> {
     let mut location = locate::location(endpoint, secrets)?;
     let password = location.secrets.remove(REPOSITORY_PASSWORD).unwrap_or_else(|| SecretString::from(""));
@@ -197,7 +198,7 @@ async fn with_repository<T: Send + 'static>(
     cancel: &CancellationToken,
     call: impl FnOnce(&Repository) -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
-    // Dropped with the work, it tells the threads of the library to end.
+    // Dropping this future cancels the library's threads.
     let cancel = cancel.child_token();
     let _guard = cancel.clone().drop_guard();
     let handle = Handle::current();

@@ -1,4 +1,4 @@
-//! The cache of a dataset: filled, or followed while it fills as files are read.
+//! Cache work: fills a dataset's cache, or monitors one that fills on demand.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +19,16 @@ use crate::ledger::Secrets;
 use crate::nodes::FILLING;
 use crate::share::NodesPlace;
 
-/// At most so often it is said what a cache that fills on demand holds.
+/// Minimum interval between reports for an on-demand cache.
 pub(super) const FOLLOW_EVERY: Duration = Duration::from_secs(2);
-/// How much longer for each cache that is followed: five thousand are looked at 250 times a second together.
+/// Poll interval per monitored cache: 5,000 caches cost 250 polls per second in total.
 const FOLLOW_ONE: Duration = Duration::from_millis(4);
-/// After this long a node gives up what it is not to keep: an agent of the cluster that was started anew needs a moment to know who is.
+/// Grace period before a non-worker node evicts a dataset. A restarted cluster agent needs time to learn who the
+/// workers are.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
 impl Works {
-    /// Where a dataset is read: at its sources, or, if none are told, from the nodes.
+    /// Opens the dataset's sources or, if the assignment has none, a backend that reads from the nodes.
     fn places(&self, work: &CacheWork, secrets: &Secrets) -> Result<Vec<OpenMount>, Trouble> {
         if !work.sources.is_empty() {
             return self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?);
@@ -115,8 +116,8 @@ impl Works {
         }
     }
 
-    /// Follows a cache that fills as its files are read, for as long as it is wanted, and has it hold no more than it may. On a node
-    /// that does not keep the dataset that is nothing as soon as nobody reads there any more.
+    /// Monitors an on-demand cache and enforces its quota until cancelled. A non-worker node evicts the dataset once it
+    /// has no local readers.
     async fn follow(
         &self,
         id: &str,
@@ -132,7 +133,7 @@ impl Works {
             tokio::time::sleep(FOLLOW_EVERY.max(FOLLOW_ONE * all)).await;
             let media = known.nodes.iter().flat_map(|node| &node.media);
             let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
-            // Who keeps it is reckoned from all nodes: not where nothing is held.
+            // Choosing workers scans all nodes, so skip it when nothing is cached.
             let is_kept = held == 0 || self.peers.workers.keep_here(uid) || self.mounts.show(uid);
             given_up = if is_kept { None } else { given_up.or_else(|| Some(Instant::now())) };
             let is_over = given_up.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);

@@ -1,4 +1,4 @@
-//! Copies of datasets, and what is left of them: made, discarded, removed.
+//! Migration work: creates, discards and removes copies of datasets.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::blocks;
 use crate::ledger::Secrets;
 
 impl Works {
-    /// Sources that are read no faster than the links on the way allow the operation.
+    /// Throttles sources to the operation's Link rate allocation.
     async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> Vec<OpenMount> {
         let rate = self.peers.rates.of(operation).await;
         let limit = Arc::new(Limit::new(Arc::new(move || rate.now())));
@@ -91,7 +91,7 @@ impl Works {
         }
     }
 
-    /// Waits for a copy, and tells how far it is.
+    /// Waits for a copy, reporting its progress.
     pub(super) async fn follow_copy<T>(
         &self,
         (id, generation): (&str, u64),

@@ -1,4 +1,4 @@
-//! Mounts of this machine, and what is said of those of others.
+//! Mount work: maintains local mounts and forwards the status of other nodes' mounts.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use crate::ledger::Secrets;
 use crate::mounts::{self, MountWish};
 
 impl Works {
-    /// Keeps a mount there, for as long as it is wanted, and tells of every change.
+    /// Maintains a mount and reports status changes until cancelled.
     pub(super) async fn mount(
         &self,
         id: &str,
@@ -28,7 +28,7 @@ impl Works {
             Shows::Version(root)
         } else {
             let homes = locate::homes(&work.homes, &work.read_only_paths, secrets)?;
-            // A folder has owners of its own; a bucket has none, and the process is a user without rights.
+            // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.
             let has_owners = work.homes.iter().any(|home| home.uri.is_folder());
             let for_all = !has_owners && mounts::is_of_process(&work.directory).await?;
             Shows::Homes { homes, staging: self.mounts.staging(&work.mount), for_all }
@@ -50,7 +50,7 @@ impl Works {
         }
     }
 
-    /// Tells what a node says of a mount on its machine, for as long as it is wanted.
+    /// Forwards a node's mount status until cancelled.
     pub(super) async fn mount_elsewhere(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, Trouble> {
         let nodes = &self.peers.nodes;
         let mut changed = nodes.changed();

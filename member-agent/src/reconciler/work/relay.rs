@@ -35,7 +35,7 @@ impl Works {
         mounts.iter().map(open).collect()
     }
 
-    /// Serves sources to another agent, for as long as it is wanted.
+    /// Serves sources to another agent until cancelled.
     pub(super) async fn serve(
         &self,
         id: &str,
@@ -61,7 +61,7 @@ impl Works {
         std::future::pending().await
     }
 
-    /// The sources of a migration, as this agent reads them: itself, or through another one.
+    /// Opens a migration's sources, directly or through a relay.
     pub(super) fn sources(
         &self,
         work: &MigrateWork,

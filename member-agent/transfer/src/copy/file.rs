@@ -1,7 +1,7 @@
-//! The steps of one file: read one version, write, make it complete, have it verified, record it.
+//! Copies one file: read a single version, write, complete, verify, record.
 //!
-//! Verified is what was read back from the target and compared, or what the target itself compared with a checksum of the
-//! bytes that were sent ([`crate::place::Written::checked`]), unless the job asks for reading back.
+//! A file is verified by the target's own checksum comparison ([`crate::place::Written::checked`]), or by reading it
+//! back if the target has none or the job requires it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -24,7 +24,7 @@ use crate::{BlockStore, TransferError};
 
 /// Memory permits are counted in units of this size.
 pub(super) const MEMORY_UNIT: u64 = 64 << 10;
-/// Data shorter than this are hashed where they are: handing them over would take longer.
+/// Shorter data is hashed inline, which is cheaper than using a blocking thread.
 const HASH_INLINE: usize = 128 << 10;
 
 /// The last complete copy of a series: its job in the journal, and where it is.
@@ -43,7 +43,7 @@ pub(super) struct Shared {
     pub(super) meter: Arc<Meter>,
     pub(super) part_size: u64,
     pub(super) verify: Verify,
-    /// The manifest of the sources and its blocks: a file whose digest it has need not be read to be known.
+    /// The source manifest and its blocks. Files with a digest there need not be read to compute one.
     pub(super) known: Option<(Root, BlockStore)>,
     pub(super) streams: Arc<Semaphore>,
     pub(super) memory: Arc<Semaphore>,
@@ -51,7 +51,7 @@ pub(super) struct Shared {
     pub(super) previous: Option<Previous>,
     /// What the target had when the round began.
     pub(super) at_target: Option<Listing>,
-    /// Files that were not the listed version any more when they were read.
+    /// Files that changed between listing and reading.
     pub(super) changed: Mutex<Vec<RelativePath>>,
 }
 
@@ -70,8 +70,7 @@ async fn hash<T: Send + 'static>(
     blocking(move || Ok(call(&data))).await
 }
 
-/// Copies one entry that is no directory. `earlier` is what an earlier run recorded of this version of it, as far as its
-/// listing tells.
+/// Copies a file or symlink. `earlier` is a previous run's record of what the listing suggests is the same version.
 pub(super) async fn copy_entry(
     shared: Arc<Shared>,
     mut row: Listed,
@@ -120,7 +119,7 @@ pub(super) async fn copy_entry(
 
 impl Shared {
     async fn memory(&self, bytes: u64) -> Result<OwnedSemaphorePermit, TransferError> {
-        // A part that is larger than the whole budget is alone.
+        // A part larger than the whole budget takes all permits.
         let units = u32::try_from(bytes.div_ceil(MEMORY_UNIT)).unwrap_or(u32::MAX).clamp(1, self.memory_units);
         let permit = self.memory.clone().acquire_many_owned(units).await;
         permit.map_err(|_| TransferError::Cancelled { op: "copy" })
@@ -135,7 +134,7 @@ impl Shared {
         row.path.strip_prefix(&self.sources[row.mount].path).unwrap_or_else(|| row.path.clone())
     }
 
-    /// What the source said of a row; `None`, and noted, if it is another version now.
+    /// Passes a source result through, or records the file as changed and returns `None`.
     fn settled<T>(&self, row: &Listed, answer: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
         match answer {
             Ok(answer) => Ok(Some(answer)),
@@ -172,7 +171,7 @@ impl Shared {
 
     async fn link(&self, row: &Listed, target: &str) -> Result<(), TransferError> {
         let Written { tag, checked } = self.target.make_symlink_checked(&row.path, target).await?;
-        // What a store keeps as an object is compared as one; a link of a file system is what it was made.
+        // Symlinks stored as objects are verified like files. Native symlinks need no check.
         if !self.trusts(checked) && self.target.as_s3().is_some() {
             let back = self.target.read(&row.path, Some(&tag), 0, target.len() as u64 + 1).await?;
             if back != target.as_bytes() {
@@ -234,7 +233,7 @@ impl Shared {
         Ok(true)
     }
 
-    /// Has the store copy a file by itself, if it can and the manifest has the file's digest.
+    /// Tries a server-side copy, which needs store support and a digest in the manifest.
     async fn inside(self: &Arc<Self>, row: &Listed, place: &dyn Place) -> Result<bool, TransferError> {
         if place.as_s3().is_none() || self.target.as_s3().is_none() {
             return Ok(false);
@@ -288,14 +287,14 @@ impl Shared {
         Ok(values.map(|values| merge(size, part_size, &values)))
     }
 
-    /// A file that is one part.
+    /// Copies a single-part file.
     async fn small(&self, row: &Listed, file: &File) -> Result<(), TransferError> {
         let memory = self.memory(file.size).await?;
         let Some(data) = self.read(row, 0, file.size).await? else { return Ok(()) };
         self.write_small(row, file, data, memory).await
     }
 
-    /// What is one part, and a file only as far as its listing tells.
+    /// Copies a single-part entry whose listing lacks metadata, so it may turn out to be a symlink.
     async fn small_with_metadata(&self, row: Listed, size: u64) -> Result<(), TransferError> {
         let memory = self.memory(size).await?;
         let answer = self.sources[row.mount].place.read_listed(&self.below(&row), &row.tag, size).await;
@@ -322,13 +321,13 @@ impl Shared {
         self.meter.copied(file.size);
         let Written { tag, checked } = self.target.put_checked(&row.path, file, data).await?;
         if !self.trusts(checked) {
-            // One byte more than there should be, to see that there is none.
+            // Read one extra byte to detect trailing data.
             let back = self.target.read(&row.path, Some(&tag), 0, file.size + 1).await?;
             if back.len() as u64 != file.size || hash(back, Digest::of).await? != digest {
                 return Err(self.mismatch(&row.path));
             }
         }
-        // Waiting for the journal needs no room for data.
+        // Release the memory permit before waiting for the journal.
         drop(memory);
         self.done(row, Entry::File(File { digest: Some(digest), ..*file }), tag).await
     }
@@ -338,10 +337,10 @@ impl Shared {
         checked && self.verify == Verify::Checksum
     }
 
-    /// A file in parts.
+    /// Copies a multipart file.
     async fn large(self: &Arc<Self>, row: &Listed, file: &File, part_size: u64) -> Result<(), TransferError> {
         match self.in_parts(row, file, part_size).await {
-            // A part that an earlier run had sent came after ours. The new upload is one that no earlier run knows.
+            // A late part from an earlier run overwrote ours. Retry with a fresh upload id.
             Err(error) if error.lost_part() => self.in_parts(row, file, part_size).await,
             done => done,
         }
@@ -361,7 +360,7 @@ impl Shared {
             }
         }
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
-        // Where parts come in order, each is copied when the one before it is.
+        // Copy sequentially if the target requires parts in order.
         let together = if self.target.part_limits().in_order { 1 } else { count };
         for numbers in missing.chunks(together) {
             let copied = self
@@ -413,8 +412,8 @@ impl Shared {
         self.journal.forget_file(&self.job, path)
     }
 
-    /// The upload that is continued, with its parts, or a new one. The last value is the tag of a file whose parts were
-    /// all written and that was completed, but not recorded: it is read back like any other.
+    /// Resumes an upload, returning its finished parts, or starts a new one. The last value is the ETag of a file that
+    /// was completed but not journaled, which is then verified by read-back.
     async fn open_upload(
         &self,
         row: &Listed,
@@ -473,7 +472,7 @@ impl Shared {
         Ok(results)
     }
 
-    /// Copies one part; `None` when the source is another version now.
+    /// Copies one part. Returns `None` if the source changed.
     async fn copy_part(
         &self,
         row: &Listed,
@@ -495,7 +494,7 @@ impl Shared {
         Ok(Some(part))
     }
 
-    /// Whether a part of the target has the value that was read from the source.
+    /// Whether a part read back from the target has the source's hash.
     async fn same_part(
         &self,
         path: &RelativePath,
@@ -521,7 +520,7 @@ fn part_length(size: u64, part_size: u64, number: usize) -> u64 {
     part_size.min(size.saturating_sub(number as u64 * part_size))
 }
 
-/// The result of a task that nobody aborts but by dropping its set.
+/// Unwraps a join result, propagating panics and mapping aborts to cancellation.
 pub(super) fn settle<T>(joined: Result<Result<T, TransferError>, tokio::task::JoinError>) -> Result<T, TransferError> {
     match joined {
         Ok(result) => result,

@@ -1,4 +1,4 @@
-//! How far a copy is: counters that streams add to, and the rate.
+//! Copy progress: counters updated by the streams, and the transfer rate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,12 +7,12 @@ use fluvial_model::manifest::Totals;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// Tells the time.
+/// A source of the current time.
 pub type Clock = Arc<dyn Fn() -> jiff::Timestamp + Send + Sync>;
 
-/// The rate is looked at this often.
+/// Rate sampling interval.
 const SAMPLE_SECONDS: f64 = 0.2;
-/// The rate forgets with this time constant.
+/// Time constant of the rate's exponential moving average.
 const RATE_SECONDS: f64 = 5.0;
 
 /// What a copy is doing.
@@ -29,7 +29,7 @@ pub enum Phase {
     Finishing,
 }
 
-/// How far a copy is.
+/// A copy's progress.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
     /// What it is doing.
@@ -44,7 +44,7 @@ pub struct Progress {
     pub bytes_total: u64,
     /// Recent rate of this run, in bytes per second.
     pub bytes_per_second: f64,
-    /// Seconds until all bytes are done, when the rate tells.
+    /// Estimated seconds remaining, once the rate is known.
     pub eta_seconds: Option<f64>,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Meter {
     pub(super) copied: AtomicU64,
     pub(super) reused: AtomicU64,
     pub(super) parts_reused: AtomicU64,
-    /// Bytes that a store copied by itself, by this run.
+    /// Bytes copied server-side in this run.
     pub(super) server_side: AtomicU64,
     /// Bytes taken from the previous copy by this run.
     pub(super) unchanged: AtomicU64,
@@ -82,7 +82,7 @@ impl Meter {
         self.sender.send_modify(|progress| progress.phase = phase);
     }
 
-    /// A round starts: everything is still to be done or found done.
+    /// Resets the counters for a new round.
     pub(super) fn start(&self, totals: Totals) {
         self.sender.send_modify(|progress| {
             progress.phase = Phase::Copying;
@@ -110,7 +110,7 @@ impl Meter {
         self.add(1, 0);
     }
 
-    /// What was listed as a file of `bytes` bytes is a link.
+    /// Subtracts `bytes` from the total, for a listed file that turned out to be a symlink.
     pub(super) fn less(&self, bytes: u64) {
         self.sender.send_modify(|progress| progress.bytes_total = progress.bytes_total.saturating_sub(bytes));
     }

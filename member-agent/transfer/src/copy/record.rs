@@ -11,7 +11,7 @@ use crate::journal::{Done, Journal};
 use crate::place::Place;
 use crate::place::local::blocking;
 
-/// Records that wait: every stream and every small file under way has one at most (256 streams × 8), and waits for it.
+/// Queue capacity. Each stream and in-flight small file waits on at most one record (256 streams × 8).
 const QUEUE: usize = 2048;
 
 type Waiting = (Done, oneshot::Sender<()>);
@@ -60,7 +60,7 @@ pub(super) fn recorder(
             let (journal, job) = (journal.clone(), job.clone());
             blocking(move || journal.record(&job, &done)).await?;
             for waiting in waiting {
-                // A stream that does not wait any more was aborted.
+                // The receiver is gone if its stream was aborted.
                 let _ = waiting.send(());
             }
         }

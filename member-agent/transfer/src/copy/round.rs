@@ -18,12 +18,12 @@ use crate::place::local::blocking;
 use crate::place::{Detail, Place};
 use crate::{Location, TransferError};
 
-/// How often a source may change during the copy before it is given up.
+/// Maximum rounds before a copy fails because its source keeps changing.
 const ROUNDS: usize = 3;
 /// Small files under way for each stream: they wait for round trips and syncs, not for bandwidth. Memory permits bound
 /// their bytes.
 const FILES_PER_STREAM: usize = 4;
-/// Paths that an error names at most.
+/// Maximum paths listed in an error.
 pub(super) const NAMED_PATHS: usize = 100;
 
 /// Where the listings of a job are, beside the journal.
@@ -37,7 +37,7 @@ fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {
 /// Removes the listings of a job; they are made again when they are needed.
 pub(super) fn remove_listings(journal: &Journal, job: &str) {
     for which in ["source", "again", "target"] {
-        // One that is not there, or that stays, harms nobody.
+        // Best effort: missing or leftover files are harmless.
         let _ = std::fs::remove_file(listing_file(journal, job, which));
     }
 }
@@ -68,7 +68,7 @@ pub(super) async fn run(
     Err(TransferError::SourceChanged { paths: changed })
 }
 
-/// What a copy works with, opened.
+/// A copy's job, context and opened backends.
 pub(super) struct Round {
     pub(super) job: CopyJob,
     pub(super) ctx: CopyContext,
@@ -100,7 +100,7 @@ impl Round {
         Ok(listing)
     }
 
-    /// What the target has; a target that does not exist has nothing.
+    /// Lists the target, treating a missing one as empty.
     pub(super) async fn list_target(&self, detail: Detail) -> Result<Listing, TransferError> {
         let file = self.file("target");
         let mount = OpenMount { path: RelativePath::root(), place: self.target.clone() };
@@ -116,7 +116,7 @@ impl Round {
         blocking(move || listing.changed(&again, NAMED_PATHS)).await
     }
 
-    /// Copies what is not done; returns the files that were another version when they were read.
+    /// Copies all pending entries, and returns the files that changed since listing.
     async fn copy(&self, listing: &Listing, nothing_there: bool) -> Result<Vec<RelativePath>, TransferError> {
         self.meter.start(listing.sums()?);
         let at_target = if nothing_there {
@@ -144,7 +144,7 @@ impl Round {
         }
     }
 
-    /// Removes what is at the target but not in the source, and gives up uploads of other versions.
+    /// Removes target entries that the source lacks, and aborts uploads of outdated versions.
     async fn clean(&self, listing: &Listing, at_target: &Listing) -> Result<(), TransferError> {
         for upload in self.ctx.journal.uploads(&self.job.id)? {
             let row = listing.get(&upload.path)?;
@@ -170,7 +170,7 @@ impl Round {
             Ok(extra)
         })
         .await?;
-        // What is in a directory goes before it.
+        // Reverse order removes children before their directory.
         while let Some(path) = extra.pop() {
             self.target.remove(&path).await?;
             self.ctx.journal.forget_file(&self.job.id, &path)?;
@@ -259,7 +259,7 @@ impl Round {
         Ok(changed)
     }
 
-    /// What a page of the listing needs; with the path after which the next page starts.
+    /// Plans the work for one listing page, and returns the next page's cursor.
     async fn plan(
         &self,
         listing: &Listing,
@@ -347,7 +347,7 @@ enum Work {
         files: u64,
         bytes: u64,
     },
-    /// With what an earlier run recorded, where only a look at the source tells whether it is still that.
+    /// Includes an earlier run's record if a source stat is needed to validate it.
     Copy(Box<Listed>, Option<Box<DoneFile>>),
 }
 

@@ -10,7 +10,7 @@ use crate::listing::{Listed, Listing};
 use crate::place::Detail;
 use crate::{BlockStore, TransferError};
 
-/// An entry as a listing knows it.
+/// Strips the digest, which listings lack.
 pub(super) fn without_digest(entry: &Entry) -> Entry {
     match entry {
         Entry::File(file) => Entry::File(File { digest: None, ..*file }),
@@ -18,7 +18,7 @@ pub(super) fn without_digest(entry: &Entry) -> Entry {
     }
 }
 
-/// An entry as far as a listing of this detail tells it.
+/// Reduces an entry to the fields in a listing of this detail.
 fn as_listed(entry: &Entry, detail: Detail) -> Entry {
     let size = match entry {
         Entry::File(file) => file.size,
@@ -31,11 +31,11 @@ fn as_listed(entry: &Entry, detail: Detail) -> Entry {
     }
 }
 
-/// Checks that a listing is that of a manifest, digests aside, and with [`Detail::Tags`] times, modes and kinds too: those
-/// are compared once they have been read.
+/// Checks a listing against a manifest, ignoring digests. With [`Detail::Tags`], times, modes and types are ignored
+/// too, and compared later once read.
 ///
 /// # Errors
-/// [`TransferError::SourceDiffers`], and when blocks are missing.
+/// [`TransferError::SourceDiffers`], or if blocks are missing.
 pub fn source_has_manifest(
     listing: &Listing,
     detail: Detail,
@@ -121,7 +121,7 @@ impl Check {
         }
         if let Some(root) = source_root.filter(|root| *root != expected.root) {
             let digests = Differences::between(root, expected.root, &self.blocks)?;
-            // A manifest of a scan has no digests: having read them is no difference.
+            // A scanned manifest has no digests, so added digests are not a difference.
             let undigested = self.only_digests_were_added(root, expected.root)?;
             if !undigested {
                 return Err(TransferError::SourceDiffers { paths: digests.different });
@@ -130,7 +130,7 @@ impl Check {
         Ok((expected.root, expected.totals))
     }
 
-    /// What the target holds: the digest is known when it is the version that was read back.
+    /// Returns the target's entry, with its digest if it is still the verified version.
     fn at_target(&self, row: Listed) -> Result<Entry, TransferError> {
         let done = self.journal.done_file(&self.job, &row.path)?;
         let Some(done) = done.filter(|done| done.target_tag == row.tag) else { return Ok(row.entry) };

@@ -1,8 +1,8 @@
-//! Calls on a target that outlive whoever began them.
+//! Tracks in-flight writes to a target that outlive their caller.
 //!
-//! A file system ends a call, and a store keeps an object that it was sent whole, also when the copy that sent it was dropped.
-//! So such calls go on to their end, and whoever uses the target next waits for them first: nothing appears in a tree after it
-//! was removed, or found empty. What a process that died had sent is not known here.
+//! A file system call or a fully sent upload takes effect even if its copy was dropped. Such calls therefore run to
+//! completion, and the target's next user waits for them, so nothing appears in a tree after it was removed or found
+//! empty. Requests from a crashed process are not tracked.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
@@ -14,24 +14,25 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::TransferError;
 
-/// How long they may take until the next one gives up waiting, to try later: one part on a slow disk or link.
+/// How long to wait for in-flight calls before failing with a retryable error: enough for one part on a slow disk or
+/// link.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The targets of this process, by name, for as long as one is open or called.
+/// Per-target trackers by name, alive while the target is open or has calls in flight.
 static TARGETS: LazyLock<Mutex<HashMap<String, Weak<TaskTracker>>>> = LazyLock::new(Mutex::default);
 
-/// The calls on one target.
+/// The in-flight calls on one target.
 #[derive(Clone, Default)]
 pub(super) struct Calls(Arc<TaskTracker>);
 
-/// One call; it has ended when this is dropped.
+/// Counts a call as in flight until dropped.
 pub(super) struct Call {
     _counted: TaskTrackerToken,
     _known: Calls,
 }
 
 impl Calls {
-    /// Those of all places of this name.
+    /// Returns the tracker shared by all backends with this name.
     pub(super) fn of(target: &str) -> Self {
         let mut targets = TARGETS.lock().unwrap_or_else(PoisonError::into_inner);
         targets.retain(|_, calls| calls.strong_count() > 0);
@@ -44,7 +45,7 @@ impl Calls {
         Call { _counted: self.0.token(), _known: self.clone() }
     }
 
-    /// Does a call to its end, whether that is waited for or not. `None` if the program ends before it.
+    /// Runs a call to completion even if the caller is dropped. Returns `None` on runtime shutdown.
     pub(super) async fn finish<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let under_way = self.begin();
         joined(tokio::spawn(async move {
@@ -55,12 +56,12 @@ impl Calls {
         .await
     }
 
-    /// Waits until there are none.
+    /// Waits until no calls are in flight.
     ///
     /// # Errors
-    /// When they take too long; it may be tried again.
+    /// A retryable error on timeout.
     pub(super) async fn ended(&self, place: &str) -> Result<(), TransferError> {
-        // Closed, it tells when it is empty; calls may still begin.
+        // Closing lets `wait` return once the tracker is empty. New calls can still start.
         self.0.close();
         tokio::time::timeout(LIMIT, self.0.wait()).await.map_err(|_| TransferError::Unreachable {
             op: "look at",
@@ -70,7 +71,7 @@ impl Calls {
     }
 }
 
-/// What a task returned. `None` if the program ends before it; its panic is the caller's.
+/// Joins a task, propagating panics. Returns `None` on runtime shutdown.
 pub(super) async fn joined<T>(task: JoinHandle<T>) -> Option<T> {
     match task.await {
         Ok(done) => Some(done),
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_call_that_nobody_waits_for_goes_on_and_the_next_one_waits_for_it() {
+    async fn abandoned_call_completes_before_the_next_user_proceeds() {
         let (end, ended) = oneshot::channel::<()>();
         let mut call = Box::pin(async { Calls::of("a").finish(ended).await });
         assert!(futures::poll!(&mut call).is_pending());

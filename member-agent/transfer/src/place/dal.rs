@@ -1,4 +1,4 @@
-//! What all stores behind OpenDAL share: requests with deadlines that are tried again, what their errors mean, and names.
+//! Shared code for OpenDAL backends: timeouts, retries, error mapping and key handling.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use super::calls::Calls;
 use super::http::{COMPLETE_LIMIT, body_limit, changes, client, innermost, retried};
 use crate::TransferError;
 
-/// The longest text of a server that an error repeats.
+/// Maximum length of a server message quoted in an error.
 const LONGEST_WORD: usize = 200;
-/// Why a name cannot be kept.
+/// The error message for names with leading or trailing whitespace.
 const WHITE_SPACE: &str = "a name that begins or ends with white space cannot be in this kind of store";
-/// The stores' words for keys and tokens that they do not take: Azure's, OSS's, those of the two APIs of GCS.
+/// Error codes for rejected credentials, from Azure, OSS and both GCS APIs.
 const REFUSED: [&str; 11] = [
     "AuthenticationFailed",
     "AuthorizationFailure",
@@ -30,18 +30,18 @@ const REFUSED: [&str; 11] = [
     "Invalid Credentials",
     "AuthenticationRequired",
 ];
-/// Their words for a container or bucket that is not there.
+/// Error codes for a missing container or bucket.
 const NO_BUCKET: [&str; 3] = ["ContainerNotFound", "NoSuchBucket", "The specified bucket does not exist"];
 
-/// A store, by OpenDAL.
+/// An OpenDAL store.
 pub(super) struct Dal {
     pub(super) operator: Operator,
-    /// The place in messages.
+    /// The display name.
     pub(super) name: String,
     pub(super) calls: Calls,
 }
 
-/// Sends requests; those that change something go on to their end, whether that is waited for or not.
+/// A transport that runs mutating requests to completion even if the caller is dropped.
 struct Finishing {
     inner: HttpTransporter,
     calls: Calls,
@@ -59,37 +59,37 @@ impl HttpTransport for Finishing {
     }
 }
 
-/// What sends the requests of a place of this name, over connections of its own.
+/// Builds the named backend's transport, with its own connection pool.
 ///
 /// # Errors
-/// Why there can be no client.
+/// If the HTTP client cannot be built.
 pub(super) fn transport(redirect: Policy, name: &str) -> Result<HttpTransporter, String> {
     let inner = HttpTransporter::new(ReqwestTransport::new(client(redirect)?));
     Ok(HttpTransporter::new(Finishing { inner, calls: Calls::of(name) }))
 }
 
 impl Dal {
-    /// A store with connections of its own.
+    /// Creates a store with its own connection pool.
     ///
     /// # Errors
-    /// Why there can be no client.
+    /// If the HTTP client cannot be built.
     pub(super) fn new(operator: Operator, redirect: Policy, name: String) -> Result<Self, String> {
         Ok(Self::over(operator, transport(redirect, &name)?, name))
     }
 
-    /// A store over what sends its requests.
+    /// Creates a store over the given transport.
     pub(super) fn over(operator: Operator, transport: HttpTransporter, name: String) -> Self {
         let context = operator.base_context().clone().with_http_transport(transport);
         Self { operator: operator.with_context(context), calls: Calls::of(&name), name }
     }
 
-    /// A path as the store knows it. OpenDAL takes white space from both ends: such a name would be another one.
+    /// Converts a path to an object key. Rejects leading or trailing whitespace, which OpenDAL would silently trim.
     pub(super) fn key(&self, prefix: &str, path: &RelativePath) -> Result<String, TransferError> {
         let key = format!("{prefix}{path}");
         if key.trim() == key { Ok(key) } else { Err(self.bad_entry(path.as_str(), WHITE_SPACE)) }
     }
 
-    /// The path of what is listed as `key`, and `below` the place.
+    /// Converts a listed `key` to a path. `below` is the key without the prefix.
     pub(super) fn path(&self, key: &str, below: &str) -> Result<RelativePath, TransferError> {
         if key.trim() != key {
             return Err(self.bad_entry(below, WHITE_SPACE));
@@ -105,10 +105,10 @@ impl Dal {
         TransferError::Changed { place: self.name.clone(), path: path.to_string() }
     }
 
-    /// What an error of OpenDAL means.
+    /// Maps an OpenDAL error.
     pub(super) fn failed(&self, op: &'static str, path: &str, error: &opendal::Error) -> TransferError {
         let (place, path) = (self.name.clone(), path.to_owned());
-        // What is not found is named, and a name can have any word in it.
+        // Not-found messages include the object name, which could contain any of these codes.
         let refused = REFUSED.iter().find(|code| error.message().contains(**code));
         if let Some(code) = refused.filter(|_| error.kind() != ErrorKind::NotFound) {
             return TransferError::CredentialsRefused { op, place, code: (*code).to_owned() };
@@ -130,14 +130,15 @@ impl Dal {
             ErrorKind::ConditionNotMatch => TransferError::Changed { place, path },
             ErrorKind::RateLimited => TransferError::Server { op, place, path, status: 429, code: why },
             ErrorKind::ConfigInvalid => TransferError::BadLocation { uri: place, why },
-            // What passes. Of what OpenDAL itself tried again it does not tell whether it may: later is worth a try.
+            // Transient. OpenDAL marks errors persistent once its own retries are exhausted, but a later attempt may
+            // still succeed.
             _ if error.is_temporary() || error.is_persistent() => TransferError::Unreachable { op, place, why },
-            // An answer that is neither a success nor something that passes.
+            // Any other, permanent error.
             kind => TransferError::Server { op, place, path, status: 400, code: format!("{kind}: {why}") },
         }
     }
 
-    /// Waits for one answer, but not for ever.
+    /// Awaits a response with a timeout.
     pub(super) async fn in_time<T>(
         &self,
         op: &'static str,
@@ -151,7 +152,7 @@ impl Dal {
         })
     }
 
-    /// Does one request in time, again where that may help.
+    /// Sends a request with a timeout, retrying transient errors.
     pub(super) async fn request<T, F>(
         &self,
         op: &'static str,
@@ -170,7 +171,7 @@ impl Dal {
     }
 }
 
-/// When the store says that it was written, in nanoseconds.
+/// The store's last-modified time, in nanoseconds.
 pub(super) fn mtime_of(metadata: &Metadata) -> i64 {
     let time = metadata.last_modified().map(|time| time.into_inner().as_nanosecond());
     time.and_then(|time| i64::try_from(time).ok()).unwrap_or(0)

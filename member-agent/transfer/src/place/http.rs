@@ -1,4 +1,4 @@
-//! What all stores behind HTTP share: the client, deadlines, and trying again what may pass.
+//! Shared code for HTTP backends: the client, timeouts and retries.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::TransferError;
 pub(super) const TRIES: u32 = 6;
 /// Tries while the store throttles: about a minute, in which it can scale up.
 const THROTTLED_TRIES: u32 = 12;
-/// The pause after the first failure; doubled after each, up to [`LONGEST_PAUSE`], halved to doubled at random.
+/// Initial backoff. Doubles up to [`LONGEST_PAUSE`], with ±50% jitter.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// The longest pause.
+/// Maximum backoff.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// How long a request may go without progress.
@@ -87,16 +87,16 @@ pub(super) fn timed_out(op: &'static str, place: &str, limit: Duration) -> Trans
     TransferError::Unreachable { op, place: place.to_owned(), why }
 }
 
-/// Whether a request changes what is seen of a store: none that reads does, nor a part of a file, however it is sent.
+/// Whether a request changes a store's visible state. Reads and part uploads do not.
 pub(super) fn changes(method: &Method, query: Option<&str>) -> bool {
     let part = query.is_some_and(|query| query.contains("partNumber=") || query.contains("blockid="));
     !part && *method != Method::GET && *method != Method::HEAD
 }
 
-/// Does a request until it succeeds, fails for good, or has been tried often enough.
+/// Retries a request until it succeeds, fails permanently, or runs out of attempts.
 ///
 /// # Errors
-/// Of the last try.
+/// The last attempt's error.
 pub(super) async fn retried<T, F>(mut request: impl FnMut() -> F) -> Result<T, TransferError>
 where
     F: Future<Output = Result<T, TransferError>>,
@@ -119,7 +119,7 @@ where
     }
 }
 
-/// The last cause of an error: the one that tells something, and no URL, which may hold a signature or a token.
+/// An error's root cause, which is the informative part and omits the URL with its signature or token.
 pub(super) fn innermost(error: &dyn std::error::Error) -> String {
     let mut at = error;
     while let Some(source) = at.source() {

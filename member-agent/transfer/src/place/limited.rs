@@ -1,8 +1,8 @@
-//! A place whose bytes are read no faster than somebody allows: a token bucket before every reading of contents.
+//! A rate-limited backend: every content read passes through a token bucket.
 //!
-//! Invariants: within any time the readings of one [`Limit`] begin no more bytes than its rate gives for that time, plus
-//! what it saves ([`SAVED`]) and one reading; readers go on in the order in which they came; a rate that changes counts
-//! within [`LOOK_AGAIN`]. Listing is free, and so is what a store copies by itself: no bytes come this way.
+//! Invariants: in any interval, the reads started under one [`Limit`] total at most rate × time, plus the burst
+//! allowance ([`SAVED`]) and one read; readers proceed in FIFO order; a rate change takes effect within [`LOOK_AGAIN`].
+//! Listings and server-side copies move no content here and are not limited.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +19,22 @@ use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
 
-/// What was not used is good for so long: small files, each of which takes a millisecond, lose nothing to timers.
+/// Burst allowance, so that millisecond-long reads of small files lose no throughput to timer granularity.
 const SAVED: Duration = Duration::from_millis(50);
-/// How often a reader that waits looks whether the rate has changed.
+/// How often a waiting reader rechecks the rate.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Bytes per second at this moment; `None` for no limit.
 pub type Rate = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
-/// A rate that several places keep to together.
+/// A rate limit shared by several backends.
 pub struct Limit {
     rate: Rate,
-    /// Whoever waits holds it: the lock's queue is the readers' order.
+    /// Held while waiting, so the lock's queue gives FIFO order.
     bucket: Mutex<Bucket>,
 }
 
-/// Bytes that may be read; fewer than none after a reading larger than what was there.
+/// A token bucket in bytes. An oversized read makes the balance negative.
 struct Bucket {
     left: f64,
     filled: Instant,
@@ -57,7 +57,7 @@ impl Bucket {
 }
 
 impl Limit {
-    /// With a rate that is asked for before every reading.
+    /// Creates a limit that queries `rate` before every read.
     #[must_use]
     pub fn new(rate: Rate) -> Self {
         Self { rate, bucket: Mutex::new(Bucket { left: 0.0, filled: Instant::now() }) }
@@ -80,7 +80,7 @@ impl Limit {
     }
 }
 
-/// A place behind a limit.
+/// A rate-limited backend.
 pub struct Limited {
     place: Arc<dyn Place>,
     limit: Arc<Limit>,
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn readers_together_keep_to_the_rate_and_a_change_counts_at_once() {
+    async fn readers_share_the_rate_and_changes_apply_promptly() {
         let rate = Arc::new(AtomicU64::new(1000));
         let limit = limit(&rate);
         let start = Instant::now();
@@ -281,7 +281,7 @@ mod tests {
             }
         };
         tokio::join!(reader(), reader());
-        // The first reading is free, the nine after it wait for the one before.
+        // The first read is free; each of the other nine waits for the previous one.
         let took = start.elapsed().as_secs_f64();
         assert!((4.4..4.7).contains(&took), "{took}");
 
@@ -303,7 +303,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_bucket_gives_no_more_than_rate_savings_and_one_reading(
+        fn bucket_is_bounded_by_rate_plus_burst_plus_one_read(
             rate in 1_u64..1 << 40,
             readings in prop::collection::vec((0_u64..1 << 24, 0_u64..5_000), 1..200),
         ) {

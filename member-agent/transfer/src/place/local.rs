@@ -32,9 +32,9 @@ pub struct LocalPlace {
 #[derive(Clone)]
 struct Inner {
     name: String,
-    /// Where entries are.
+    /// The directory that currently holds the entries.
     root: PathBuf,
-    /// Where they will be after the commit, of a target.
+    /// For a copy target: the final path after commit.
     visible: Option<PathBuf>,
     /// Blocking calls, which a dropped future cannot stop.
     calls: Calls,
@@ -251,7 +251,7 @@ impl Place for LocalPlace {
             .run("read", path, move |inner, full| {
                 let file = write::open_inside(&inner.root, full)?;
                 let data = read_range(&file, offset, length);
-                // Looked at after reading: what was read is the version of the tag only when it is still there.
+                // Check the version after reading, to catch concurrent writes.
                 let still = tag.is_none_or(|tag| file.metadata().is_ok_and(|metadata| tag_of(&metadata) == tag));
                 still.then(|| data.map(Bytes::from)).transpose()
             })
@@ -279,7 +279,7 @@ impl Place for LocalPlace {
 
     async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError> {
         let size = file.size;
-        // The inode names the upload: a file that was put there by somebody else is not continued.
+        // The inode number is the upload id, so a replaced file is not resumed.
         self.run("write", path, move |inner, full| {
             Ok(write::create(&inner.root, full, size)?.metadata()?.ino().to_string())
         })
@@ -305,7 +305,7 @@ impl Place for LocalPlace {
         self.run("write", path, move |inner, full| {
             let out = write::open_for_writing(&inner.root, full)?;
             write::write_sparse(&out, offset, &data)?;
-            // The journal is told of a part only when it is on the disk.
+            // A part must be durable before it is journaled.
             out.sync_data()?;
             Ok(String::new())
         })

@@ -1,11 +1,11 @@
-//! A prefix of a bucket of Azure Blob Storage, OSS or GCS, by OpenDAL; each has a file of its own for what is its own.
+//! A bucket prefix in Azure Blob Storage, OSS or GCS, via OpenDAL. Provider specifics are in submodules.
 //!
-//! A tree lies there as it does in S3 (`s3.rs`): a file is an object, with its mode and time as metadata, an empty directory an
-//! empty object `dir/`, a link a small object that is marked. An object appears when it is complete. The names of metadata are
-//! those of S3, but for Azure, which takes no `-` in them.
+//! The layout matches S3 (`s3.rs`): a file is an object with mode and mtime metadata, an empty directory is an empty
+//! `dir/` object, and a symlink is a small marked object. Objects appear only when complete. Metadata names match S3's,
+//! except that Azure forbids `-`.
 //!
-//! A file in parts is one writer of OpenDAL's: its parts come in order, and it is not continued after the process has ended.
-//! Nothing that is written carries a checksum: all of it is read back.
+//! A multipart upload is one OpenDAL writer: its parts must be sequential, and it cannot resume after a restart.
+//! Uploads carry no checksum, so everything is read back.
 
 mod azblob;
 mod gcs;
@@ -34,13 +34,13 @@ use super::{Detail, Found, PartLimits, Place, Tag, TargetState, check_link, if_p
 use crate::TransferError;
 use crate::location::Access;
 
-/// Blobs that are looked at together while listing, and removed together.
+/// Concurrent stat requests when listing, and concurrent deletes.
 const AT_ONCE: usize = 32;
-/// Listed blobs that wait to be looked at: 1,000 of about 1 KiB, some pages of what is known of them.
+/// Listed blobs buffered before their stat: 1,000 of about 1 KiB each.
 const LISTED_AT_ONCE: usize = 1000;
-/// How long a page or a part may take, with the tries that it needs.
+/// Timeout for one page or part, including retries.
 const STEP_LIMIT: Duration = Duration::from_secs(90);
-/// Permission bits of a blob that no one gave any.
+/// The mode of a blob without mode metadata.
 const DEFAULT_MODE: u32 = 0o644;
 /// The longest link that is read.
 const LINK_LIMIT: u64 = 4096;
@@ -51,27 +51,27 @@ const MTIME: &str = "mtime";
 pub(crate) struct Objects {
     dal: Dal,
     manner: Manner,
-    /// The same store, whose requests OpenDAL itself tries again, below what it keeps of listings and files in parts: its
-    /// lister ends after an error as if it were whole, and its writer forgets what it held back when that could not be sent.
+    /// The same operator with OpenDAL's retry layer, which retries beneath lister and writer state. Retrying from
+    /// outside is unsafe: after an error the lister ends as if complete, and the writer drops its buffered part.
     again: Operator,
     in_parts: Option<oss::Transport>,
     /// Empty, or with a `/` at its end.
     prefix: String,
-    /// Files in parts that are under way, by the names that they were given.
+    /// In-flight multipart uploads, by id.
     uploads: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Upload>>>>,
     skipped: SkipLog,
 }
 
-/// A file in parts.
+/// A multipart upload.
 struct Upload {
     /// Holds the last part until the next one comes: one part of memory beside what the copy counts.
     writer: Writer,
-    /// Bytes that were taken; not known after a part that failed, of which some may have been sent.
+    /// Bytes accepted so far. `None` after a failed part, which may have been partly sent.
     taken: Option<u64>,
 }
 
 impl Objects {
-    /// A prefix of what `dal` opened. `in_parts` is there where a file in parts needs it to begin.
+    /// Wraps a prefix of `dal`. `in_parts` is the transport that OSS needs to start multipart uploads.
     fn new(dal: Dal, prefix: String, manner: Manner, in_parts: Option<oss::Transport>) -> Self {
         let again = RetryLayer::new()
             .with_jitter()
@@ -87,7 +87,7 @@ impl Objects {
         self.dal.key(&self.prefix, path)
     }
 
-    /// The key of what is written, if the store would keep it as it is.
+    /// The key for a new object, rejecting names that the store would not preserve.
     fn new_key(&self, path: &RelativePath) -> Result<String, TransferError> {
         let key = self.key(path)?;
         match (self.manner.refuses)(&key) {
@@ -96,7 +96,7 @@ impl Objects {
         }
     }
 
-    /// What is listed; the whole bucket for OpenDAL is `/`.
+    /// The path to list. OpenDAL uses `/` for the whole bucket.
     fn listed_as(&self) -> &str {
         if self.prefix.is_empty() { "/" } else { &self.prefix }
     }
@@ -105,7 +105,7 @@ impl Objects {
         self.dal.request(op, path.as_str(), REQUEST_LIMIT, || self.dal.operator.stat(key)).await
     }
 
-    /// The next of what is below the prefix, at most `most`.
+    /// Returns up to `most` further entries.
     async fn page(&self, lister: &mut Lister, most: usize) -> Result<Vec<opendal::Entry>, TransferError> {
         let mut page = Vec::new();
         while page.len() < most {
@@ -152,7 +152,7 @@ impl Objects {
         if_present(self.stat(&path).await)
     }
 
-    /// The tag of what was written; `said` is what the store answered.
+    /// The version token of a written object, from the response `said` or else a stat.
     async fn written(&self, path: &RelativePath, said: &Metadata, size: u64) -> Result<Tag, TransferError> {
         match self.manner.version_of(said) {
             Some(version) => Ok(tag(version, size)),
@@ -160,8 +160,8 @@ impl Objects {
         }
     }
 
-    /// The tag of a file in parts that is no longer known: it was completed, if it is there, by a try whose answer was lost. Its
-    /// contents are read back, as all are.
+    /// Handles an upload that the store no longer knows. If the object exists, an earlier attempt completed it and the
+    /// response was lost. Its contents are read back as usual.
     async fn completed(&self, path: &RelativePath, file: &File) -> Result<Tag, TransferError> {
         let found = self.stat(path).await?;
         let same = |there: &File| (there.size, there.mtime_ns, there.mode) == (file.size, file.mtime_ns, file.mode);
@@ -222,12 +222,12 @@ impl Objects {
     }
 }
 
-/// Version and size.
+/// Builds a version token from version and size.
 fn tag(version: &str, size: u64) -> Tag {
     Tag(format!("{}-{size}", version.trim_matches('"')))
 }
 
-/// Version and size of a tag.
+/// Splits a version token into version and size.
 fn parts_of(tag: &Tag) -> Option<(&str, u64)> {
     let (version, size) = tag.0.rsplit_once('-')?;
     Some((version, size.parse().ok()?))
@@ -238,7 +238,7 @@ fn user_metadata<'a>(metadata: &'a Metadata, key: &str) -> Option<&'a str> {
     all.find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value)
 }
 
-/// Says that something is tried again, without the error's text, which may hold a URL with a token.
+/// Logs retries without the error text, which may contain a URL with a token.
 struct Again;
 
 impl RetryInterceptor for Again {
@@ -260,7 +260,7 @@ impl Place for Objects {
             }
             Access::Read => Ok(()),
             Access::Write => {
-                // Beside the tree, so that no listing of it ever shows it.
+                // Outside the prefix, so that listings never include the probe.
                 let beside = self.prefix.trim_end_matches('/');
                 let key = format!("{beside}.fluvial-probe-{:016x}", rand::random::<u64>());
                 let write = || async { self.dal.operator.write(&key, Bytes::from_static(b"1")).await };
@@ -313,7 +313,7 @@ impl Place for Objects {
         Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
     }
 
-    /// Mode, time and kind are looked at with the contents.
+    /// Mode, mtime and type are fetched with the contents.
     fn source_detail(&self) -> Detail {
         Detail::Tags
     }
@@ -352,7 +352,7 @@ impl Place for Objects {
         Ok(data)
     }
 
-    /// An ETag and what was written with it are one: the listing has the ETag.
+    /// The listed ETag identifies everything that was written with it.
     fn verify_detail(&self) -> Detail {
         Detail::Tags
     }
@@ -383,7 +383,7 @@ impl Place for Objects {
         Ok(upload)
     }
 
-    /// OpenDAL does not tell which blocks are a file's.
+    /// Not resumable: OpenDAL does not expose an upload's block ids.
     async fn can_continue(&self, _: &RelativePath, _: &str) -> Result<bool, TransferError> {
         Ok(false)
     }
@@ -455,7 +455,7 @@ impl Place for Objects {
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
         let data = Bytes::copy_from_slice(target.as_bytes());
         let tag = self.write(path, vec![(self.manner.kind.to_owned(), "symlink".to_owned())], data).await?;
-        // A link is not read back by the copy, as it is where a file system keeps it.
+        // Verify here: the copy does not read these symlinks back.
         if self.read(path, Some(&tag), 0, LINK_LIMIT).await? != target.as_bytes() {
             return Err(TransferError::DigestMismatch { place: self.dal.name.clone(), path: path.to_string() });
         }

@@ -1,4 +1,4 @@
-//! Places that are only read: what a source must do, and a [`Place`] that refuses the rest by name.
+//! Read-only backends: the trait they implement, and a [`Place`] adapter that rejects writes.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use super::{Detail, Found, PartLimits, Place, Tag, TargetState};
 use crate::TransferError;
 use crate::location::Access;
 
-/// The reading half of a [`Place`]; each call means what it means there.
+/// The read-only subset of [`Place`], with the same semantics.
 #[async_trait]
 pub trait Source: Send + Sync + 'static {
     /// [`Place::name`].
@@ -36,7 +36,7 @@ pub trait Source: Send + Sync + 'static {
     ) -> Result<Bytes, TransferError>;
 }
 
-/// A source as a place.
+/// Adapts a read-only source to the full backend trait.
 #[derive(Debug)]
 pub struct ReadOnly<S>(pub S);
 

@@ -34,15 +34,15 @@ use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written, check_l
 use crate::TransferError;
 use crate::location::{Access, Location};
 
-/// Objects that are looked at together while listing: with a round trip of 20 ms that is 1,600 a second.
+/// Concurrent HEAD requests when listing: 1,600 per second at a 20 ms round trip.
 const HEADS_AT_ONCE: usize = 32;
-/// Objects that are removed together.
+/// Concurrent DELETE requests.
 const DELETES_AT_ONCE: usize = 32;
-/// The most bytes that are taken of a version of another size than was asked for.
+/// Maximum bytes to accept when an object is larger than expected.
 const MOST_OTHER_VERSION: u64 = 16 << 20;
-/// Permission bits of an object that no one gave any.
+/// The mode of an object without mode metadata.
 const DEFAULT_MODE: u32 = 0o644;
-/// Data shorter than this are summed where they are: a millisecond at most, at some 10 GB/s.
+/// Shorter data is checksummed inline: at most a millisecond at about 10 GB/s.
 const SUM_INLINE: usize = 8 << 20;
 /// The longest link that is read.
 const LINK_LIMIT: u64 = 4096;
@@ -61,11 +61,11 @@ pub struct S3Place {
     name: String,
     /// Empty, or with a `/` at its end.
     prefix: String,
-    /// The store does not take requests that carry checksums.
+    /// Set once the store has rejected checksum headers.
     without_sums: AtomicBool,
-    /// The store does not copy between its own places.
+    /// Set once the store has rejected a server-side copy.
     without_copies: AtomicBool,
-    /// Whether the store refuses what does not have its checksum; looked at once, when one is confirmed first.
+    /// Whether the store rejects checksum mismatches. Probed once, when it first confirms a checksum.
     compares: OnceCell<bool>,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
@@ -73,10 +73,10 @@ pub struct S3Place {
 }
 
 impl S3Place {
-    /// The place of a location whose URI is `s3://` and `rest`.
+    /// Opens a location whose URI is `s3://` followed by `rest`.
     ///
     /// # Errors
-    /// When the URI or an option cannot be used.
+    /// If the URI or an option is invalid.
     pub fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
@@ -120,7 +120,7 @@ impl S3Place {
         format!("{}{PROBE}{:016x}", self.prefix, rand::random::<u64>())
     }
 
-    /// Does a request with the headers of its checksum; without them, from then on, where the store does not know them.
+    /// Sends a request with checksum headers, permanently falling back to none if the store rejects them.
     async fn summed<T, F>(&self, sums: Vec<Header>, request: impl Fn(Vec<Header>) -> F) -> Result<T, TransferError>
     where
         F: Future<Output = Result<T, TransferError>>,
@@ -130,7 +130,7 @@ impl S3Place {
         }
         match request(sums).await {
             Err(TransferError::Server { status: 400 | 501, code, .. }) if checksum::may_be_unsupported(&code) => {
-                // The request itself may be wrong: only one that goes through without shows that the checksum was it.
+                // Blame the checksum only if the same request succeeds without it.
                 let done = request(Vec::new()).await?;
                 self.without_sums.store(true, Ordering::Relaxed);
                 tracing::info!(place = self.name, "the store takes no checksums: what is written is read back");
@@ -140,7 +140,7 @@ impl S3Place {
         }
     }
 
-    /// Writes a small object with these headers, and its sum beside them.
+    /// Writes a small object with these headers and a checksum.
     async fn put_object(
         &self,
         path: &RelativePath,
@@ -158,7 +158,7 @@ impl S3Place {
         Ok(Written { tag: tag_of(&reply, size), checked })
     }
 
-    /// Whether the store keeps what was sent: it confirmed the sum, and refuses what has another one.
+    /// Whether an upload is verified: the store confirmed its checksum and is known to reject mismatches.
     async fn confirmed(&self, path: &RelativePath, sent: Sum, said: Option<Sum>) -> Result<bool, TransferError> {
         let Some(said) = said else { return Ok(false) };
         if said != sent {
@@ -210,7 +210,7 @@ impl S3Place {
         TransferError::Server { op: "write", place, path, status: 404, code: "NoSuchUpload".to_owned() }
     }
 
-    /// The link that an object holds.
+    /// Parses a symlink object's body.
     fn link(&self, path: &RelativePath, body: &[u8]) -> Result<Entry, TransferError> {
         let target = std::str::from_utf8(body)
             .map_err(|_| self.bad_entry(path.as_str(), "the target of the link is not UTF-8"))?;
@@ -257,7 +257,7 @@ fn sum_of(reply: &Reply) -> Option<Sum> {
     reply.header(checksum::HEADER).and_then(Sum::parse)
 }
 
-/// The checksum of data, off the threads of the runtime where it would take long.
+/// Checksums data, on a blocking thread if it is large.
 async fn sum_of_data(data: &Bytes) -> Result<Sum, TransferError> {
     if data.len() < SUM_INLINE {
         return Ok(Sum::of(data));
@@ -411,7 +411,7 @@ impl Place for S3Place {
         self.client.get(&self.key_to_read(path).await?, path.as_str(), &etag, offset, length).await
     }
 
-    /// An ETag and what was written with it are one: the listing has the ETag.
+    /// The listed ETag identifies everything that was written with it.
     fn verify_detail(&self) -> Detail {
         Detail::Tags
     }
@@ -562,7 +562,7 @@ impl Place for S3Place {
     }
 }
 
-/// How long a signed request may wait before it is sent.
+/// The validity period of a request signature.
 const SIGNATURE_LIFE: Duration = Duration::from_secs(900);
 
 #[cfg(test)]
@@ -570,7 +570,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_survive_their_text() {
+    fn mtimes_round_trip_through_text() {
         for mtime in [0, 1, -1, 1_700_000_000_123_456_789, -5_000_000_001, i64::MAX, i64::MIN] {
             assert_eq!(parse_seconds(&show_seconds(mtime)), Some(mtime));
         }
@@ -579,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_gives_its_etag_back() {
+    fn etag_is_recovered_from_version_token() {
         assert_eq!(etag_of(&tag("\"abc-3\"", 10)), "\"abc-3\"");
     }
 }

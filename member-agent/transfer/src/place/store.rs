@@ -1,9 +1,8 @@
-//! A directory of a store that OpenDAL speaks to, read only: WebHDFS.
+//! A read-only WebHDFS directory, via OpenDAL.
 //!
-//! Files have their size and time; everything has mode 644, as OpenDAL tells no other. A tag is the ETag, or time and size
-//! where the store has none: then a file is looked at again after each read, and what was read counts only if it is still
-//! the same. Not written to: such a store keeps neither modes nor times, so that no copy in it could have its source's root
-//! (`docs/decisions/0010`).
+//! Files have a size and mtime; all have mode 644, since OpenDAL reports none. The version token is the ETag or,
+//! without one, mtime and size, and is rechecked after every read. Writing is unsupported: the store keeps neither
+//! modes nor mtimes, so a copy could never match its source's manifest root (`docs/decisions/0010`).
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -65,7 +64,7 @@ impl Store {
                 builder = builder.delegation(token);
             }
             let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-            // A name node sends its readers to a data node.
+            // The name node redirects reads to a data node.
             Dal::new(operator, Policy::limited(MOST_REDIRECTS), location.shown()).map_err(bad)
         };
         let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
@@ -151,7 +150,7 @@ fn tag_of(metadata: &Metadata) -> Tag {
     }
 }
 
-/// The size that a tag says.
+/// The size encoded in a version token.
 fn size_of(tag: &Tag) -> Option<u64> {
     tag.0.rsplit_once(' ')?.1.parse().ok()
 }
@@ -176,7 +175,7 @@ impl Source for Store {
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        // A directory that is not there is listed as empty.
+        // Probe first: a missing directory would list as empty.
         self.probe().await?;
         let mut open = vec![self.prefix.clone()];
         while let Some(directory) = open.pop() {
@@ -204,7 +203,7 @@ impl Source for Store {
             Some(tag) => tag.clone(),
             None => self.stat(path).await?.tag,
         };
-        // Stores differ in what they say to a range behind the end.
+        // Clamp the range: stores handle reads past the end differently.
         let size = size_of(&tag).ok_or_else(|| self.dal.changed(path))?;
         let end = size.min(offset.saturating_add(length));
         let data = if offset < end {
@@ -214,7 +213,7 @@ impl Source for Store {
                 })
                 .await;
             match data {
-                // It is shorter now.
+                // The file has shrunk.
                 Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. })
                     if self.stat(path).await?.tag != tag =>
                 {

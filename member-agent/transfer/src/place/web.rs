@@ -1,12 +1,12 @@
-//! Files of a web server, read only: one file by its URL, or, when the URL ends in `/`, the tree that its index pages name.
+//! A read-only web server backend: a single file or, if the URL ends in `/`, the tree linked from its index pages.
 //!
-//! An index page is what servers make of a directory: HTML with links. Links to what lies directly below the page's own URL
-//! are its entries, those that end in `/` its directories; every other link (parents, sorting, other servers) is left
-//! alone. Size, time and version of a file are those of its headers; a file without a strong ETag and without a time of
-//! change is refused, because two versions of it could not be told apart. Every answer must name the version that was
-//! asked for, whether or not the server heeds `If-Match`; a range must be answered by that range.
+//! In an HTML directory index, links directly below the page's URL are entries, and those ending in `/` are
+//! directories; other links (parents, sorting, other hosts) are ignored. Size, mtime and version come from response
+//! headers. A file with neither a strong ETag nor a modification time is rejected, since its versions could not be
+//! distinguished. Every response must match the requested version and range, whether or not the server honors
+//! `If-Match`.
 //!
-//! Why not through OpenDAL: it lists nothing over HTTP, and takes the whole file for an answer to a range.
+//! OpenDAL is not used because it cannot list over HTTP, and accepts a whole file in response to a range request.
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -25,19 +25,19 @@ use super::{Detail, Found, Tag, if_present};
 use crate::TransferError;
 use crate::location::Location;
 
-/// Redirects that are followed: mirrors send elsewhere.
+/// Maximum redirects to follow; mirror sites use them.
 const MOST_REDIRECTS: usize = 5;
 /// The longest index page: some 100,000 entries.
 const MOST_INDEX: u64 = 16 << 20;
-/// Files that are looked at together while listing.
+/// Concurrent HEAD requests when listing.
 const HEADS_AT_ONCE: usize = 16;
-/// Permission bits of every file: servers tell none.
+/// The mode of every file, since servers report none.
 const MODE: u32 = 0o644;
 
 /// A file or a tree of a web server.
 pub(crate) struct Web {
     http: reqwest::Client,
-    /// Of the file, or, with a `/` at its end, of the tree.
+    /// The URL of the file, or of the tree if it ends in `/`.
     url: Url,
     /// The last segment of a URL that does not end in `/`.
     single: Option<RelativePath>,
@@ -47,7 +47,7 @@ pub(crate) struct Web {
     name: String,
 }
 
-/// What the headers of an answer say of a file.
+/// File metadata from response headers.
 struct Version {
     size: u64,
     mtime_ns: i64,
@@ -86,7 +86,7 @@ impl Web {
             let last = decoded(url.path().rsplit('/').next().unwrap_or_default());
             Some(RelativePath::parse(&last).map_err(|error| bad(error.to_string()))?)
         };
-        // As users write names, not as URLs have them.
+        // Decode and re-encode the segments, to normalize names as users write them.
         let path: Vec<_> = url.path().split('/').skip(1).map(decoded).collect();
         url.path_segments_mut().map_err(|()| bad("it must be `https://HOST/…`".to_owned()))?.clear().extend(path);
         let given = |text: String| {
@@ -186,7 +186,7 @@ impl Web {
         TransferError::Unreachable { op, place: self.name.clone(), why: innermost(&error.without_url()) }
     }
 
-    /// One request, and what an answer that is no success means.
+    /// Sends one request, mapping error statuses.
     async fn send(
         &self,
         op: &'static str,
@@ -196,7 +196,7 @@ impl Web {
         headers: &HeaderMap,
     ) -> Result<Response, TransferError> {
         let mut request = self.http.request(method, url.clone()).headers(headers.clone());
-        // What is compressed on the way has another length.
+        // Compression would change the content length.
         request = request.header(header::ACCEPT_ENCODING, "identity");
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization.clone());
@@ -216,10 +216,10 @@ impl Web {
         }
     }
 
-    /// The version that headers tell of a file of `size` bytes.
+    /// Derives the version of a file of `size` bytes from headers.
     fn version(&self, path: &str, headers: &HeaderMap, size: u64) -> Result<Version, TransferError> {
         let text = |name: header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-        // A weak one says that versions are much alike.
+        // Ignore weak ETags, which do not guarantee identical bytes.
         let etag = text(header::ETAG).filter(|etag| etag.starts_with('"')).map(str::to_owned);
         let time = text(header::LAST_MODIFIED).and_then(|text| jiff::fmt::rfc2822::parse(text).ok());
         let time = time.and_then(|time| time.timestamp().as_second().checked_mul(1_000_000_000));
@@ -260,7 +260,7 @@ impl Web {
         Ok(body.freeze())
     }
 
-    /// What an index page names: directories and files.
+    /// Returns the directories and files linked from an index page.
     async fn index(&self, directory: &RelativePath) -> Result<(Vec<RelativePath>, Vec<RelativePath>), TransferError> {
         let mut url = self.url.clone();
         url.path_segments_mut()
@@ -310,7 +310,7 @@ fn entries(page: &Url, html: &str) -> std::collections::BTreeSet<(String, bool)>
     found
 }
 
-/// A part of a URL as a name.
+/// Percent-decodes a URL segment.
 fn decoded(part: &str) -> String {
     percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
@@ -319,7 +319,7 @@ fn length_of(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// First byte and size of the whole that an answer to a range names.
+/// Parses the start offset and total size from `Content-Range`.
 fn range_of(headers: &HeaderMap) -> Option<(u64, u64)> {
     let text = headers.get(header::CONTENT_RANGE)?.to_str().ok()?.strip_prefix("bytes ")?;
     let (range, size) = text.split_once('/')?;
@@ -342,7 +342,7 @@ impl Source for Web {
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         if let Some(file) = self.single_file().await? {
             let file = self.look(file).await?;
-            // A receiver that is gone wants nothing more.
+            // A dropped receiver is not an error.
             let _ = found.send(file).await;
             return Ok(());
         }
@@ -397,7 +397,7 @@ impl Source for Web {
         retried(|| async {
             let answer = self.send(op, shown, Method::GET, &url, &headers).await?;
             let size = match answer.status() {
-                // Nothing is there, as with a file; a file that is shorter now has another tag.
+                // A range past the end reads as empty, unless the file has shrunk, which changes its version token.
                 StatusCode::RANGE_NOT_SATISFIABLE => {
                     let now = self.look(path).await?;
                     let same = tag.is_none_or(|tag| *tag == now.tag);
@@ -432,7 +432,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_page_names_what_lies_directly_below_it() {
+    fn index_parser_returns_only_direct_children() {
         let page = Url::parse("https://host/data/set/").unwrap();
         let html = r##"<a href="../">Parent</a> <A HREF="?C=M;O=A">Modified</A> <a href='a%20b.txt'>a b</a>
             <a href="/data/set/sub/">sub</a> <a href="https://other/data/set/x">x</a> <a href="sub/deep">no</a>
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_read_as_servers_write_them() {
+    fn content_range_header_is_parsed() {
         let headers = |text: &str| HeaderMap::from_iter([(header::CONTENT_RANGE, text.parse().unwrap())]);
         assert_eq!(range_of(&headers("bytes 5-9/100")), Some((5, 100)));
         assert_eq!(range_of(&headers("bytes */100")), None);

@@ -72,7 +72,7 @@ impl Azurite {
         self.location_at(self.port, prefix)
     }
 
-    /// The same store at another port, where a proxy is.
+    /// The same store, reached through a proxy on `port`.
     pub fn location_at(&self, port: u16, prefix: &str) -> Location {
         let mut location = self.unsigned(port, prefix);
         location.secrets.insert("account_key".into(), KEY.into());

@@ -1,4 +1,4 @@
-//! What Google Cloud Storage answers, by the references of its JSON API and, for files in parts, of its XML API.
+//! A fake Google Cloud Storage, following the JSON API reference and, for multipart uploads, the XML API reference.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::recorded::{Answer, BUCKET, Contents, InParts, Object, Request, lock, serve};
 
-/// What lets one ask.
+/// The accepted bearer token.
 pub const TOKEN: &str = "ya29.hidden-token";
 const IN_PARTS: InParts = InParts {
     metadata: "x-goog-meta-",
@@ -151,7 +151,7 @@ fn related(request: &Request) -> (BTreeMap<String, String>, Vec<u8>) {
     let description = at(b"\r\n\r\n", 0) + 4;
     let second = at(boundary.as_bytes(), description);
     let data = at(b"\r\n\r\n", second) + 4;
-    // Before a part without contents the line break of its head is the boundary's.
+    // For an empty part, the headers and the boundary share a line break.
     let end = request.body.len() - format!("\r\n{boundary}--\r\n").len();
     assert!(request.body[end..].starts_with(format!("\r\n{boundary}--").as_bytes()));
     let data = data.min(end);
@@ -166,7 +166,7 @@ fn list(contents: &Contents, request: &Request) -> Answer {
     let (page, next) = contents.page(parameter("prefix"), parameter("pageToken"));
     let items: Vec<Value> = page.iter().map(|(key, object)| resource(key, object)).collect();
     let mut body = json!({ "kind": "storage#objects" });
-    // Without items there is no list of them.
+    // GCS omits `items` when it is empty.
     if !items.is_empty() {
         body["items"] = items.into();
     }

@@ -1,4 +1,4 @@
-//! What the tests of this crate stand on: a real MinIO, trees of every kind of entry, and their comparison.
+//! Test support: a real MinIO, trees with every entry type, and tree comparison.
 #![allow(clippy::unwrap_used, clippy::panic, dead_code)]
 
 pub mod azurite;
@@ -80,7 +80,7 @@ impl Minio {
         server
     }
 
-    /// Whether it answers requests of S3: that this one is not signed. Its own probe says yes while it still answers 503.
+    /// Whether an unsigned S3 request gets 403. MinIO's readiness probe succeeds while the API still returns 503.
     fn ready(&self) -> bool {
         use std::io::{Read, Write};
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else { return false };
@@ -96,7 +96,7 @@ impl Minio {
         self.location_at(self.port, prefix)
     }
 
-    /// The same store at another port, where a proxy is.
+    /// The same store, reached through a proxy on `port`.
     pub fn location_at(&self, port: u16, prefix: &str) -> Location {
         let mut location = Location::new(format!("s3://{BUCKET}/{prefix}"));
         location.options.insert("endpoint".into(), format!("http://127.0.0.1:{port}"));
@@ -146,7 +146,7 @@ impl Bench {
         self.directory.path().join(name)
     }
 
-    /// The journal: its file belongs to one at a time.
+    /// The shared journal, opened once because its file is locked exclusively.
     pub fn journal(&self) -> Journal {
         self.journal.get_or_init(|| Journal::open(self.path("journal.sqlite")).unwrap()).clone()
     }
@@ -243,8 +243,8 @@ pub fn assert_same(expected: &Path, found: &Path) {
     assert_eq!(expected, found);
 }
 
-/// Drops the copy at thirty moments of up to `longest` milliseconds (from a fixed seed), then finishes it. Returns the
-/// last report and how many runs were dropped.
+/// Interrupts the copy thirty times, after seeded random delays of up to `longest` milliseconds, then finishes it.
+/// Returns the final report and the number of interrupted runs.
 pub async fn interrupted(bench: &Bench, job: &CopyJob, longest: u64) -> (CopyReport, usize) {
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
     let mut dropped = 0;
@@ -259,7 +259,7 @@ pub async fn interrupted(bench: &Bench, job: &CopyJob, longest: u64) -> (CopyRep
     (copy(job.clone(), bench.context()).await.unwrap(), dropped)
 }
 
-/// The tree of every kind of entry, but for names that a store does not take.
+/// Creates the test tree, without names that a store rejects.
 pub fn make_tree_without(bench: &Bench, names: &[&str]) {
     make_tree(&bench.path("source"));
     for name in names {
@@ -267,7 +267,7 @@ pub fn make_tree_without(bench: &Bench, names: &[&str]) {
     }
 }
 
-/// Copies the folder `source` to `first`, from there to `second`, and back; looks at it, reads of it and removes it.
+/// Copies `source` to `first`, then to `second` and back, and checks scanning, reading and removal.
 pub async fn there_across_and_back(bench: &Bench, first: Location, second: Location) {
     let source = bench.path("source");
     let there = copy(job("1", local(&source), first.clone()), bench.context()).await.unwrap();
@@ -284,7 +284,7 @@ pub async fn there_across_and_back(bench: &Bench, first: Location, second: Locat
     let a = scan(&at_root(local(&source)), &other.blocks(), CancellationToken::new()).await.unwrap();
     let b = scan(&at_root(second.clone()), &other.blocks(), CancellationToken::new()).await.unwrap();
     assert_eq!((a.root, a.totals, a.digested), (b.root, b.totals, false));
-    // A finished job answers again; a range can be read; the tree can be removed, and only it.
+    // A finished job returns the same report; ranges are readable; removal affects only its own tree.
     assert_eq!(copy(job("3", second.clone(), local(&bench.path("back"))), bench.context()).await.unwrap(), back);
     let path = RelativePath::parse("large/odd").unwrap();
     let range = read_range(&at_root(first.clone()), &path, 5 << 20, 1000).await.unwrap();
@@ -293,12 +293,12 @@ pub async fn there_across_and_back(bench: &Bench, first: Location, second: Locat
     let gone = scan(&at_root(second), &bench.blocks(), CancellationToken::new()).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     scan(&at_root(first.clone()), &bench.blocks(), CancellationToken::new()).await.unwrap();
-    // What is there already is not written over.
+    // An existing target is not overwritten.
     let refused = copy(job("4", local(&source), first), bench.context()).await;
     assert!(matches!(refused, Err(TransferError::TargetExists { .. })), "{refused:?}");
 }
 
-/// Copies the folder `source` to `target` with thirty drops of up to `longest` milliseconds, and back.
+/// Copies `source` to `target` with thirty interruptions after up to `longest` milliseconds each, then copies it back.
 pub async fn dropped_and_back(bench: &Bench, target: Location, longest: u64) {
     let (report, dropped) = interrupted(bench, &job("1", local(&bench.path("source")), target.clone()), longest).await;
     assert!(dropped > 0, "no run was dropped");

@@ -1,4 +1,4 @@
-//! What Alibaba Cloud OSS answers, by its API reference: signatures of versions 1 and 4 are made again and compared.
+//! A fake Alibaba Cloud OSS, following its API reference. Verifies V1 and V4 signatures.
 
 use std::sync::Mutex;
 
@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::recorded::{Answer, BUCKET, Contents, InParts, Object, Request, escaped, lock, serve};
 
-/// Who may ask.
+/// The accepted credentials.
 pub const KEY_ID: &str = "LTAI5tTester";
 pub const KEY_SECRET: &str = "oss-hidden-secret";
 const METADATA: &str = "x-oss-meta-";
@@ -26,7 +26,7 @@ const IN_PARTS: InParts = InParts {
         Answer::new("200 OK", body)
     },
 };
-/// Parameters that are signed by version 1, of those that are sent.
+/// The query parameters in use that Signature V1 covers.
 const SUBRESOURCES: [&str; 4] = ["continuation-token", "partNumber", "uploadId", "uploads"];
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const IN_PATHS: &AsciiSet = &UNRESERVED.remove(b'/');
@@ -34,7 +34,7 @@ const IN_PATHS: &AsciiSet = &UNRESERVED.remove(b'/');
 /// A server with one bucket, until the process ends.
 pub struct Oss {
     pub port: u16,
-    /// With it requests are signed by version 4.
+    /// If set, requests use Signature V4.
     region: Option<&'static str>,
 }
 
@@ -69,7 +69,7 @@ fn error(status: &str, code: &str) -> Answer {
     Answer::new(status, body).with("content-type", "application/xml")
 }
 
-/// What is wrong with who asks; nothing if nothing is.
+/// Returns an error response if authentication fails.
 fn refused(request: &Request) -> Option<Answer> {
     let given = request.header("authorization");
     let (id, signature, right) = if let Some(keys) = given.strip_prefix("OSS ") {

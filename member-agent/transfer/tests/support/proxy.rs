@@ -1,6 +1,6 @@
-//! A proxy in front of a store: it writes down what was asked, and changes what a rule says.
+//! A proxy in front of a store that records requests and alters them according to a rule.
 //!
-//! One request a connection; bodies are read whole, so that an answer of its own never cuts a request off.
+//! One request per connection. Bodies are read in full, so an injected response never cuts a request short.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// A request without its body.
 pub struct Asked {
     pub method: String,
-    /// With its query.
+    /// The path and query.
     pub target: String,
     pub head: String,
 }
@@ -31,23 +31,23 @@ impl Asked {
     }
 }
 
-/// A line of a head, as it is passed on.
+/// Rewrites or drops a response header line.
 pub type Edit = Box<dyn Fn(&str) -> Option<String>>;
 
 /// What is done with a request.
 pub enum Act {
     Pass,
-    /// One byte of the request's body is another one.
+    /// Corrupts one byte of the request body.
     DamageRequest,
-    /// This is asked for in its place, a path with its query.
+    /// Replaces the request's path and query.
     Ask(String),
-    /// The first of these words in the request's body is the second, as long.
+    /// Replaces the first string in the request body with the second, of equal length.
     Swap(&'static str, &'static str),
-    /// The lines of the answer's head for which this is false are left out, and others are as it makes them.
+    /// Rewrites the response header lines, dropping those mapped to `None`.
     EditAnswer(Edit),
-    /// The store does it, but its answer does not come.
+    /// Forwards the request but drops the response.
     Lose,
-    /// Answered with this, from the status on, without asking the store.
+    /// Responds with this status and headers, without contacting the store.
     Answer(String),
     /// Answered with this status and body, without asking the store.
     Reply(u16, String),
@@ -79,11 +79,11 @@ impl Proxy {
         self.asked.lock().unwrap().iter().filter(|line| line.starts_with(method)).count()
     }
 
-    /// Waits until the store has answered all that was passed on, also what its client did not wait for.
+    /// Waits until all forwarded requests have finished, including abandoned ones.
     #[track_caller]
     pub fn settled(&self) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        // Every request that is under way holds it, and so do the listener and this.
+        // References are held by each in-flight request, the listener and `self`.
         while Arc::strong_count(&self.asked) > 2 {
             assert!(Instant::now() < deadline, "requests are under way for a minute");
             std::thread::sleep(Duration::from_millis(5));

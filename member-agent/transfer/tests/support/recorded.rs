@@ -1,7 +1,7 @@
-//! An object store in memory behind HTTP/1.1, for stores that no program stands in for.
+//! An in-memory object store over HTTP/1.1, for stores that have no emulator.
 //!
-//! It is no such store: it answers as their references say that they answer, and refuses what they say that they refuse.
-//! What it does not know is a 501, so that no request passes unseen.
+//! It is a fake that follows their API references, including the documented errors. Unknown requests get 501, so none
+//! goes unnoticed.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -9,19 +9,19 @@ use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
-/// The bucket that there is.
+/// The only bucket.
 pub const BUCKET: &str = "bucket-1";
-/// The most that a page of a listing has: few, so that every tree has several pages.
+/// Listing page size, small enough that every tree spans several pages.
 const PAGE: usize = 20;
 
 /// A request, read whole.
 pub struct Request {
     pub method: String,
-    /// As it stands in the request, without the query.
+    /// The undecoded path, without the query.
     pub raw_path: String,
-    /// Of the query, decoded, in its order; what has no `=` has no value.
+    /// Decoded query parameters in order. Those without `=` have no value.
     pub query: Vec<(String, Option<String>)>,
-    /// By their names in small letters.
+    /// Headers by lower-case name.
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
@@ -41,13 +41,13 @@ impl Request {
         decoded(&self.raw_path)
     }
 
-    /// Metadata, by what stands before their names.
+    /// User metadata from the headers with the prefix `before`.
     pub fn metadata(&self, before: &str) -> BTreeMap<String, String> {
         let named = self.headers.iter().filter_map(|(name, value)| Some((name.strip_prefix(before)?, value)));
         named.map(|(name, value)| (name.to_owned(), value.clone())).collect()
     }
 
-    /// What is asked for of so many bytes; the error is that there is nothing of it.
+    /// Parses the `Range` header for an object of `length` bytes. `Err` means unsatisfiable.
     pub fn range(&self, length: usize) -> Result<Option<Range<usize>>, ()> {
         let Some(range) = self.header("range").strip_prefix("bytes=") else { return Ok(None) };
         let (from, to) = range.split_once('-').unwrap();
@@ -57,7 +57,7 @@ impl Request {
 }
 
 pub struct Answer {
-    /// With its reason.
+    /// The status code and reason phrase.
     pub status: String,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
@@ -73,7 +73,7 @@ impl Answer {
         self
     }
 
-    /// Some of the bytes, or all.
+    /// A full or partial content response.
     pub fn bytes(data: &[u8], range: Option<Range<usize>>) -> Self {
         match range {
             None => Self::new("200 OK", data),
@@ -89,12 +89,12 @@ impl Answer {
 pub struct Object {
     pub data: Vec<u8>,
     pub metadata: BTreeMap<String, String>,
-    /// Of the contents alone.
+    /// Derived from the contents only.
     pub etag: String,
     pub generation: u64,
 }
 
-/// A file in parts that is under way.
+/// An in-flight multipart upload.
 struct Upload {
     key: String,
     metadata: BTreeMap<String, String>,
@@ -105,31 +105,31 @@ struct Upload {
 pub struct Contents {
     pub objects: BTreeMap<String, Object>,
     uploads: BTreeMap<String, Upload>,
-    /// Counts what is written.
+    /// A write counter, for generations and upload ids.
     written: u64,
 }
 
 /// Why an upload cannot be completed.
 enum Incomplete {
     NoSuchUpload,
-    /// A part is missing, or another one than is named.
+    /// A part is missing or does not match.
     InvalidPart,
     /// A part that is not the last one is smaller than parts must be.
     EntityTooSmall,
 }
 
-/// How OSS and GCS differ in files in parts, which both have in the XML of S3.
+/// How OSS and GCS differ in their S3-style multipart APIs.
 pub struct InParts {
-    /// What stands before the names of metadata.
+    /// The header prefix for user metadata.
     pub metadata: &'static str,
-    /// The fewest bytes of a part that is not the last one.
+    /// Minimum size of all parts but the last.
     pub smallest: usize,
     pub error: fn(&str, &str) -> Answer,
-    /// What is said of an object that is complete.
+    /// Builds the completion response.
     pub completed: fn(&Object) -> Answer,
 }
 
-/// A text as XML has it.
+/// Escapes text for XML.
 pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;").replace('\'', "&apos;")
 }
@@ -151,7 +151,7 @@ impl Contents {
         &self.objects[key]
     }
 
-    /// Begins a file in parts; returns its id.
+    /// Starts a multipart upload and returns its id.
     fn begin(&mut self, key: &str, metadata: BTreeMap<String, String>) -> String {
         self.written += 1;
         let id = format!("upload+{}/=", self.written);
@@ -167,7 +167,7 @@ impl Contents {
         Some(etag)
     }
 
-    /// Completes a file of parts, which `body` names in its XML.
+    /// Completes a multipart upload from the XML part list in `body`.
     fn complete(&mut self, id: &str, key: &str, body: &[u8], smallest: usize) -> Result<&Object, Incomplete> {
         let upload = self.uploads.get(id).filter(|upload| upload.key == key).ok_or(Incomplete::NoSuchUpload)?;
         let body = String::from_utf8_lossy(body);
@@ -195,7 +195,7 @@ impl Contents {
         Ok(self.store(key, data, upload.metadata, tag))
     }
 
-    /// Answers what is asked about a file in parts; nothing if it is about something else.
+    /// Handles a multipart request, or returns `None` for any other.
     pub fn in_parts(&mut self, store: &InParts, key: &str, request: &Request) -> Option<Answer> {
         let no_upload = || (store.error)("404 Not Found", "NoSuchUpload");
         let (upload, number) = (request.parameter("uploadId"), request.parameter("partNumber"));
@@ -230,7 +230,7 @@ impl Contents {
         Some(answer)
     }
 
-    /// A page of what begins with `prefix`, and what the next one begins behind.
+    /// A page of objects with `prefix`, and the continuation token.
     pub fn page(&self, prefix: &str, behind: &str) -> (Vec<(&String, &Object)>, Option<String>) {
         let mut all = self.objects.iter().filter(|(key, _)| key.starts_with(prefix) && key.as_str() > behind);
         let page: Vec<_> = all.by_ref().take(PAGE).collect();
@@ -261,7 +261,7 @@ pub fn serve<S: Send + Sync + 'static>(store: S, answer: fn(&S, &Request) -> Ans
     port
 }
 
-/// What is behind a lock, whatever became of others who held it.
+/// Locks the contents, ignoring poisoning.
 pub fn lock(contents: &Mutex<Contents>) -> std::sync::MutexGuard<'_, Contents> {
     contents.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,11 +6,11 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::Sha256;
 
-/// The version of the service whose way of signing this is.
+/// The service version whose signature format is used.
 const VERSION: &str = "2018-11-09";
 const EXPIRY: &str = "2099-01-01T00:00:00Z";
 
-/// What stands behind the `?`: everything is permitted on the account's containers and blobs.
+/// A SAS query string with full access to the account's containers and blobs.
 pub fn account_token(account: &str, key: &str) -> String {
     let permissions = "rwdlac";
     let signed = format!("{account}\n{permissions}\nb\nsco\n\n{EXPIRY}\n\n\n{VERSION}\n");

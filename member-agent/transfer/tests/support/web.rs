@@ -1,4 +1,4 @@
-//! A small file server over HTTP/1.1 with index pages, as good or as bad as asked for.
+//! A small HTTP/1.1 file server with index pages and configurable capabilities.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -7,10 +7,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// What the server does.
+/// The server's capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Manner {
-    /// Tells strong ETags; else only times.
+    /// Whether it sends strong ETags, or only modification times.
     pub etags: bool,
     /// Heeds `Range` and `If-Match`.
     pub ranges: bool,

@@ -35,9 +35,9 @@ pub(crate) struct Arguments {
     repository: String,
     /// A folder.
     source: PathBuf,
-    /// Gets manifests and listings.
+    /// Directory for manifests and listings.
     state: PathBuf,
-    /// Make the repository instead.
+    /// Create the repository instead of backing up.
     #[arg(long)]
     create: bool,
 }
@@ -83,7 +83,7 @@ struct Bench {
     repositories: usize,
 }
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     // Model weights do not compress; logs and tables do.
     let (large, small, rounds) = match size {
@@ -152,7 +152,7 @@ impl Bench {
         self.folder.path().join(name)
     }
 
-    /// A name that no repository had.
+    /// Returns an unused repository name.
     fn next(&mut self) -> String {
         self.repositories += 1;
         format!("repository-{}", self.repositories)
@@ -203,7 +203,7 @@ impl Bench {
         Ok(usage)
     }
 
-    /// Removes a repository, and lets the disk catch up: who comes next shall not wait for what another wrote.
+    /// Removes a repository and syncs, so that the next run does not pay for this one's writeback.
     async fn clean(&self, name: &str, place: Place) -> Result<()> {
         let folder = match place {
             Place::Disk => self.path(name),
@@ -215,7 +215,7 @@ impl Bench {
     }
 }
 
-/// Large files of noise, small ones of text; returns their bytes.
+/// Creates large random files and small text files, and returns their total size.
 fn make(folder: &Path, large: usize, small: usize) -> Result<u64> {
     let mut total = 0;
     std::fs::create_dir_all(folder.join("large"))?;

@@ -1,6 +1,6 @@
-//! The area `bind`: Datasets of a Kubernetes cluster, from when they are made until pods can read them.
+//! The `bind` benchmark: time from creating a Kubernetes Dataset until pods can read it.
 //!
-//! The cluster is real, with a hub and an agent; its nodes only say that they are there. One agent looks after all of it.
+//! The control plane, hub and single agent are real; the nodes are fake.
 
 use std::collections::HashMap;
 use std::process::Stdio;
@@ -21,34 +21,34 @@ use crate::{Size, programs};
 
 const AREA: &str = "bind";
 const MEMBER: &str = "k";
-/// The longest that a Dataset should take, in milliseconds.
+/// The target bind latency, in milliseconds.
 const LIMIT: Option<f64> = Some(2000.0);
-/// How many are made one after the other.
+/// Number of Datasets created sequentially.
 const SINGLE: usize = 30;
-/// How many programs make Datasets at a time.
+/// Number of concurrent `kubectl` processes creating Datasets.
 const MAKERS: usize = 16;
-/// Longer than that nothing may be silent.
+/// Timeout for the next watch event.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A program, and what it says of Datasets.
+/// A `kubectl` watch on Datasets, and its output.
 type Watch = (Child, Lines<BufReader<ChildStdout>>);
 
-/// The cluster and who tells what becomes of its Datasets.
+/// The cluster and its Dataset watch.
 struct Bed {
     watch: Watch,
-    /// When the first word of each came, until it is bound.
+    /// When each unbound Dataset was first seen.
     since: HashMap<String, Instant>,
     federation: Federation,
     cluster: Cluster,
 }
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
-    // The cluster's helpers find it by themselves.
+    // Only build the binary; the cluster helpers locate it.
     programs::fluvial()?;
     let (nodes, datasets) = if size == Size::Small { (1_000, 500) } else { (10_000, 5_000) };
     let mut bed = block_in_place(|| Bed::start(nodes))?;
-    // Beside the design's limit, if there is one.
+    // Compare against the design target, if there is one.
     let mut add = |case: &str, unit, ours: f64, limit: Option<f64>, note: &str| {
         let (case, note, bar) = (case.to_owned(), format!("{nodes} nodes; {note}"), None);
         let (peer, peer_name) = (limit.unwrap_or(ours), limit.map_or("itself", |_| DESIGN));
@@ -80,7 +80,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
 
     block_in_place(|| bed.cluster.restart_api_server(&SCARCE));
     let started = Instant::now();
-    // Its watcher has lost the server too.
+    // The restart broke the watch too.
     bed.watch = watch(&bed.cluster)?;
     let [_, most] = spread(bed.bind("scarce", datasets / 10).await?);
     let note = "after the API server was started anew, with 12 requests at a time";
@@ -88,7 +88,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     add("scarce", Unit::Seconds, started.elapsed().as_secs_f64(), None, "until all of a tenth more are Bound")
 }
 
-/// What half of them and nearly all of them do not exceed, in milliseconds.
+/// Returns p50 and p99 in milliseconds.
 fn spread(mut times: Vec<Duration>) -> [f64; 2] {
     times.sort();
     [50, 99].map(|percent| milliseconds(percentile(&times, percent)))
@@ -107,7 +107,7 @@ impl Bed {
         Ok(Self { watch: watch(&cluster)?, since: HashMap::new(), federation, cluster })
     }
 
-    /// Makes so many Datasets, and says how long each took to be bound.
+    /// Creates `count` Datasets and returns their bind latencies.
     async fn bind(&mut self, name: &str, count: usize) -> Result<Vec<Duration>> {
         let folder = self.federation.folder().join("source").display().to_string();
         let objects = |number: usize| {
@@ -118,7 +118,7 @@ impl Bed {
                 json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": "AlluxioRuntime", "metadata": metadata, "spec": { "replicas": 1 } }),
             ]
         };
-        // One kubectl asks for some 15 objects a second at most.
+        // One `kubectl` creates at most about 15 objects per second.
         let mut makers = Vec::new();
         for maker in 0..MAKERS.min(count) {
             let items: Vec<_> = (maker..count).step_by(MAKERS).flat_map(objects).collect();
@@ -154,7 +154,7 @@ impl Bed {
     }
 }
 
-/// Starts a kubectl that says name and phase of each Dataset whenever it changes.
+/// Starts a `kubectl` watch that prints each changed Dataset's name and phase.
 fn watch(cluster: &Cluster) -> Result<Watch> {
     let mut watch = Command::new(bed_bin("kubectl"));
     watch.arg("--kubeconfig").arg(&cluster.kubeconfig).args(["get", "datasets", "--watch"]);

@@ -21,12 +21,12 @@ use crate::{Size, programs};
 const AREA: &str = "catalog";
 const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
-/// Rows of one page when the tables are copied: what one query may answer.
+/// Page size for copying tables: the query row limit.
 const PAGE: usize = 100_000;
-/// What takes longer has failed.
+/// Timeout for each step.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// What is asked for beside the size.
+/// Options of this benchmark.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// How many datasets; 100,000 in `small`, 1,000,000 in `full`.
@@ -35,13 +35,13 @@ pub(crate) struct Arguments {
 
 struct Catalog<'a> {
     hubs: Hubs,
-    /// Kept between questions.
+    /// Reused across queries.
     client: Option<Connection>,
     datasets: usize,
     report: &'a mut Report,
 }
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
     let datasets = arguments.datasets.unwrap_or(if size == Size::Small { 100_000 } else { 1_000_000 });
     let program = programs::fluvial()?;
@@ -89,7 +89,7 @@ impl Catalog<'_> {
         self.report.add(case)
     }
 
-    /// How soon it answers, plans, and what it holds.
+    /// Measures startup time, planning latency and memory.
     async fn begin(&mut self, started: Instant) -> Result<()> {
         self.hubs.leader().await;
         let answers = started.elapsed().as_secs_f64();
@@ -133,7 +133,7 @@ impl Catalog<'_> {
         self.add("rss", Unit::Mib, &[held], (&[held], "itself"), None, &each)
     }
 
-    /// Whether the planner has put the phase of a dataset right.
+    /// Whether the planner has set the dataset's phase to `Bound`.
     async fn is_bound(&self, name: &str) -> Result<bool> {
         let path = format!("{DATASETS}/{name}");
         let found = self.api().await?.succeed(call(Method::GET, &path, "application/json", &Value::Null)).await?;
@@ -161,7 +161,7 @@ impl Catalog<'_> {
         }
     }
 
-    /// The same questions to PostgreSQL.
+    /// Runs the same queries against the hub and PostgreSQL.
     async fn compare(&mut self) -> Result<()> {
         eprintln!("copying the tables to PostgreSQL");
         let postgres = Postgres::start()?;
@@ -212,7 +212,7 @@ impl Catalog<'_> {
         self.add("scan", Unit::Milliseconds, &ours, (&theirs, &peer), Some(1.0), "bytes by cluster, over all locations")
     }
 
-    /// The answer, and how many milliseconds it took.
+    /// Runs a query, returning its result and latency in milliseconds.
     async fn ask(&mut self, sql: &str) -> Result<(Value, f64)> {
         let mut api = match self.client.take() {
             Some(api) => api,
@@ -249,7 +249,7 @@ impl Catalog<'_> {
         postgres.index(table)
     }
 
-    /// All datasets by pages, and by a watch, and what that leaves in the hub.
+    /// Measures a paginated list and a watch of all datasets, and the hub's memory growth.
     async fn read_all(&mut self) -> Result<()> {
         let before = self.resident()?;
         let mut api = self.api().await?;
@@ -286,7 +286,7 @@ impl Catalog<'_> {
             None,
             "memory of the hub after the list",
         )?;
-        // A watch from now on, which is not to hold what there is.
+        // Watch from the current revision, which must not replay existing objects.
         let started = Instant::now();
         let list: Value = serde_json::from_slice(
             &api.succeed(call(Method::GET, &format!("{DATASETS}?limit=1"), "application/json", &Value::Null)).await?,

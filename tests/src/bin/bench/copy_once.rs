@@ -22,11 +22,11 @@ pub(crate) struct Arguments {
     /// `file:///DIR` or `s3://BUCKET/PREFIX`.
     source: String,
     target: String,
-    /// Gets the journal and the blocks.
+    /// Directory for the journal and blocks.
     state: PathBuf,
 }
 
-/// A location, with the keys of the environment if it is in a bucket.
+/// Builds a location, with S3 credentials from the environment.
 pub(crate) fn location(uri: String) -> Result<Location> {
     let s3 = uri.starts_with("s3://");
     let mut location = Location::new(uri);

@@ -1,7 +1,7 @@
-//! Members in processes of their own: one process may have 20,000 files open on many machines, and the hubs' share of a
-//! core must not depend on how the members' is scheduled.
+//! Runs simulated members in child processes, because many machines limit a process to 20,000 open files, and the hubs'
+//! CPU share must not depend on how the members are scheduled.
 //!
-//! A process is told one word a line and answers each with a line of JSON, a [`Count`].
+//! Each process reads one command per line and replies with a JSON [`Count`].
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,15 +13,15 @@ use fluvial_tests::members::{Count, Crowd, Issuing, members};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-/// Members of one process.
+/// Members per process.
 const EACH: usize = 2_500;
-/// Ten thousand keys and certificates take some seconds.
+/// Reply timeout. Generating 10,000 keys and certificates takes several seconds.
 const ANSWER: Duration = Duration::from_secs(60);
 
-/// What a process of members is told when it starts.
+/// Arguments of a member process.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The folder of a hub, for its authority.
+    /// A hub's data directory, for its CA.
     #[arg(long)]
     hub: PathBuf,
     /// HOST:PORT of each hub.
@@ -30,12 +30,12 @@ pub(crate) struct Arguments {
     /// The number of the first member.
     #[arg(long)]
     from: usize,
-    /// How many.
+    /// Number of members.
     #[arg(long)]
     count: usize,
 }
 
-/// Is such a process, until its input ends.
+/// Runs a member process until stdin closes.
 pub(crate) async fn serve(arguments: Arguments) -> Result<()> {
     let Arguments { hub, hubs, from, count } = arguments;
     let crowd = Arc::new(Crowd::default());
@@ -73,7 +73,7 @@ pub(crate) struct Crowds {
 }
 
 impl Crowds {
-    /// Starts the processes; nobody connects before [`Crowds::say`] says `go`.
+    /// Starts the processes. Members connect only after `go` is sent with [`Crowds::say`].
     pub(crate) async fn start(hub: &Path, hubs: &[String], members: usize) -> Result<Self> {
         let program = std::env::current_exe().context("finding this program")?;
         let mut processes = Vec::new();
@@ -94,7 +94,7 @@ impl Crowds {
         Ok(crowds)
     }
 
-    /// Tells all of them a word, and adds up their answers.
+    /// Sends a command to every process and sums the replies.
     pub(crate) async fn say(&mut self, word: &str) -> Result<Count> {
         for process in &mut self.processes {
             process.words.write_all(format!("{word}\n").as_bytes()).await?;

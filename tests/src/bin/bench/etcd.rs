@@ -1,4 +1,4 @@
-//! Three etcd members as processes, with TLS between them and to clients, and its defaults otherwise: fsync as it comes.
+//! Three etcd processes with peer and client TLS, and otherwise default settings, including fsync.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Etcd {
         self.members.kill(member);
     }
 
-    /// Who leads, once every member that runs agrees with itself and answers a linearizable read.
+    /// Returns the leader, once every running member serves a linearizable read.
     pub(crate) async fn leader(&self) -> usize {
         wait_for_async(DEADLINE, "etcd to have a leader", async || {
             let mut leader = None;
@@ -73,7 +73,7 @@ impl Etcd {
         self.members.address(member)
     }
 
-    /// The side of the comparison, by either of its protocols.
+    /// The benchmark target for the given protocol.
     pub(crate) async fn side(&self, api: Api) -> Side {
         let leader = self.leader().await;
         let addresses = (0..MEMBERS).map(|n| self.address((leader + n) % MEMBERS)).collect();

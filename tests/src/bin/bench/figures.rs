@@ -1,4 +1,4 @@
-//! The figures and how they are put: medians, percentiles, the direction of a ratio, the line and the table.
+//! Benchmark statistics and output: medians, percentiles, ratios, JSON lines and the table.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -59,10 +59,10 @@ impl Unit {
     }
 }
 
-/// The name of the peer that is no program.
+/// The peer name used when comparing against a design target.
 pub(crate) const DESIGN: &str = "the design's limit";
 
-/// A case before it is judged: what both sides reached in each round.
+/// A case's raw results, per round for both sides.
 #[derive(Debug)]
 pub(crate) struct Case<'a> {
     pub(crate) area: &'static str,
@@ -71,7 +71,7 @@ pub(crate) struct Case<'a> {
     pub(crate) ours: &'a [f64],
     pub(crate) peer: &'a [f64],
     pub(crate) peer_name: &'a str,
-    /// The ratio that the design asks for.
+    /// The design's target ratio.
     pub(crate) bar: Option<f64>,
     pub(crate) note: String,
 }
@@ -116,7 +116,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Prints a case's line at once, so that an interrupted run has said what it knows.
+    /// Prints a case immediately, so that an interrupted run keeps its results.
     pub(crate) fn add(&mut self, case: Case<'_>) -> anyhow::Result<()> {
         let line = Line::of(case);
         println!("{}", serde_json::to_string(&line)?);
@@ -124,7 +124,7 @@ impl Report {
         Ok(())
     }
 
-    /// The same, for people.
+    /// Formats all results as a table.
     pub(crate) fn table(&self) -> String {
         let mut table =
             format!("{:<24} {:>10} {:>12} {:>12} {:>7} {:>5}  peer\n", "case", "unit", "ours", "peer", "ratio", "bar");
@@ -138,7 +138,7 @@ impl Report {
     }
 }
 
-/// How many times better ours is than the peer's. 0 if either is no measurement.
+/// Our improvement factor over the peer, or 0 if either measurement is invalid.
 fn ratio(unit: Unit, ours: f64, peer: f64) -> f64 {
     if !(ours > 0.0 && peer > 0.0) {
         return 0.0;
@@ -146,7 +146,7 @@ fn ratio(unit: Unit, ours: f64, peer: f64) -> f64 {
     if unit.more_is_better() { ours / peer } else { peer / ours }
 }
 
-/// The middle one; of an even number, the mean of the two in the middle. 0 if there is none.
+/// The median, or 0 for no values.
 pub(crate) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -158,19 +158,19 @@ pub(crate) fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// The smallest of the sorted values that `percent` of them do not exceed (nearest rank). Zero if there is none.
+/// The nearest-rank percentile of sorted values, or zero for none.
 pub(crate) fn percentile(sorted: &[Duration], percent: usize) -> Duration {
     let rank = (sorted.len() * percent).div_ceil(100).max(1);
     sorted.get(rank - 1).or_else(|| sorted.last()).copied().unwrap_or_default()
 }
 
-/// A duration as a figure.
+/// Converts a duration to milliseconds.
 pub(crate) fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
 fn rounded(value: f64) -> f64 {
-    // Rates are whole numbers, what is small keeps three digits.
+    // Round large values to integers, and small ones to three decimals.
     if value >= 100.0 { value.round() } else { (value * 1000.0).round() / 1000.0 }
 }
 
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_above_one_means_that_we_are_better_whatever_the_unit() {
+    fn ratio_above_one_is_better_for_every_unit() {
         assert_eq!(ratio(Unit::WritesPerSecond, 300.0, 100.0), 3.0);
         assert_eq!(ratio(Unit::Milliseconds, 300.0, 100.0), 1.0 / 3.0);
         assert_eq!(ratio(Unit::Mib, 50.0, 100.0), 2.0);
@@ -191,21 +191,21 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_is_never_better() {
+    fn invalid_measurement_gives_zero_ratio() {
         assert_eq!(ratio(Unit::Milliseconds, 0.0, 100.0), 0.0);
         assert_eq!(ratio(Unit::MibPerSecond, 100.0, 0.0), 0.0);
         assert_eq!(ratio(Unit::MibPerSecond, f64::NAN, 1.0), 0.0);
     }
 
     #[test]
-    fn the_median_is_not_moved_by_one_bad_round() {
+    fn median_ignores_one_outlier() {
         assert_eq!(median(&[900.0, 1.0, 1000.0]), 900.0);
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
         assert_eq!(median(&[]), 0.0);
     }
 
     #[test]
-    fn a_percentile_is_one_of_the_values() {
+    fn percentile_uses_nearest_rank() {
         let hundred = ms(1..=100);
         assert_eq!([1, 50, 99, 100].map(|p| percentile(&hundred, p).as_millis()), [1, 50, 99, 100]);
         assert_eq!(percentile(&ms([7]), 99), Duration::from_millis(7));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_has_the_fields_of_the_contract_in_their_order() {
+    fn json_line_has_stable_fields_and_order() {
         let line = Line::of(Case {
             area: "hub",
             case: "write-1".into(),

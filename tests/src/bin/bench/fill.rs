@@ -1,9 +1,9 @@
-//! Fills the store of a hub with datasets that are cached, as if they had been planned and loaded one by one.
+//! Fills a hub's store with cached datasets, as if each had been planned and loaded.
 //!
-//! It is the hub's own store on the hub's own folder: transactions through its Raft node, each with some hundred writes,
-//! by as many at a time as share a sync. What is written is what the planner decides for such a dataset
-//! (`fluvial_model::upkeep`), so that a hub that starts on it finds nothing to do, but for the last dataset: its phase is not
-//! what it should be, and once it is, the planner has looked at all. The hub itself does not plan meanwhile.
+//! Writes go through the hub's Raft node, in transactions of a few hundred writes, run concurrently to share fsyncs.
+//! The data matches the dataset controller's output (`fluvial_model::upkeep`), so a hub started on it has nothing to
+//! do. The exception is the last dataset, whose phase is deliberately wrong: its correction shows that all datasets
+//! were reconciled. The planner is disabled while filling.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,14 +31,14 @@ use jiff::Timestamp;
 pub(crate) const CLUSTERS: usize = 50;
 /// Datasets in one transaction, with four objects each.
 const DATASETS_EACH: usize = 100;
-/// Transactions under way.
+/// Concurrent transactions.
 const AT_ONCE: usize = 8;
 const LABEL: &str = "placed-by";
 
 /// What to fill.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
-    /// The folder of a hub that does not run.
+    /// The data directory of a stopped hub.
     #[arg(long)]
     data_dir: PathBuf,
     #[arg(long)]
@@ -58,7 +58,7 @@ struct Filler {
     datasets: usize,
 }
 
-/// Fills, and ends the hub.
+/// Fills the store and shuts the hub down.
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let mut config = HubConfig::new(&arguments.data_dir);
     config.plans = false;
@@ -95,7 +95,7 @@ impl Filler {
         Ok(())
     }
 
-    /// Clusters that were there once, and Placements that chose them: as long as nobody speaks for them, nothing moves.
+    /// Creates unreachable clusters and Placements that select them. Without agents, nothing changes.
     async fn surroundings(&mut self) -> Result<()> {
         let mut txn = Txn::default();
         for number in 0..CLUSTERS {
@@ -143,7 +143,7 @@ impl Filler {
         Ok(txn)
     }
 
-    /// Plans the dataset, reports what was asked for, and plans again, until there is nothing left to do.
+    /// Alternates planning and fake reports until the dataset converges.
     fn settle(
         &self,
         txn: &mut Txn,
@@ -154,7 +154,7 @@ impl Filler {
         let bytes = u64::try_from(number % 4096).context("a number")? << 20;
         let totals = Totals { files: 1000, directories: 10, bytes };
         let version = Version { root: format!("{number:064x}"), totals, digested: true };
-        // Nobody is Ready, so nobody is asked to list it: it was listed before.
+        // No cluster is Ready to scan, so fake an earlier scan.
         let scan = ScanReport {
             generation: 1,
             request: "/".to_owned(),
@@ -226,7 +226,7 @@ impl Filler {
     }
 }
 
-/// What the API gives an object when it is made.
+/// Sets the metadata that the API assigns on creation.
 fn made(object: &mut impl Resource, now: Timestamp) {
     let meta = object.meta_mut();
     meta.generation = 1;

@@ -26,19 +26,19 @@ const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets
 const PLACEMENTS: &str = "/apis/fluvial.io/v1alpha1/namespaces/default/placements";
 /// Clients that make the Cluster objects.
 const MAKERS: usize = 64;
-/// What takes longer has failed.
+/// Timeout for each step.
 const LIMIT: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What is asked for beside the size.
+/// Options of this benchmark.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// How many members; 2,000 in `small`, 10,000 in `full`.
     members: Option<usize>,
-    /// With one hub, with three, or, if not given, both.
+    /// Number of hubs, 1 or 3. Runs both by default.
     #[arg(long)]
     hubs: Option<usize>,
-    /// For how many seconds a tenth flaps; 60 in `small`, 600 in `full`.
+    /// Seconds for which 10% of members keep reconnecting; 60 in `small`, 600 in `full`.
     #[arg(long)]
     flap: Option<u64>,
 }
@@ -51,7 +51,7 @@ struct Plan {
     flapping: Duration,
 }
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
@@ -80,7 +80,7 @@ struct Fleet<'a> {
     crowds: Crowds,
     plan: &'a Plan,
     report: &'a mut Report,
-    /// Resident memory of each hub when there was nothing.
+    /// Each hub's baseline RSS, without members.
     empty_kib: Vec<u64>,
     changes: usize,
 }
@@ -149,7 +149,7 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// All of them at once, from nothing.
+    /// Measures the first connection of all members at once.
     async fn connect(&mut self) -> Result<()> {
         let started = Instant::now();
         self.crowds.say("go").await?;
@@ -202,17 +202,17 @@ impl<'a> Fleet<'a> {
         (0..self.hubs.count()).filter_map(|hub| self.hubs.process(hub)).collect()
     }
 
-    /// What connected members cost that have nothing to do.
+    /// Measures the cost of idle connected members.
     async fn rest(&mut self) -> Result<()> {
         tokio::time::sleep(self.plan.idle / 2).await;
         self.memory("rss")?;
         let taken = cores(&self.processes(), self.plan.idle).await?;
-        // A tenth of a core for 1,000 agents that beat every five seconds.
+        // A tenth of a core per 1,000 agents with 5 s heartbeats.
         let limit = self.plan.members as f64 / 10_000.0;
         self.add("idle-cpu", Unit::Cores, taken, limit, "all hubs together, with heartbeats every 5 s")
     }
 
-    /// Memory beyond what an empty hub has, Cluster objects and all, by the members of the hub that has most.
+    /// Measures the largest hub's RSS above baseline per member, including Cluster objects.
     fn memory(&mut self, case: &str) -> Result<()> {
         let now = resident(&self.hubs)?;
         let more = now.iter().zip(&self.empty_kib).map(|(now, before)| now.saturating_sub(*before));
@@ -227,7 +227,7 @@ impl<'a> Fleet<'a> {
         )
     }
 
-    /// A dataset in every cluster.
+    /// Places a dataset in every cluster.
     async fn place(&mut self) -> Result<()> {
         let mut api = self.api().await?;
         let dataset = json!({
@@ -247,7 +247,7 @@ impl<'a> Fleet<'a> {
         self.settled().await
     }
 
-    /// Waits until so many have acknowledged it; their times.
+    /// Waits for `members` acknowledgements and returns their times.
     async fn all_saw(&mut self, members: usize) -> Result<Vec<u64>> {
         let started = Instant::now();
         loop {
@@ -262,7 +262,7 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    /// Waits until reports come no more.
+    /// Waits until reports stop arriving.
     async fn settled(&mut self) -> Result<()> {
         let started = Instant::now();
         let mut last = (self.crowds.say("look").await?.stored, Instant::now());
@@ -276,7 +276,7 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// One change after another, each to all.
+    /// Measures how sequential changes propagate to all members.
     async fn changes(&mut self, case: &str, note: &str) -> Result<()> {
         let mut times = Vec::new();
         for _ in 0..self.plan.changes {
@@ -316,7 +316,7 @@ impl<'a> Fleet<'a> {
         for hub in 0..self.hubs.count() {
             self.hubs.kill(hub);
         }
-        // Until every member has noticed: its connections were cut.
+        // Wait until every member has noticed the disconnect.
         while self.crowds.say("look").await?.connected > 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -335,13 +335,13 @@ impl<'a> Fleet<'a> {
             "SIGKILL of all hubs at once, started again at once, until all members have sessions",
         )?;
         self.add("kill-all-ready", Unit::Seconds, ready.as_secs_f64(), 60.0, "until every Cluster is Ready too")?;
-        // Whoever lost the lead again would be seen in the seconds after.
+        // Allow time for any further leader changes to show.
         tokio::time::sleep(Duration::from_secs(10)).await;
         let leads = (self.leads() - leads) as f64;
         self.add("kill-all-leaders", Unit::Leaders, leads, 1.0, "leaders after the kill; one is necessary")
     }
 
-    /// A tenth comes and goes; the others hear of changes meanwhile.
+    /// Measures change propagation while 10% of members keep reconnecting.
     async fn flap(&mut self) -> Result<()> {
         let before = resident(&self.hubs)?;
         let welcomes = self.crowds.say("flap").await?.welcomes;
@@ -362,7 +362,7 @@ impl<'a> Fleet<'a> {
         let after = resident(&self.hubs)?;
         let middle = middle.context("flapping was too short to be measured")?;
         let growth = after.iter().zip(&middle).map(|(after, middle)| after.saturating_sub(*middle)).max();
-        // A leak of one session's memory for each return would be far beyond this.
+        // Leaking one session per reconnect would far exceed this limit.
         let growth = growth.unwrap_or_default() as f64 / 1024.0;
         let limit = 0.1 * middle.iter().max().copied().unwrap_or_default() as f64 / 1024.0;
         let note =

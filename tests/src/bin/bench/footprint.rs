@@ -1,4 +1,4 @@
-//! What running processes hold of memory and take of the processors, read from `/proc`.
+//! Memory and CPU usage of running processes, from `/proc`.
 
 use std::time::{Duration, Instant};
 
@@ -19,13 +19,14 @@ pub(crate) fn cpu_seconds(process: u32) -> Result<f64> {
     Ok(ticks(&text).context("reading /proc/PID/stat")? as f64 / per_second as f64)
 }
 
-/// User and system time of a line of `/proc/PID/stat`; the program's name may hold anything but the last bracket.
+/// Parses user plus system ticks from `/proc/PID/stat`. The command name can contain anything, so split at the last
+/// `)`.
 fn ticks(stat: &str) -> Option<u64> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
 }
 
-/// How many cores these processes take together, over so long.
+/// The average number of cores that these processes use over `length`.
 pub(crate) async fn cores(processes: &[u32], length: Duration) -> Result<f64> {
     let sum = || processes.iter().map(|process| cpu_seconds(*process)).sum::<Result<f64>>();
     let (before, started) = (sum()?, Instant::now());
@@ -38,13 +39,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_found_behind_a_name_with_brackets_and_blanks() {
+    fn stat_parser_handles_parentheses_and_spaces_in_name() {
         let line = "7 (a ) b) S 1 7 7 0 -1 4194304 100 0 0 0 250 50 0 0 20 0 1 0 5 1000 10";
         assert_eq!(ticks(line), Some(300));
     }
 
     #[test]
-    fn this_process_has_memory_and_time() {
+    fn own_rss_and_cpu_time_are_readable() {
         let own = std::process::id();
         assert!(resident_kib(own).unwrap() > 100);
         assert!(cpu_seconds(own).unwrap() >= 0.0);

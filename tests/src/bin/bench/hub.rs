@@ -43,7 +43,7 @@ impl Plan {
     }
 }
 
-/// What the design asks for.
+/// The design's target ratio for a case.
 fn bar(kind: Kind, clients: usize) -> Option<f64> {
     match (kind, clients) {
         (Kind::Write, 1) => Some(1.2),
@@ -52,7 +52,7 @@ fn bar(kind: Kind, clients: usize) -> Option<f64> {
     }
 }
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let folder = std::env::temp_dir();
     let tmpfs = statfs(&folder)?.filesystem_type() == TMPFS_MAGIC;

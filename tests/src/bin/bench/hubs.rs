@@ -28,7 +28,7 @@ pub(crate) struct Hubs {
 }
 
 impl Hubs {
-    /// Makes and starts so many, and waits until all of them vote.
+    /// Creates and starts `count` hubs, and waits until all are voters.
     pub(crate) async fn start(program: PathBuf, count: usize) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("bench-hubs-").tempdir()?;
         let kubeconfig = folder.path().join("kubeconfig");
@@ -75,7 +75,7 @@ impl Hubs {
         }
     }
 
-    /// Who leads, once every hub that runs answers.
+    /// Returns the leader, once every running hub responds.
     pub(crate) async fn leader(&self) -> usize {
         let mut leader = String::new();
         for hub in self.hubs.keys() {
@@ -89,12 +89,12 @@ impl Hubs {
         self.addresses.len()
     }
 
-    /// The number of a hub's process, if it runs.
+    /// A hub's pid, if it is running.
     pub(crate) fn process(&self, hub: usize) -> Option<u32> {
         self.hubs.get(&hub).map(Process::id)
     }
 
-    /// Where a hub keeps everything.
+    /// A hub's data directory.
     pub(crate) fn data_dir(&self, hub: usize) -> PathBuf {
         self.folder.path().join(format!("hub-{hub}"))
     }
@@ -109,7 +109,7 @@ impl Hubs {
         self.addresses[hub].clone()
     }
 
-    /// The side of the comparison.
+    /// The benchmark target for these hubs.
     pub(crate) async fn side(&self) -> Side {
         let leader = self.leader().await;
         let addresses = (0..self.count()).map(|n| self.address((leader + n) % self.count())).collect();
@@ -120,12 +120,12 @@ impl Hubs {
 fn start_hub(program: &Path, folder: &Path, hub: usize) -> Process {
     let mut command = Command::new(program);
     command.args(["hub", "run", "--data-dir"]).arg(folder.join(format!("hub-{hub}")));
-    // Who leads is counted in the log.
+    // Leader changes are counted from the planner's log.
     command.env("RUST_LOG", "warn,fluvial_hub::planner=info");
     Process::start(&mut command, &folder.join(format!("hub-{hub}.log")))
 }
 
-/// The leader's address, once this hub answers linearizable reads and so many vote.
+/// Returns the leader's address, once this hub serves linearizable reads and sees `voters` voters.
 async fn hubs(address: &str, tls: &ClientConfig, voters: usize) -> String {
     let ask = async || {
         let mut connection = Connection::open(address, tls, Protocol::Http1).await?;

@@ -1,4 +1,4 @@
-//! Closed loops: so many clients, each with its own connection, each sending its next request when it has its answer.
+//! Closed-loop load: each client has its own connection and one request in flight.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -14,14 +14,14 @@ const SEEDS: u64 = 1000;
 /// Clients that write them.
 const SEEDERS: u64 = 8;
 
-/// What is asked for.
+/// The request type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Write,
     Read,
 }
 
-/// What one round came to.
+/// One round's results.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Round {
     pub(crate) per_second: f64,
@@ -29,7 +29,7 @@ pub(crate) struct Round {
     pub(crate) p99_ms: f64,
 }
 
-/// Numbers of objects, so that no name is written twice in a run.
+/// Counter for unique object names.
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
 /// A name that was not used before.
@@ -41,7 +41,7 @@ fn seed(number: u64) -> String {
     format!("seed-{}", number % SEEDS)
 }
 
-/// Writes what will be read.
+/// Creates the objects that the read benchmark uses.
 pub(crate) async fn prepare(side: &Side) -> Result<()> {
     let mut seeders = JoinSet::new();
     for first in 0..SEEDERS {
@@ -60,7 +60,7 @@ pub(crate) async fn prepare(side: &Side) -> Result<()> {
     Ok(())
 }
 
-/// One round. A request that fails ends it: an answer that is fast because it is an error counts for nothing.
+/// Runs one round. Any failed request aborts it, so that fast errors cannot inflate the results.
 pub(crate) async fn round(side: &Side, kind: Kind, clients: usize, length: Duration) -> Result<Round> {
     let mut connections = Vec::with_capacity(clients);
     for client in 0..clients {

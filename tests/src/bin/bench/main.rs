@@ -1,12 +1,12 @@
-//! `bench AREA`: Fluvial beside the programs that it is measured against, in one run, on one machine.
+//! `bench AREA`: compares Fluvial with peer programs in one run on one machine.
 //!
-//! One JSON line per case goes to standard output ([`figures::Line`]), progress and a table to standard error. Ours and
-//! the peer take turns, on the same disk, with the same payload and as many clients; a figure is the median of the
-//! rounds. `docs/benchmarks.md` says what is measured and what fair means.
+//! Prints one JSON line per case to stdout ([`figures::Line`]), and progress and a table to stderr. Both sides
+//! alternate with the same disk, payload and client count; each result is the median of the rounds.
+//! `docs/benchmarks.md` describes the cases and the fairness rules.
 //!
-//! Invariants: a ratio above 1 always means that we are better; everything started here is ended and everything written
-//! is removed when the run ends, by Ctrl-C too. Deliberately absent: verdicts. A bar is shown, never enforced: timing
-//! decides no test.
+//! Invariants: a ratio above 1 always means that Fluvial is better; all processes and files are cleaned up on exit,
+//! including Ctrl-C. Deliberately absent: pass/fail verdicts. Targets are shown but never enforced, so no test depends
+//! on timing.
 #![allow(clippy::print_stdout, reason = "the lines are what this program is for")]
 
 mod backup;
@@ -46,12 +46,12 @@ use figures::Report;
 struct Arguments {
     #[command(subcommand)]
     area: Area,
-    /// How much is measured: `small` takes minutes.
+    /// Benchmark size; `small` takes minutes.
     #[arg(long, env = "BENCH_SIZE", value_enum, default_value_t = Size::Small, global = true)]
     size: Size,
 }
 
-/// How much is measured.
+/// Benchmark size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Size {
     Small,
@@ -64,30 +64,31 @@ enum Area {
     Hub,
     /// Verified copies of trees between paths and S3 against rclone.
     Transfer,
-    /// Datasets of S3 as directories, warm against the disk itself, cold against rclone mount, s3fs and JuiceFS.
+    /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
     Mount,
     /// Backups of files to a disk and to S3 against restic.
     Backup,
-    /// Datasets of a Kubernetes cluster with thousands of nodes, until pods can read them.
+    /// Time to bind Datasets in a Kubernetes cluster with thousands of nodes.
     Bind,
-    /// Where a thousand pods run that read a dataset.
+    /// Scheduling locality of 1,000 pods that read a dataset.
     Place,
-    /// A model on all machines of a cluster before it is served, against each fetching it for itself.
+    /// Prefetching a model to every node of a cluster, against independent downloads.
     Model,
-    /// Thousands of members with one hub and with three: their memory, a change to all, all hubs killed, a tenth that flaps.
+    /// Thousands of members with one and three hubs: memory, change propagation, full restart, and 10% of members
+    /// flapping.
     Fleet(fleet::Arguments),
     /// A hub with a million datasets, against PostgreSQL with the same tables.
     Catalog(catalog::Arguments),
     /// Fills a hub's store, in a process of its own.
     #[command(hide = true)]
     Fill(fill::Arguments),
-    /// A part of the members, in a process of its own.
+    /// Runs a subset of the simulated members.
     #[command(hide = true)]
     Members(crowds::Arguments),
     /// One backup, in a process of its own.
     #[command(hide = true)]
     BackupOnce(backup::Arguments),
-    /// One copy, in a process of its own so that its memory and its time on the processors can be seen.
+    /// Runs one copy in a separate process, to measure its memory and CPU time.
     #[command(hide = true)]
     CopyOnce(copy_once::Arguments),
 }

@@ -1,4 +1,4 @@
-//! One run of a program: how long it took, what it cost the processors, and the most memory that it held.
+//! Measures one run of a program: wall time, CPU time and peak memory.
 
 use std::fs::File;
 use std::path::Path;
@@ -10,13 +10,12 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use tokio::process::Command;
 
-/// How often the memory is looked at. The kernel keeps the highest value, so only what a process takes in its last
-/// moments can be missed.
+/// Memory poll interval. The kernel tracks the peak, so only growth just before exit can be missed.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// A run that takes longer hangs.
+/// Timeout for one run.
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// What one run came to.
+/// One run's resource usage.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Usage {
     pub(crate) seconds: f64,
@@ -25,7 +24,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// One run after another.
+    /// Combines two sequential runs.
     pub(crate) fn and_then(self, next: Self) -> Self {
         Self {
             seconds: self.seconds + next.seconds,
@@ -79,14 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_high_water_mark_is_found_among_the_others() {
+    fn vm_hwm_is_parsed_from_status() {
         let status = "Name:\tcat\nVmPeak:\t    9999 kB\nVmHWM:\t    1684 kB\nVmRSS:\t    1000 kB\n";
         assert_eq!(high_water_kib(status), Some(1684));
         assert_eq!(high_water_kib("Name:\tgone\nState:\tZ (zombie)\n"), None);
     }
 
     #[test]
-    fn two_runs_add_up_but_their_memory_does_not() {
+    fn sequential_runs_sum_time_and_keep_peak_memory() {
         let one = Usage { seconds: 1.0, cpu_seconds: 2.0, peak_mib: 30.0 };
         let two = Usage { seconds: 0.5, cpu_seconds: 1.0, peak_mib: 20.0 };
         let both = one.and_then(two);
@@ -94,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_fails_is_an_error_with_what_it_said() {
+    async fn failed_program_error_includes_stderr() {
         let folder = tempfile::tempdir().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", "echo no room >&2; exit 3"]);

@@ -1,5 +1,5 @@
-//! The area `model`: a model that four machines of a cluster are to have before they serve it, from a store whose way to them is
-//! narrow. Ours fetches it once for all of them; the peer is each machine fetching for itself.
+//! The `model` benchmark: prefetches a model to four nodes over a slow link to the store. Fluvial downloads it once for
+//! all; in the baseline each node downloads its own copy.
 
 use std::time::Instant;
 
@@ -16,19 +16,19 @@ use crate::{Size, programs};
 
 const AREA: &str = "model";
 const BUCKET: &str = "models";
-/// The cluster, and the machine of its agent.
+/// The name of the cluster and of its agent's node.
 const CLUSTER: &str = "serving";
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
-/// The files of the model, as large ones are cut.
+/// Number of model shards.
 const FILES: usize = 4;
-/// What the store's machine sends.
+/// The store's egress bandwidth, in kbit/s.
 const KBIT: u32 = 400_000;
 const MIB: usize = 1 << 20;
 
-/// Seconds, and what the store has sent, in MiB.
+/// Elapsed seconds, and MiB sent by the store.
 type Cost = (f64, f64);
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     programs::fluvial()?;
     let (bytes, rounds) = if size == Size::Small { (256 * MIB, 3) } else { (2048 * MIB, 3) };
@@ -64,7 +64,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// A cluster of four machines that know each other.
+/// Starts a cluster of four connected nodes.
 fn start() -> Federation {
     let mut federation = Federation::start(1, &[]);
     federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
@@ -89,7 +89,7 @@ fn since(network: &Network, before: u64) -> f64 {
     (network.sent(1) - before) as f64 / MIB as f64
 }
 
-/// Has every machine hold the model, in its memory too.
+/// Loads the model onto every node, including its page cache.
 fn load(api: &Api, minio: &Minio, round: usize) -> Result<()> {
     let name = format!("model-{round}");
     api.s3_dataset(&name, BUCKET, minio);
@@ -99,7 +99,7 @@ fn load(api: &Api, minio: &Minio, round: usize) -> Result<()> {
     Ok(())
 }
 
-/// Has every machine fetch it for itself, all at once.
+/// Downloads one copy per node, concurrently.
 async fn fetch(rclone: &Rclone, folder: &std::path::Path, round: usize) -> Result<()> {
     let source = format!("ONE:{BUCKET}");
     let targets: Vec<String> = (0..=NODES.len())

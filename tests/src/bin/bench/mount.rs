@@ -43,7 +43,7 @@ impl Plan {
     }
 }
 
-/// What one way to mount reached cold, round by round.
+/// One mount tool's cold results, per round.
 #[derive(Default)]
 struct Cold {
     sequential: Vec<f64>,
@@ -51,7 +51,7 @@ struct Cold {
     small: Vec<f64>,
 }
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let plan = Plan::of(size);
     let folder = tempfile::Builder::new().prefix("bench-mount-").tempdir()?;
@@ -79,7 +79,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     cold_lines(report, &cold)?;
 
     let mounted = world.mount(Kind::Fluvial, plan.rounds)?;
-    // All of it, so that every file is complete.
+    // Read everything, so that every file is fully cached.
     let difference = tree::difference(&source, &mounted.directory);
     ensure!(difference.is_empty(), "the mount is not the source: {difference}");
     let peak = server.mount_peak_mib()?;
@@ -123,13 +123,13 @@ fn upload(minio: &Minio, source: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Forgets what was read, on every side.
+/// Drops the system's page cache.
 fn drop_page_cache() -> Result<()> {
     nix::unistd::sync();
     fs::write("/proc/sys/vm/drop_caches", "3").context("dropping the page cache needs root")
 }
 
-/// Reads a file to its end and returns its bytes.
+/// Reads a whole file and returns its size.
 fn read_through(path: &Path) -> Result<u64> {
     let mut file = File::open(path).with_context(|| format!("opening {}", path.display()))?;
     let mut buffer = vec![0; 1 << 20];
@@ -206,7 +206,7 @@ fn cold_lines(report: &mut Report, cold: &[(Kind, Cold)]) -> Result<()> {
     Ok(())
 }
 
-/// Ours and the disk itself in turns.
+/// Measures warm reads, alternating between the mount and the local disk.
 fn warm(report: &mut Report, plan: &Plan, mount: &Path, source: &Path) -> Result<()> {
     let jobs: [(&str, &[&str]); 5] = [
         ("warm-seq", &["--rw=read", "--bs=1M", "--ioengine=sync"]),

@@ -14,10 +14,10 @@ use fluvial_tests::steps::s3_options;
 use crate::measured::high_water_kib;
 use crate::{programs, rclone};
 
-/// How long a mount may take to come and to go.
+/// Mount and unmount timeout.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Which one.
+/// A file system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Fluvial,
@@ -90,7 +90,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // In order, so that no mount is left; what fails here was reported by the run itself.
+        // Stop gracefully, so that no mounts remain. The run itself has reported any failure.
         let _ = Command::new("kill").arg(self.child.id().to_string()).status();
         let _ = self.child.wait();
     }
@@ -102,7 +102,7 @@ pub(crate) struct Mounted {
     child: Option<Child>,
 }
 
-/// Everything that the kinds need.
+/// The shared setup for all mount tools.
 pub(crate) struct World<'a> {
     pub(crate) minio: &'a Minio,
     pub(crate) server: &'a Server,
@@ -111,7 +111,7 @@ pub(crate) struct World<'a> {
 }
 
 impl World<'_> {
-    /// Mounts with nothing cached; `round` names what is new each time.
+    /// Mounts with an empty cache. `round` makes the names unique.
     pub(crate) fn mount(&self, kind: Kind, round: usize) -> Result<Mounted> {
         let name = format!("{}-{round}", kind.name().replace(' ', "-"));
         let (directory, cache) = (self.folder.join(format!("mount-{name}")), self.folder.join(format!("cache-{name}")));
@@ -201,7 +201,7 @@ impl World<'_> {
         command.spawn().with_context(|| format!("starting {:?}", command.get_program()))
     }
 
-    /// Ends a mount of ours in order.
+    /// Unmounts, gracefully in Fluvial's case.
     pub(crate) fn unmount(&self, kind: Kind, mounted: Mounted) -> Result<()> {
         if kind == Kind::Fluvial {
             self.server.run(&["unmount", mounted.directory.to_str().context("a UTF-8 path")?])?;

@@ -10,7 +10,7 @@ use crate::measured::{self, Usage};
 use crate::programs;
 use crate::rclone::{Rclone, Setting};
 
-/// An end of a copy.
+/// A copy's source or target.
 #[derive(Debug, Clone)]
 pub(crate) enum End {
     Folder(PathBuf),
@@ -27,11 +27,11 @@ pub(crate) enum Mover {
     Juicefs,
 }
 
-/// Streams of the movers that take one number: rclone's fast setting has as many.
+/// Concurrency for tools with a single setting, matching rclone's fast setting.
 const THREADS: &str = "32";
 
 impl Mover {
-    /// Those that can do it.
+    /// The tools that support this source and target.
     pub(crate) fn all(from: &End, to: &End) -> Vec<Self> {
         let mut all: Vec<_> = Setting::ALL.into_iter().map(Self::Rclone).collect();
         all.push(Self::Juicefs);
@@ -59,7 +59,7 @@ impl Mover {
     }
 }
 
-/// All of them, in front of one server.
+/// All copy tools, configured for one server.
 pub(crate) struct Movers {
     pub(crate) rclone: Rclone,
     minio: (String, String, String),
@@ -102,13 +102,13 @@ impl Movers {
                 command
             }
         };
-        // Their own settings and nobody else's.
+        // Isolate the tools from the user's configuration.
         command.env_clear().env("HOME", &self.home);
         command.env("AWS_ACCESS_KEY_ID", access).env("AWS_SECRET_ACCESS_KEY", secret).env("AWS_REGION", Minio::REGION);
         measured::run(command, &self.home.join(format!("{}.log", mover.name()))).await
     }
 
-    /// An end as rclone names it.
+    /// Formats a source or target for rclone.
     pub(crate) fn remote(&self, remote: &str, end: &End) -> String {
         match end {
             End::Folder(folder) => folder.display().to_string(),

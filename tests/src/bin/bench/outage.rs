@@ -1,4 +1,4 @@
-//! How long nothing can be written after the leader was killed.
+//! Measures write unavailability after the leader is killed.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +9,12 @@ use tokio::time::timeout;
 use crate::load::fresh_name;
 use crate::side::Side;
 
-/// How often an attempt is made. A server may lose or hold what it was sent while nobody led: the next attempt, not the
-/// patience of the first, shows when writing works again.
+/// Interval between attempts. A leaderless server may drop or hold requests, so fresh attempts detect recovery sooner
+/// than waiting on one.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(50);
-/// How long one waits: 100 times two of them are under way at most.
+/// Timeout per attempt, which bounds in-flight attempts to 100 for each of two survivors.
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// What takes longer is no outage but a broken cluster.
+/// After this long the cluster is considered broken.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The time until one of the survivors, all but the first of the side's addresses, acknowledges a write.

@@ -1,6 +1,6 @@
-//! The area `place`: where new pods run that read a dataset, with and without the webhook that knows which nodes hold it.
+//! The `place` benchmark: where pods that read a dataset are scheduled, with and without the locality webhook.
 //!
-//! Cluster, scheduler, agent and caches are real; the nodes that pods are given only say that they are there.
+//! The control plane, scheduler, agent and caches are real; the nodes are fake.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use crate::{Size, programs};
 
 const AREA: &str = "place";
 const PODS: usize = 1000;
-/// A node has room for 128 of them at a time.
+/// CPU request per pod; 128 fit on a node.
 const PROCESSORS: &str = "500m";
 const ZONES: [&str; 3] = ["a", "b", "c"];
 /// The nodes that hold the dataset: all are in the first zone.
 const HOLDERS: [&str; 3] = ["fake-0", "fake-3", "fake-6"];
-/// Fluid's label for pods that are left alone.
+/// Fluid's label for opting a pod out of the webhook.
 const LEFT_ALONE: &str = "fluid.io/enable-injection";
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
-    // The cluster's helpers find it by themselves.
+    // Only build the binary; the cluster helpers locate it.
     programs::fluvial()?;
     let nodes = if size == Size::Small { 99 } else { 999 };
-    // Each in a cluster of its own: pods that were there before would take the room of others.
+    // Use a fresh cluster for each, so that earlier pods do not use up capacity.
     let [with, without] =
         [json!({}), json!({ LEFT_ALONE: "false" })].map(|labels| block_in_place(|| measure(nodes, &labels)));
     let (with, without) = (with?, without?);

@@ -1,4 +1,4 @@
-//! PostgreSQL as Debian has it, started for one run, with a copy of the catalog's tables and their indexes.
+//! A temporary instance of Debian's PostgreSQL, with a copy of the catalog's tables and indexes.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,7 +13,7 @@ use fluvial_tests::wait::wait_for;
 use nix::unistd::{Uid, User, chown};
 use tempfile::TempDir;
 
-/// It does not run as root.
+/// PostgreSQL refuses to run as root.
 const USER: &str = "postgres";
 
 /// A server that runs. Ended, and its data removed, on drop.
@@ -24,14 +24,14 @@ pub(crate) struct Postgres {
     pub(crate) folder: TempDir,
 }
 
-/// Where Debian's packages put the newest one.
+/// The `bin` directory of the newest Debian PostgreSQL package.
 fn bin() -> Result<PathBuf> {
     let found = fs::read_dir("/usr/lib/postgresql").map(|all| all.flatten().map(|entry| entry.path().join("bin")));
     let found = found.map(|all| all.filter(|bin| bin.join("pgbench").is_file()).max()).unwrap_or_default();
     found.context("PostgreSQL is missing: run `tests/bed/install benches`")
 }
 
-/// A command as the user that it may run as.
+/// Builds a command that runs as `postgres` if the caller is root.
 fn command(program: &Path) -> Command {
     if !Uid::effective().is_root() {
         return Command::new(program);
@@ -50,7 +50,7 @@ fn done(what: &str, command: &mut Command) -> Result<String> {
 }
 
 impl Postgres {
-    /// Starts one with its own defaults.
+    /// Starts a server with default settings.
     pub(crate) fn start() -> Result<Self> {
         let bin = bin()?;
         let folder = tempfile::Builder::new().prefix("bench-postgres-").tempdir()?;
@@ -90,7 +90,7 @@ impl Postgres {
         command
     }
 
-    /// What a statement answers.
+    /// Runs a statement and returns its output.
     pub(crate) fn sql(&self, sql: &str) -> Result<String> {
         done("psql", self.client("psql").args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-c", sql]))
     }
@@ -110,7 +110,7 @@ impl Postgres {
         self.sql(&format!("create table {} ({})", table.name, columns.join(", "))).map(drop)
     }
 
-    /// Loads lines of CSV with a head.
+    /// Loads a CSV file with a header row.
     pub(crate) fn load(&self, table: &str, csv: &Path) -> Result<()> {
         self.sql(&format!("\\copy {table} from '{}' with (format csv, header true)", csv.display())).map(drop)
     }
@@ -124,12 +124,12 @@ impl Postgres {
         self.sql(&format!("vacuum analyze {table}")).map(drop)
     }
 
-    /// Version, as it says.
+    /// The server version.
     pub(crate) fn version(&self) -> Result<String> {
         Ok(self.sql("show server_version")?.trim().to_owned())
     }
 
-    /// Runs a script of `pgbench` so many times, by one client; how long each took, in milliseconds.
+    /// Runs a `pgbench` script `times` times with one client, and returns the latencies in milliseconds.
     pub(crate) fn bench(&self, script: &str, times: usize) -> Result<Vec<f64>> {
         let work = tempfile::tempdir_in(self.folder.path())?;
         let file = work.path().join("script");

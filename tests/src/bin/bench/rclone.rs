@@ -1,4 +1,4 @@
-//! rclone, with the two settings that are tried before the faster one is compared with.
+//! Runs rclone in two configurations; the faster one is the baseline.
 
 use std::path::{Path, PathBuf};
 
@@ -9,12 +9,12 @@ use tokio::process::Command;
 use crate::measured::{self, Usage};
 use crate::programs;
 
-/// How rclone is told to copy.
+/// An rclone configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Setting {
-    /// As careful as it can be while copying: whole-file MD5 in the metadata, sums compared where both ends have one.
+    /// Safest: whole-file MD5 in the metadata, compared where both ends have one.
     Checksum,
-    /// As fast as it can reasonably be: nothing is summed beyond what S3 demands, nothing is looked at again.
+    /// Fastest: no checksums beyond what S3 requires, and no checks after upload.
     Fast,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Rclone {
     log: PathBuf,
 }
 
-/// The settings of remotes of these names, in capitals, on one server.
+/// Environment variables that define these upper-case remotes on one server.
 pub(crate) fn environment(minio: &Minio, remotes: &[&str]) -> Vec<(String, String)> {
     let settings = [
         ("TYPE", "s3"),
@@ -86,7 +86,7 @@ impl Rclone {
     /// Runs one of its commands.
     async fn run(&self, arguments: &[&str]) -> Result<Usage> {
         let mut command = Command::new(&self.program);
-        // Its own settings and nobody else's.
+        // Isolate rclone from the user's configuration.
         command.env_clear().envs(self.environment.iter().map(|(key, value)| (key, value)));
         command.args(["--config", "", "--quiet"]).args(arguments);
         measured::run(command, &self.log).await

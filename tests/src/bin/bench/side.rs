@@ -18,12 +18,12 @@ use fluvial_tests::connection::{Call, Connection, Protocol};
 
 const JSON: &str = "application/json";
 const GRPC: &str = "application/grpc";
-/// Where the objects are, on our side.
+/// The objects' API path in Fluvial.
 const EVENTS: &str = "/api/v1/namespaces/default/events";
-/// What their keys begin with, on etcd's.
+/// The objects' key prefix in etcd.
 const PREFIX: &str = "/registry/core/events/default/";
 
-/// How a server is spoken to.
+/// A server's client protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Api {
     /// The Kubernetes-style REST API: JSON over HTTP/1.1.
@@ -72,7 +72,7 @@ struct RangeResponse {
     count: i64,
 }
 
-/// Five bytes go before a message: not compressed, and its length.
+/// Builds a gRPC call with the five-byte frame header: compression flag and length.
 fn grpc(path: &str, message: &impl Message) -> Call {
     let length = message.encoded_len();
     let mut body = BytesMut::with_capacity(5 + length);
@@ -115,7 +115,7 @@ impl Api {
         if self == Self::EtcdGrpc { Protocol::Http2 } else { Protocol::Http1 }
     }
 
-    /// What the lines call it.
+    /// The name shown in results.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Fluvial => "fluvial",
@@ -174,7 +174,7 @@ impl Api {
         Ok(post("/v3/watch", &json!({ "create_request": range })))
     }
 
-    /// The names of the objects that a line of a watch tells of.
+    /// Extracts the object names from a watch event line.
     pub(crate) fn names(self, line: &[u8]) -> Result<Vec<String>> {
         let line: Value = serde_json::from_slice(line).context("a line of a watch")?;
         if self == Self::Fluvial {
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_sides_name_the_object_of_a_watched_change() {
+    fn watch_events_of_both_apis_yield_object_names() {
         let ours = br#"{"type":"ADDED","object":{"metadata":{"name":"w-1"}}}"#;
         assert_eq!(Api::Fluvial.names(ours).unwrap(), ["w-1"]);
         let key = STANDARD.encode(key("w-2"));

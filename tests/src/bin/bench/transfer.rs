@@ -24,7 +24,7 @@ const BUCKET: &str = "bench";
 const MIB: f64 = (1 << 20) as f64;
 const OURS_VERIFIES: &str = "ours has S3 compare a CRC-64/NVME of what it sends, and reads paths back with BLAKE3";
 
-/// Files of one kind.
+/// A workload's file count and size range.
 #[derive(Debug, Clone, Copy)]
 struct Shape {
     name: &'static str,
@@ -34,7 +34,7 @@ struct Shape {
     unit: Unit,
 }
 
-/// A shape that was made.
+/// A generated workload.
 #[derive(Debug)]
 struct Tree {
     shape: Shape,
@@ -63,7 +63,7 @@ impl Plan {
     }
 }
 
-/// The ends of a copy.
+/// A copy's source and target types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Route {
     PathToS3,
@@ -74,7 +74,7 @@ enum Route {
 impl Route {
     const ALL: [Self; 3] = [Self::PathToS3, Self::S3ToPath, Self::S3ToS3];
 
-    /// The name of a case. The one that the design has a bar for has the plain name.
+    /// The case name. The route with a design target has no prefix.
     fn case(self, shape: &str) -> String {
         match self {
             Self::PathToS3 => format!("path-s3-{shape}"),
@@ -84,7 +84,7 @@ impl Route {
     }
 }
 
-/// What each side reached, round by round.
+/// Each side's results, per round.
 #[derive(Debug, Default)]
 struct Rounds {
     ours: Vec<Usage>,
@@ -103,7 +103,7 @@ struct Bench {
     copies: usize,
 }
 
-/// Measures the area.
+/// Runs the benchmark.
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let plan = Plan::of(size);
     programs::peer("minio")?;
@@ -170,7 +170,7 @@ impl Bench {
         eprintln!("{name}: making {files} files");
         let folder = self.path(name);
         let bytes = tokio::task::spawn_blocking(move || make(&folder, files, smallest, largest)).await??;
-        // By the peer, so that both read objects that the other's tool could have written.
+        // Upload with rclone, so that the objects are not specific to Fluvial.
         let setting = Setting::Checksum;
         self.movers
             .rclone
@@ -183,7 +183,7 @@ impl Bench {
         self.folder.path().join(name)
     }
 
-    /// Ours and the peer in turns. The first round tries all of them; the fastest goes on.
+    /// Alternates Fluvial and the peer. The first round tries every tool, and later rounds use the fastest.
     async fn measure(&mut self, tree: &Tree, route: Route, rounds: usize) -> Result<(Rounds, Mover)> {
         let name = tree.shape.name;
         let case = route.case(name);
@@ -259,13 +259,13 @@ impl Bench {
         Ok(usage)
     }
 
-    /// Removes a copy, and lets the disk catch up: who comes next shall not wait for what another wrote.
+    /// Removes a copy and syncs, so that the next run does not pay for this one's writeback.
     async fn clean(&self, target: &str, route: Route) -> Result<()> {
         if route == Route::S3ToPath {
             fs::remove_dir_all(self.path(target)).with_context(|| format!("removing {target}"))?;
         } else {
-            // Under the server, which keeps no list of its own: asking it to delete would keep it busy for longer than
-            // it takes to copy.
+            // Delete directly from MinIO's directory, which has no separate index. Using the API would take longer than
+            // the copy.
             let folder = self.minio.dir().join(BUCKET).join(target);
             fs::remove_dir_all(folder).with_context(|| format!("removing {target}"))?;
         }
@@ -274,7 +274,7 @@ impl Bench {
     }
 }
 
-/// Writes files of a size between two, a hundred to a folder; returns their bytes.
+/// Writes files with sizes in the given range, 100 per directory, and returns the total size.
 fn make(folder: &Path, files: usize, smallest: usize, largest: usize) -> Result<u64> {
     let mut total = 0;
     for number in 0..files {
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_as_large_as_asked_for() {
+    fn file_sizes_span_the_requested_range() {
         let sizes: Vec<_> = (0..2000).map(|number| size_of_file(number, 4096, 65536)).collect();
         assert!(sizes.iter().all(|size| (4096..=65536).contains(size)));
         let mean = sizes.iter().sum::<usize>() / sizes.len();
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_has_the_bytes_that_are_counted() {
+    fn generated_tree_matches_reported_size() {
         let folder = tempfile::tempdir().unwrap();
         let total = make(folder.path(), 201, 1, 50).unwrap();
         let mut found = (0, 0);

@@ -1,6 +1,6 @@
-//! How long after a write was sent each of many watchers hears of it.
+//! Measures the latency from sending a write to its delivery to each of many watchers.
 //!
-//! Writes follow each other only when every watcher has heard of the last: this measures delivery, not a backlog.
+//! Each write waits until all watchers have received the previous one, so no backlog builds up.
 
 use std::time::{Duration, Instant};
 
@@ -15,13 +15,13 @@ use crate::load::fresh_name;
 use crate::side::{Api, Side};
 use fluvial_tests::connection::Connection;
 
-/// What takes longer was lost.
+/// Delivery timeout.
 const DELIVERY_LIMIT: Duration = Duration::from_secs(20);
 
-/// A watch that has begun.
+/// An established watch.
 struct Watcher {
     api: Api,
-    /// Keeps the body coming.
+    /// Keeps the response stream open.
     _connection: Connection,
     body: Incoming,
     buffer: Vec<u8>,
@@ -56,7 +56,7 @@ impl Watcher {
         }
     }
 
-    /// Tells when it hears of which object, until the other side hangs up.
+    /// Forwards each event's object name and arrival time, until the receiver closes.
     async fn tell(mut self, heard: mpsc::Sender<(String, Instant)>) -> Result<()> {
         loop {
             let (line, at) = self.line().await?;

@@ -1,4 +1,4 @@
-//! The identities, and calls in their names.
+//! The test identities, and helpers to call as each.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use crate::enrol::revocations::{Revocation, revocation_key};
 use crate::peers::dial;
 use crate::run::tests::fixture::{LIMIT, TestHub, cluster, user};
 
-/// Who calls.
+/// A test identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Who {
     /// Without a certificate.
     Nobody,
-    /// An administrator of an authority that is not ours, under the same name.
+    /// An administrator from a foreign CA with the same name.
     Foreign,
     /// An administrator whose certificate has expired.
     Expired,
@@ -61,7 +61,7 @@ impl Who {
         Self::RemovedHub,
     ];
 
-    /// Whether TLS ends before anything can be asked.
+    /// Whether the TLS handshake fails for this identity.
     pub(super) fn is_cut(self) -> bool {
         matches!(self, Self::Foreign | Self::Expired)
     }
@@ -81,14 +81,14 @@ impl Who {
     }
 }
 
-/// What came back.
+/// The outcome of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Heard {
     /// The connection was refused.
     Cut,
     Answer {
         status: StatusCode,
-        /// The status of a gRPC call, wherever it stands.
+        /// The gRPC status, from the headers or trailers.
         grpc: Option<String>,
     },
 }
@@ -124,7 +124,7 @@ impl Callers {
         Some(sender)
     }
 
-    /// Calls as `who`. A stream that does not end is given up once its head is there, unless it is gRPC.
+    /// Calls as `who`. Waits only for the response headers, except for gRPC.
     pub(super) async fn call(
         &self,
         sender: &mut Option<SendRequest<Body>>,

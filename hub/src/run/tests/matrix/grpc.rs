@@ -1,4 +1,4 @@
-//! Each method of the descriptors: who may call it, and what an empty message comes to then.
+//! For each gRPC method: who may call it, and the status that an empty request gets.
 
 use axum::http::StatusCode;
 use fluvial_proto::METHODS;
@@ -6,7 +6,7 @@ use tonic::Code;
 
 use super::callers::{Callers, Heard, Who};
 
-/// Those whom a call is open to; all others are refused.
+/// The identities allowed to make a call; all others are denied.
 const ANYONE: &[Who] =
     &[Who::Nobody, Who::Stranger, Who::Administrator, Who::Agent, Who::OtherAgent, Who::Node, Who::Hub];
 const AGENTS: &[Who] = &[Who::Agent, Who::OtherAgent];
@@ -14,7 +14,7 @@ const NODES: &[Who] = &[Who::Node];
 const HUBS: &[Who] = &[Who::Hub];
 const NONE: &[Who] = &[];
 
-/// Method, who may, and the answer of the service itself.
+/// Method, allowed identities, and the service's own response.
 const LINES: &[(&str, &[Who], Code)] = &[
     ("JoinService/Join", ANYONE, Code::InvalidArgument),
     ("AgentService/Session", AGENTS, Code::InvalidArgument),
@@ -46,7 +46,7 @@ const LINES: &[(&str, &[Who], Code)] = &[
     ("RelayService/Stat", NONE, Code::Unimplemented),
     ("RelayService/Read", NONE, Code::Unimplemented),
     ("ShareService/ReadShared", NONE, Code::Unimplemented),
-    // What nobody wrote.
+    // Nonexistent methods.
     ("AgentService/Unknown", NONE, Code::Unimplemented),
     ("UnknownService/Call", NONE, Code::Unimplemented),
 ];
@@ -56,14 +56,14 @@ fn path(method: &str) -> String {
 }
 
 #[test]
-fn every_method_has_a_line() {
+fn matrix_covers_every_grpc_method() {
     let lines: Vec<String> = LINES.iter().map(|(method, ..)| path(method)).collect();
     let missing: Vec<_> = METHODS.iter().filter(|method| !lines.iter().any(|line| line == *method)).collect();
     assert!(missing.is_empty(), "say who may call {missing:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_method_answers_those_who_may_call_it_and_nobody_else() {
+async fn every_grpc_method_admits_only_its_allowed_callers() {
     let callers = Callers::new().await;
     let cluster_id = callers.hub.hub.record().cluster_id.clone();
     let mut wrong = Vec::new();

@@ -1,4 +1,4 @@
-//! An agent learns and touches the things of its own cluster, whatever it says.
+//! An agent can read and modify only its own cluster's data, whatever it sends.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use tonic::Code;
 use crate::run::tests::fixture::{LIMIT, TestHub, cluster, eventually};
 use crate::run::tests::session::{Agent, assign, put_secret, register};
 
-/// Everything that an agent is told until it is synced at `at`, without how far the whole store is: ids with the whole
-/// message.
+/// Collects the encoded messages by id until the agent is synced to `at`. Omits `Synced`, which carries the global
+/// revision.
 async fn told(agent: &mut Agent, at: u64) -> BTreeMap<String, Vec<u8>> {
     let mut told = BTreeMap::new();
     loop {
@@ -43,7 +43,7 @@ async fn alpha(hub: &TestHub) -> (String, u64) {
     assign(hub, "alpha", "one", Some("of-alpha")).await
 }
 
-/// Beta with many, one of the same name; returns the last revision.
+/// Gives beta several assignments, one named like alpha's. Returns the last revision.
 async fn beta(hub: &TestHub) -> u64 {
     put_secret(hub, "of-beta", "beta's password").await;
     let mut last = 0;
@@ -56,7 +56,7 @@ async fn beta(hub: &TestHub) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_hears_the_same_bytes_whatever_another_cluster_has() {
+async fn agent_receives_identical_bytes_regardless_of_other_clusters() {
     let hub = TestHub::start().await;
     let (_, at) = alpha(&hub).await;
     let channel = hub.channel(Some(&cluster("alpha")));
@@ -69,10 +69,10 @@ async fn an_agent_hears_the_same_bytes_whatever_another_cluster_has() {
     let mut neighbour = Agent::connect(other, "j", 0, 0).await;
     neighbour.welcome().await;
     let last = beta(&hub).await;
-    // The session that is open hears of none of it, not even of the Secret.
+    // The open session receives none of it, not even the Secret.
     assert_eq!(told(&mut agent, last).await, BTreeMap::new());
     drop(agent);
-    // Nor does a new one, from the beginning or from where beta is.
+    // Nor does a new session, from cursor 0 or from beta's cursor.
     for (cursor, expected) in [(0, &alone), (last, &BTreeMap::new())] {
         let mut again = Agent::connect(channel.clone(), "i", u64::from(cursor > 0), cursor).await;
         assert_eq!(again.welcome().await.full, cursor == 0);
@@ -85,10 +85,10 @@ async fn an_agent_hears_the_same_bytes_whatever_another_cluster_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cursor_of_another_cluster_opens_nothing() {
+async fn another_clusters_cursor_leaks_nothing() {
     let hub = TestHub::start().await;
     let (id, at) = alpha(&hub).await;
-    // Between alpha's assignment and its change lies all that beta has.
+    // All of beta's writes fall between alpha's assignment and its deletion.
     let (before, last) = (at, beta(&hub).await);
     hub.delete(&assignment_key("alpha", &id)).await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("beta"))), "j", 1, before).await;
@@ -103,7 +103,7 @@ async fn a_cursor_of_another_cluster_opens_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_agent_says_of_anothers_work_changes_nothing() {
+async fn report_on_another_clusters_work_is_ignored() {
     let hub = TestHub::start().await;
     let (id, generation) = alpha(&hub).await;
     let store = hub.hub.store();
@@ -123,7 +123,7 @@ async fn what_an_agent_says_of_anothers_work_changes_nothing() {
         agent
             .say(FromAgent::Report(v1::WorkReport { id: id.clone(), generation, sequence: 0, report: report.clone() }))
             .await;
-        // It may stop repeating it: nobody needs it.
+        // The report is acknowledged so that the agent stops resending it.
         loop {
             match agent.next().await.unwrap() {
                 ToAgent::ReportStored(ack) => break assert_eq!(&ack.id, id),
@@ -147,7 +147,7 @@ async fn what_an_agent_says_of_anothers_work_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_to_anothers_question_is_nobodys() {
+async fn reply_to_another_agents_request_is_ignored() {
     let hub = TestHub::start().await;
     alpha(&hub).await;
     let mut asked = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
@@ -174,7 +174,7 @@ async fn an_answer_to_anothers_question_is_nobodys() {
         FromAgent::Reply(v1::AskReply { id: ask.id, data: Bytes::from_static(data), problem: Bytes::new() })
     };
     liar.say(reply(b"a lie")).await;
-    // What it said is behind this.
+    // The heartbeat's echo proves that the earlier message was processed.
     liar.say(FromAgent::Heartbeat(v1::Heartbeat { sequence: 7 })).await;
     while !matches!(liar.next().await.unwrap(), ToAgent::Heartbeat(_)) {}
     asked.say(reply(b"the truth")).await;
@@ -184,7 +184,7 @@ async fn an_answer_to_anothers_question_is_nobodys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_is_renewed_for_who_calls_whatever_the_request_names() {
+async fn renewal_uses_the_callers_identity_not_the_csr_subject() {
     let hub = TestHub::start().await;
     alpha(&hub).await;
     let key = rcgen::KeyPair::generate().unwrap();
@@ -226,10 +226,10 @@ async fn a_node_finds_the_agent_of_its_own_cluster() {
     hub.hub.shutdown().await;
 }
 
-/// A block's name is 256 bits of its content: who knows it had it from an assignment or a block of its own, or has the
-/// content. That there is a block is told to nobody who does not know its name.
+/// A block's 256-bit hash acts as a capability: a caller can know it only from its own assignments or blocks, or from
+/// the content. A block's existence is not revealed without it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_is_had_by_its_name_alone_and_cannot_be_replaced() {
+async fn block_is_readable_only_by_hash_and_cannot_be_replaced() {
     let hub = TestHub::start().await;
     alpha(&hub).await;
     let mut alpha = AgentServiceClient::new(hub.channel(Some(&cluster("alpha"))));
@@ -238,7 +238,7 @@ async fn a_block_is_had_by_its_name_alone_and_cannot_be_replaced() {
     let hash = BlockHash::of(&data);
     let block = |data: &Bytes| v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data: data.clone() };
     alpha.put_blocks(futures::stream::iter([block(&data)])).await.unwrap();
-    // Whether it was here already is not said: pushing does not ask.
+    // A push does not reveal whether the block already existed.
     let again = beta.put_blocks(futures::stream::iter([block(&data)])).await.unwrap().into_inner();
     assert_eq!(again.stored, 1);
     let forged = beta.put_blocks(futures::stream::iter([block(&Bytes::from_static(b"of beta's"))])).await;

@@ -1,4 +1,4 @@
-//! Each kind × verb × part, and each route beside: who may, and what an administrator hears.
+//! For each kind × verb × subresource and each other route: who may call it, and the status an administrator gets.
 
 use axum::http::StatusCode;
 use fluvial_model::kinds::KINDS;
@@ -10,17 +10,17 @@ use crate::{api, hooks, views};
 /// Who may call a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Open {
-    /// Everybody: it says nothing but "here".
+    /// Everybody: the response reveals only that the hub is up.
     Anyone,
-    /// Whoever brings the token of the hook; nobody here does.
+    /// Holders of the hook's token, which no caller here has.
     Hook,
     /// Every user.
     Users,
-    /// Users with a right to it, administrators among them.
+    /// Authorized users, including administrators.
     Righted,
 }
 
-/// Method and path, the route that it belongs to, who may, and what an administrator hears.
+/// Method, path, route, allowed callers, and the status an administrator gets.
 type Line = (&'static str, &'static str, &'static str, Open, u16);
 
 const FLEET: &str = "/apis/fluvial.io/v1alpha1";
@@ -101,7 +101,7 @@ const LINES: &[Line] = &[
         Open::Hook,
         401,
     ),
-    // What nobody serves, and what looks like something that somebody does.
+    // Unserved paths, including lookalikes of served ones.
     ("GET", "/", "", Open::Righted, 404),
     ("GET", "/healthz/x", "", Open::Righted, 404),
     ("GET", "//livez", "", Open::Righted, 404),
@@ -169,7 +169,7 @@ fn filled(template: &str) -> String {
 }
 
 #[test]
-fn every_kind_and_every_route_has_a_line() {
+fn matrix_covers_every_kind_and_route() {
     let missing: Vec<String> =
         KINDS.iter().map(resource).filter(|resource| !KIND_LINES.iter().any(|(line, _)| line == resource)).collect();
     assert!(missing.is_empty(), "say who writes {missing:?}");
@@ -182,8 +182,8 @@ fn every_kind_and_every_route_has_a_line() {
     assert!(missing.is_empty(), "say who may call {missing:?}");
 }
 
-/// Method, path and what an administrator hears, for every verb on every part of a kind. Nothing is there, and nothing
-/// is made: an empty object has no name. Which methods and parts there are is something that every user may find out.
+/// Method, path and an administrator's expected status for every verb and subresource of a kind. No object exists or is
+/// created, since an empty body has no name. Any user may discover which methods and subresources exist.
 fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static str, String, Open, u16)> {
     let info = &kind.info;
     let base = if info.group.is_empty() {
@@ -232,11 +232,11 @@ fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static 
     calls
 }
 
-/// What `who` hears.
+/// The expected outcome for `who`.
 fn expected(who: Who, open: Open, administrator: u16) -> Heard {
     let code = match (who, open) {
         (Who::Foreign | Who::Expired, _) => return Heard::Cut,
-        // Hearing that it was revoked is all that is left to it.
+        // A revoked identity is only ever told that it is revoked.
         (Who::Revoked | Who::RemovedHub, _) => 403,
         (_, Open::Anyone | Open::Hook) | (Who::Administrator, _) | (Who::Stranger, Open::Users) => administrator,
         (Who::Nobody, _) => 401,
@@ -260,7 +260,7 @@ async fn check(callers: &Callers, who: Who, calls: &[(&str, String, Open, u16)],
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_kind_and_every_route_answers_those_who_may_and_nobody_else() {
+async fn every_kind_and_route_admits_only_its_allowed_callers() {
     let callers = Callers::new().await;
     let concrete = |path: &str| filled(path).replace("{namespace}", "default").replace("{name}", "none");
     let mut all: Vec<(&str, String, Open, u16)> =
@@ -271,7 +271,7 @@ async fn every_kind_and_every_route_answers_those_who_may_and_nobody_else() {
     }
     let mut wrong = Vec::new();
     for who in Who::ALL {
-        // The two that are cut are cut before they could name a path.
+        // Identities that fail the handshake never send a path.
         let calls = if who.is_cut() { &all[..1] } else { &all[..] };
         check(&callers, who, calls, &mut wrong).await;
     }

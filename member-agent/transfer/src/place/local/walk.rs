@@ -70,7 +70,7 @@ fn inspect(place: &str, directory: &RelativePath, entry: &DirEntry) -> Result<Fo
     look("list", place, &path, &entry.path(), metadata)
 }
 
-/// What one entry is; everything that a dataset cannot hold is refused.
+/// Converts one entry's metadata, rejecting anything that a dataset cannot hold.
 pub(super) fn look(
     op: &'static str,
     place: &str,

@@ -13,10 +13,10 @@ use crate::place::Tag;
 
 /// Runs of zeros of this size are not written: one block of the common file systems.
 const ZERO_RUN: usize = 4096;
-/// From here on one `syncfs` is cheaper than a sync of each file.
+/// Above this many files, one `syncfs` is cheaper than syncing each.
 const SYNC_EACH_LIMIT: usize = 4;
 
-/// Refuses a way through a link: an ancestor could have been replaced since it was listed.
+/// Rejects paths through a symlink: an ancestor may have been replaced since listing.
 fn check_ancestors(root: &Path, full: &Path) -> io::Result<()> {
     let Ok(below) = full.strip_prefix(root) else { return Err(io::ErrorKind::InvalidInput.into()) };
     let mut at = root.to_owned();
@@ -29,14 +29,14 @@ fn check_ancestors(root: &Path, full: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a regular file for reading, through no link.
+/// Opens a regular file for reading, without following symlinks.
 pub(super) fn open_inside(root: &Path, full: &Path) -> io::Result<FsFile> {
     check_ancestors(root, full)?;
     let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
     OpenOptions::new().read(true).custom_flags(flags).open(full)
 }
 
-/// What an entry is, found through no link.
+/// Stats an entry without following symlinks.
 pub(super) fn look_inside(root: &Path, full: &Path) -> io::Result<fs::Metadata> {
     check_ancestors(root, full)?;
     fs::symlink_metadata(full)
@@ -127,11 +127,11 @@ pub(super) fn clear(full: &Path) -> io::Result<()> {
     }
 }
 
-/// A new file of `size` zeros that take no room.
+/// Creates a sparse file of `size` bytes.
 pub(super) fn create(root: &Path, full: &Path, size: u64) -> io::Result<FsFile> {
     make_parents(root, full)?;
     clear(full)?;
-    // Readable by nobody else until it has its own mode.
+    // Owner-only until the final mode is set.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(full)?;
     file.set_len(size)?;
     Ok(file)
@@ -177,7 +177,7 @@ pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
         for file in files {
             match OpenOptions::new().read(true).custom_flags(nix::libc::O_NOFOLLOW).open(file) {
                 Ok(file) => file.sync_all()?,
-                // A link, or a file that its owner may not read: it goes with everything else.
+                // A symlink or an unreadable file: fall back to `syncfs`.
                 Err(_) => return Ok(nix::unistd::syncfs(FsFile::open(root)?)?),
             }
         }
@@ -186,7 +186,7 @@ pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
     Ok(nix::unistd::syncfs(FsFile::open(root)?)?)
 }
 
-/// Makes everything durable, then visible, then the visibility durable.
+/// Syncs the tree, renames it into place, and syncs the parent directory.
 pub(super) fn commit(root: &Path, visible: &Path) -> io::Result<()> {
     fs::create_dir_all(root)?;
     nix::unistd::syncfs(FsFile::open(root)?)?;

@@ -1,4 +1,4 @@
-//! Azure Blob Storage: `azblob://CONTAINER/PREFIX`. Azure forgets the blocks of a file that was not completed after a week.
+//! Azure Blob Storage: `azblob://CONTAINER/PREFIX`. Azure discards uncommitted blocks after a week.
 
 use opendal::{Operator, services};
 use reqwest::redirect::Policy;
@@ -13,7 +13,7 @@ use crate::place::dal::Dal;
 
 /// The options that are known.
 const OPTIONS: [&str; 4] = ["endpoint", "account_name", "account_key", "sas_token"];
-/// Azure's ETag is another one after each write, of metadata too. Its metadata has no `-` in their names.
+/// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
 const MANNER: Manner = Manner {
     version: Version::ETag,
     mode: "fluvial_mode",
@@ -23,7 +23,7 @@ const MANNER: Manner = Manner {
     refuses,
 };
 
-/// Azure takes `\` for `/`, and dots from the ends of names.
+/// Azure treats `\` as `/` and strips trailing dots from names.
 fn refuses(key: &str) -> Option<&'static str> {
     let other = key.split('/').any(|part| part.contains('\\') || part.ends_with('.'));
     other.then_some("Azure keeps no name that has a backslash in it or a dot at its end")
@@ -53,7 +53,7 @@ impl Objects {
                 builder.account_name(account).account_key(key)
             }
             (None, Some(token)) => builder.sas_token(token.trim_start_matches('?')),
-            // What the environment of the agent holds is not the user's.
+            // Never fall back to credentials from the agent's environment.
             (None, None) => builder.skip_signature(),
         };
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;

@@ -1,7 +1,7 @@
-//! Google Cloud Storage: `gs://BUCKET/PREFIX`, over its JSON API; files in parts over its XML API.
+//! Google Cloud Storage: `gs://BUCKET/PREFIX`, using the JSON API, and the XML API for multipart uploads.
 //!
-//! A version is an object's generation: what the two APIs call ETag differs. Each write of contents makes a new generation;
-//! metadata that someone sets afterwards do not.
+//! The version is the object's generation, because the two APIs' ETags differ. Content writes change the generation;
+//! later metadata updates do not.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -21,7 +21,7 @@ use crate::place::dal::Dal;
 
 /// The options that are known.
 const OPTIONS: [&str; 3] = ["endpoint", "credential", "token"];
-/// Where it is when nothing else is said.
+/// The default endpoint.
 const ENDPOINT: &str = "https://storage.googleapis.com";
 const MANNER: Manner = Manner {
     version: Version::Generation,
@@ -44,7 +44,7 @@ impl Objects {
         let Opened { bucket, prefix } = split(location, rest, "gs://bucket/prefix")?;
         known_options(location, &OPTIONS)?;
         let endpoint = endpoint_of(location, None)?.unwrap_or_else(|| ENDPOINT.to_owned());
-        // What the environment of the agent holds, or its machine is given, is not the user's.
+        // Never use credentials from the agent's environment or VM metadata.
         let builder = services::Gcs::default().root("/").bucket(bucket).endpoint(&endpoint);
         let builder = builder.disable_config_load().disable_vm_metadata();
         let builder = match (location.option("credential"), location.option("token")) {
@@ -59,8 +59,8 @@ impl Objects {
     }
 }
 
-/// The key of a service account in base64. Other kinds of credentials name files, URLs and programs of the machine that uses
-/// them, which is the agent's: they are refused.
+/// Validates a service account key and returns it in base64. Other credential types are rejected, because they
+/// reference files, URLs and programs on the agent's host.
 fn service_account(text: &str) -> Result<String, &'static str> {
     const WRONG: &str = "`credential` must be the JSON key of a service account, as it is or in base64";
     let text = text.trim();
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_key_of_a_service_account_is_a_credential() {
+    fn only_service_account_keys_are_accepted() {
         let pem = r"-----BEGIN PRIVATE KEY-----\nMAAA\n-----END PRIVATE KEY-----\n";
         let key = &format!(r#"{{"type":"service_account","private_key":"{pem}","client_email":"e@x"}}"#);
         assert_eq!(service_account(key), service_account(&BASE64_STANDARD.encode(key)));

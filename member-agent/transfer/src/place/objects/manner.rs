@@ -1,10 +1,10 @@
-//! What Azure, OSS and GCS differ in, as data.
+//! Store capabilities: the differences between Azure, OSS and GCS, as data.
 
 use opendal::Metadata;
 
 use crate::place::PartLimits;
 
-/// What the stores differ in.
+/// A store's capabilities and conventions.
 pub(super) struct Manner {
     pub(super) version: Version,
     /// Metadata: octal permission bits.
@@ -12,20 +12,20 @@ pub(super) struct Manner {
     /// Metadata: `symlink` on an object that holds the target of a link.
     pub(super) kind: &'static str,
     pub(super) parts: PartLimits,
-    /// The most that a page of a listing can have.
+    /// Maximum listing page size.
     pub(super) page: usize,
     /// Why a key cannot be written, if it cannot.
     pub(super) refuses: fn(&str) -> Option<&'static str>,
 }
 
-/// What tells the versions of an object apart.
+/// The attribute that identifies an object version.
 pub(super) enum Version {
     ETag,
     Generation,
 }
 
 impl Manner {
-    /// The version that the store tells, if it does.
+    /// The object's version, if the store reported one.
     pub(super) fn version_of<'a>(&self, metadata: &'a Metadata) -> Option<&'a str> {
         let version = match self.version {
             Version::ETag => metadata.etag(),

@@ -1,4 +1,4 @@
-//! What the locations of all these stores share: a bucket and a prefix, an endpoint, and options that are known.
+//! Shared location parsing: bucket, prefix, endpoint and option validation.
 
 use fluvial_model::manifest::RelativePath;
 use url::Url;
@@ -20,7 +20,7 @@ fn bad(location: &Location, why: impl Into<String>) -> TransferError {
     TransferError::BadLocation { uri: location.shown(), why: why.into() }
 }
 
-/// Bucket and prefix of what stands behind the scheme; `example` is how it is written.
+/// Splits the URI after the scheme into bucket and prefix. `example` appears in error messages.
 pub(super) fn split<'a>(location: &Location, rest: &'a str, example: &str) -> Result<Opened<'a>, TransferError> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     if bucket.is_empty() || bucket.contains(['@', '?', '#', ':']) {
@@ -44,7 +44,7 @@ pub(super) fn known_options(location: &Location, known: &[&str]) -> Result<(), T
     }
 }
 
-/// The URL of the store: the option `endpoint`, over TLS where it has no scheme, else what it is `otherwise`.
+/// The store's URL: the `endpoint` option (HTTPS if it has no scheme), defaulting to `otherwise`.
 pub(super) fn endpoint_of(location: &Location, otherwise: Option<String>) -> Result<Option<String>, TransferError> {
     let endpoint = match location.option("endpoint") {
         Some(endpoint) if endpoint.contains("://") => Some(endpoint.to_owned()),
@@ -57,8 +57,8 @@ pub(super) fn endpoint_of(location: &Location, otherwise: Option<String>) -> Res
     Ok(endpoint.map(|endpoint| endpoint.trim_end_matches('/').to_owned()))
 }
 
-/// Why neither OSS nor GCS is given a key: both list keys as XML or take no line breaks, and have a longest one. The slash at
-/// the end of a directory's is counted.
+/// Returns why a key is invalid for OSS and GCS, which limit its length and either list keys as XML or forbid line
+/// breaks. Allows for a directory's trailing slash.
 pub(super) fn refuses(key: &str) -> Option<&'static str> {
     if key.len() >= LONGEST_KEY {
         return Some("with its prefix it is longer than the 1,022 bytes that this kind of store has for a name");

@@ -1,11 +1,11 @@
 //! Alibaba Cloud OSS: `oss://BUCKET/PREFIX`.
 //!
-//! Requests are signed here, below OpenDAL, for two reasons. OpenDAL leaves the metadata out of the request that begins a file
-//! in parts, where OSS wants them: a file would come without its mode and time. And it signs by version 1 alone, which OSS
-//! no longer offers for new buckets: with a region requests are signed by version 4 ("Guide to upgrading from Signature V1 to
-//! Signature V4" in its developer reference).
+//! Requests are signed here, below OpenDAL, for two reasons. OpenDAL omits metadata when initiating a multipart upload,
+//! which is where OSS expects it, so files would lose their mode and mtime. It also supports only Signature V1, which
+//! OSS no longer offers for new buckets; given a region, this module uses V4 (see "Guide to upgrading from Signature V1
+//! to Signature V4" in the OSS developer reference).
 //!
-//! ETags are made of contents: what is written again with the same bytes and other metadata has the same version.
+//! ETags depend only on content, so rewriting the same bytes with other metadata keeps the version.
 
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Response};
@@ -34,7 +34,7 @@ const MANNER: Manner = Manner {
     page: 1000,
     refuses,
 };
-/// What stands before the names of metadata.
+/// The header prefix for user metadata.
 const METADATA: &str = "x-oss-meta-";
 
 impl Objects {
@@ -63,7 +63,7 @@ impl Objects {
             return Err(bad("option `addressing_style` must be `virtual` or `path`".to_owned()));
         }
         let signer = signer(location, bucket, region).map_err(|why| bad(why.to_owned()))?;
-        // OpenDAL does not sign: it would look for keys in the environment of the agent, too.
+        // Disable OpenDAL's signing, which would also look for credentials in the agent's environment.
         let builder = services::Oss::default().root("/").bucket(bucket).endpoint(&endpoint);
         let builder = builder.addressing_style(style).skip_signature();
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
@@ -73,7 +73,7 @@ impl Objects {
     }
 }
 
-/// What signs with the keys of a location; nothing without keys.
+/// Builds a signer from the location's credentials, or `None` if it has none.
 fn signer(location: &Location, bucket: &str, region: Option<&str>) -> Result<Option<Signer<Credential>>, &'static str> {
     let token = location.option("security_token");
     let keys = match (location.option("access_key_id"), location.option("access_key_secret")) {
@@ -94,7 +94,7 @@ fn signer(location: &Location, bucket: &str, region: Option<&str>) -> Result<Opt
     Ok(Some(Signer::new(Context::new(), keys, by)))
 }
 
-/// Sends requests, signed, and with its metadata the one that begins a file in parts.
+/// Signs requests, and adds metadata to the one that initiates a multipart upload.
 #[derive(Clone)]
 pub(super) struct Transport {
     inner: HttpTransporter,
@@ -103,7 +103,7 @@ pub(super) struct Transport {
 }
 
 impl Transport {
-    /// The same store for one file in parts.
+    /// Returns an operator that initiates a multipart upload with this metadata.
     pub(super) fn beginning_with(&self, operator: &Operator, metadata: &[(String, String)]) -> Operator {
         let headers = metadata.iter().filter_map(|(name, value)| {
             let name = HeaderName::from_bytes(format!("{METADATA}{name}").as_bytes()).ok()?;
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
     use crate::place::Place as _;
 
-    /// Keeps the heads of requests and answers none.
+    /// Records request headers and fails every request.
     #[derive(Clone, Default)]
     struct Kept(Arc<Mutex<Vec<Parts>>>);
 
@@ -150,7 +150,7 @@ mod tests {
         }
     }
 
-    /// What is sent for a file `a`, with these options.
+    /// The URI, signature and token sent to stat the file `a` with these options.
     async fn sent(options: &[(&str, &str)]) -> (String, String, String) {
         let mut location = Location::new("oss://bucket/x");
         for (key, value) in options {
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_bucket_stands_in_the_host_and_the_region_in_the_signature() {
+    async fn bucket_is_in_the_host_and_region_in_the_signature() {
         let keys = [("access_key_id", "id"), ("access_key_secret", "secret")];
         let (uri, signature, _) = sent(&[keys[0], keys[1], ("region", "cn-hangzhou")]).await;
         assert_eq!(uri, "https://bucket.oss-cn-hangzhou.aliyuncs.com/x/a");

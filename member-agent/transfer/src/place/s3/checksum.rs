@@ -1,8 +1,8 @@
-//! The checksum that an upload carries: CRC-64/NVME, which S3 computes over whole objects, parts or not.
+//! Upload checksums: CRC-64/NVME, which S3 computes over the whole object, multipart or not.
 //!
-//! The store compares what arrives with it and refuses what differs; its answer carries the sum that it keeps. The sum of
-//! an object in parts follows from those of its parts. Format: Amazon S3 API reference, "Checking object integrity":
-//! eight bytes, the most significant first, in base64.
+//! The store rejects mismatching data and returns the checksum that it stored. A multipart object's checksum is derived
+//! from those of its parts. The format is eight big-endian bytes in base64 (Amazon S3 API reference, "Checking object
+//! integrity").
 
 use std::fmt;
 
@@ -12,9 +12,9 @@ use crc_fast::{CrcAlgorithm, checksum_combine, crc64_nvme};
 
 use super::client::{Header, Part};
 
-/// The header of a request that says the sum, and of an answer that confirms it.
+/// The checksum header in requests and responses.
 pub(super) const HEADER: &str = "x-amz-checksum-crc64nvme";
-/// What stands around the sum in the answer to a completed upload.
+/// The XML tags around the checksum in a completion response.
 pub(super) const START: &str = "<ChecksumCRC64NVME>";
 pub(super) const END: &str = "</ChecksumCRC64NVME>";
 
@@ -32,7 +32,7 @@ impl Sum {
         Self(checksum_combine(CrcAlgorithm::Crc64Nvme, self.0, next.0, length))
     }
 
-    /// The sum that a header or an element has; `None` for anything else.
+    /// Parses a checksum from a header or XML element.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let bytes = STANDARD.decode(text.trim()).ok()?;
         Some(Self(u64::from_be_bytes(bytes.try_into().ok()?)))
@@ -45,7 +45,7 @@ impl fmt::Display for Sum {
     }
 }
 
-/// Whether a code of the store says that the bytes did not have the sum that was sent with them.
+/// Whether an error code means a checksum mismatch.
 pub(super) fn is_mismatch(code: &str) -> bool {
     matches!(code, "BadDigest" | "XAmzContentChecksumMismatch" | "ContentChecksumMismatch")
 }
@@ -89,7 +89,7 @@ pub(super) fn receipt(etag: &str, sent: Option<(Sum, u64)>, confirmed: bool) -> 
     }
 }
 
-/// What receipts say together.
+/// The parsed part receipts of an upload.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Receipts {
     pub(super) parts: Vec<Part>,
@@ -99,7 +99,7 @@ pub(super) struct Receipts {
     pub(super) confirmed: bool,
 }
 
-/// Takes receipts apart.
+/// Parses part receipts.
 pub(super) fn from_receipts(receipts: &[String], size: u64) -> Receipts {
     let mut parts = Vec::with_capacity(receipts.len());
     let (mut whole, mut all_confirmed) = (Some((Sum::of(b""), 0u64)), true);
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sum_is_the_one_of_the_catalogue_of_crcs() {
+    fn checksum_matches_the_crc_catalogue_check_value() {
         // The check value of CRC-64/NVME: its sum of the nine digits.
         assert_eq!(Sum::of(b"123456789"), Sum(0xae8b_1486_0a79_9888));
         assert_eq!(Sum::parse(&Sum(1).to_string()), Some(Sum(1)));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sum_of_a_whole_follows_from_its_parts_wherever_it_is_cut() {
+    fn part_checksums_combine_for_any_split() {
         let data: Vec<u8> = (0..10_000u32).map(|number| (number * number % 253) as u8).collect();
         for cuts in [vec![0, 10_000], vec![1, 10_000], vec![4096, 8192, 10_000], vec![10_000]] {
             let mut receipts = Vec::new();
@@ -150,13 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn one_part_without_a_sum_leaves_the_whole_without() {
+    fn missing_part_checksum_means_no_object_checksum() {
         let first = receipt("\"a\"", Some((Sum(5), 3)), true);
         let read = from_receipts(&[first.clone(), receipt("\"b\"", None, false)], 3);
         assert_eq!((read.whole, read.confirmed), (None, false));
         assert_eq!(read.parts[1], Part { etag: "\"b\"".into(), sum: None });
         assert_eq!(parts_xml(&read.parts, false).matches(START).count(), 0);
-        // Sent but not confirmed: the store may want to hear it at the end, but it proves nothing.
+        // Sent but not confirmed: completion may require the checksum, but it verifies nothing.
         let read = from_receipts(&[first, receipt("\"b\"", Some((Sum(7), 4)), false)], 7);
         assert!(read.whole.is_some() && !read.confirmed);
     }

@@ -1,4 +1,4 @@
-//! The requests of S3 that a tree needs: signed, with deadlines, tried again where that may help, errors typed.
+//! A minimal S3 client with signing, timeouts, retries and typed errors.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -42,7 +42,7 @@ pub(super) struct Client {
     calls: Calls,
 }
 
-/// Room that is made for a body before it comes: a server may announce anything.
+/// Maximum buffer preallocation, since the announced length is untrusted.
 const MOST_RESERVED: u64 = 64 << 20;
 /// Bytes that may sit in socket buffers, where their progress cannot be observed.
 const MOST_BUFFERED: u64 = 2 << 20;
@@ -63,7 +63,7 @@ pub(super) struct Part {
     pub(super) sum: Option<Sum>,
 }
 
-/// An answer that was a success.
+/// A successful response.
 pub(super) struct Reply {
     headers: header::HeaderMap,
     body: Bytes,
@@ -82,17 +82,17 @@ impl Reply {
         self.header("etag").unwrap_or_default().to_owned()
     }
 
-    /// When the object was written; servers tell whole seconds here.
+    /// The last-modified time, which has one-second resolution.
     pub(super) fn modified_ns(&self) -> Option<i64> {
         let time = jiff::fmt::rfc2822::parse(self.header("last-modified")?).ok()?;
         time.timestamp().as_second().checked_mul(1_000_000_000)
     }
 }
 
-/// One request, made again for every try: a signature has a time.
+/// A request description, re-signed for every attempt because signatures expire.
 struct Request<'a> {
     op: &'static str,
-    /// What it is about, in messages.
+    /// The path for error messages.
     path: &'a str,
     method: Method,
     headers: Vec<(&'static str, String)>,
@@ -101,7 +101,7 @@ struct Request<'a> {
     limit: Duration,
     /// The store sends 200 before it has done the work: only an ETag in the body means success.
     needs_etag: bool,
-    /// The most bytes that the answer may have: what a server sends must not decide over our memory.
+    /// The response size limit, so that a server cannot exhaust memory.
     most: u64,
 }
 
@@ -111,12 +111,12 @@ impl<'a> Request<'a> {
         Self { op, path, method, headers, body, limit: REQUEST_LIMIT, needs_etag: false, most: MOST_XML }
     }
 
-    /// With something that is sent, and headers that are signed with it.
+    /// Sets the body and the signed headers.
     fn sending(self, headers: &[Header], body: Bytes) -> Self {
         Self { headers: headers.to_vec(), limit: body_limit(MOST_BUFFERED.min(body.len() as u64)), body, ..self }
     }
 
-    /// For an answer of so many bytes.
+    /// Sets the size limit and timeout for a response of `bytes`.
     fn expecting(self, bytes: u64) -> Self {
         Self { most: bytes, ..self }
     }
@@ -137,7 +137,7 @@ impl<'a> Signer<'a> {
     }
 }
 
-/// Why there is no answer.
+/// A transport-level failure.
 enum Broken {
     /// Without the URL, which holds the signature.
     Http(reqwest::Error),
@@ -151,7 +151,7 @@ impl From<reqwest::Error> for Broken {
     }
 }
 
-/// Sends a request and takes its whole answer, if that is a success of at most `most` bytes or no success.
+/// Sends a request and reads the whole response, limited to `most` bytes on success.
 async fn exchange(
     request: reqwest::RequestBuilder,
     most: u64,
@@ -159,7 +159,7 @@ async fn exchange(
 ) -> Result<(StatusCode, Reply), Broken> {
     let mut response = request.send().await?;
     let (status, headers) = (response.status(), response.headers().clone());
-    // Into one buffer as it comes: gathered first, it would be in memory twice.
+    // Stream into one buffer; collecting frames first would double the memory.
     let most = if status.is_success() { most } else { MOST_XML };
     let expected = response.content_length().unwrap_or(0).min(MOST_RESERVED).min(most);
     let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
@@ -303,15 +303,15 @@ impl Client {
         [headers, &self.object_headers].concat()
     }
 
-    /// Waits for what was sent and not waited for.
+    /// Waits for abandoned in-flight requests.
     ///
     /// # Errors
-    /// When it takes too long.
+    /// On timeout.
     pub(super) async fn calls_ended(&self) -> Result<(), TransferError> {
         self.calls.ended(&self.place).await
     }
 
-    /// What an answer that is no success means.
+    /// Maps an error response.
     fn refused(&self, request: &Request<'_>, status: StatusCode, body: &str) -> TransferError {
         let (op, place, path) = (request.op, self.place.clone(), request.path.to_owned());
         let code = element(body, "Code").unwrap_or_default().to_owned();
@@ -423,7 +423,7 @@ impl Client {
         self.head_with(key, path, &[]).await
     }
 
-    /// The same, with the checksum that the store keeps.
+    /// A HEAD request that also returns the stored checksum.
     pub(super) async fn head_with_sum(&self, key: &str, path: &str) -> Result<Reply, TransferError> {
         self.head_with(key, path, &[("x-amz-checksum-mode", "ENABLED".to_owned())]).await
     }
@@ -456,7 +456,7 @@ impl Client {
         self.bucket.name()
     }
 
-    /// Has the store copy one version of an object, with its metadata and a checksum of its own.
+    /// Copies one object version server-side, keeping its metadata and computing a new checksum.
     pub(super) async fn copy(
         &self,
         key: &str,
@@ -472,7 +472,7 @@ impl Client {
         self.copy_from(key, path, &format!("{source_bucket}/{source_key}"), size, headers).await
     }
 
-    /// Has the store copy an object inside the bucket, with its metadata or with other.
+    /// Copies an object within the bucket, optionally replacing its metadata.
     pub(super) async fn copy_within(
         &self,
         from: &str,
@@ -504,7 +504,7 @@ impl Client {
         self.send(Request { limit, needs_etag: true, ..request }, |signer| self.signed_put(signer, key)).await.map(drop)
     }
 
-    /// A whole object of at most `most` bytes, with what a look at it would tell; with an ETag, exactly that version.
+    /// Reads a whole object of at most `most` bytes with its headers. An ETag pins the version.
     pub(super) async fn get_whole(
         &self,
         key: &str,
@@ -536,7 +536,7 @@ impl Client {
         }
         let reply = self.send(request, |signer| signer.sign(signer.bucket.get_object(self.credentials(), key))).await;
         match reply {
-            // A range behind the end: nothing is there, as with a file.
+            // A range past the end reads as empty, as for a file.
             Err(TransferError::Server { status: 416, .. }) => Ok(Bytes::new()),
             // A server that ignores ranges would give wrong bytes.
             Ok(reply) if offset > 0 && reply.header("content-range").is_none() => {

@@ -1,8 +1,8 @@
-//! Copies that the store makes by itself: one endpoint, one set of keys, no byte through the agent.
+//! Server-side copies between prefixes with the same endpoint and credentials. No data passes through the agent.
 //!
-//! The source's size, mode and time must be those of its manifest, and the copy is of exactly the version that was listed.
-//! The store computes the checksum of what it copies anew; it is compared with the one that it keeps of the source, which it
-//! compared when the source was written. Where either is missing, the copy counts as not verified, and is read back.
+//! The source's size, mode and mtime must match its manifest, and exactly the listed version is copied. The store
+//! recomputes the copy's checksum, which is compared with the source's stored one, verified at upload. If either is
+//! missing, the copy is unverified and is read back.
 
 use std::sync::atomic::Ordering;
 
@@ -16,8 +16,8 @@ use crate::place::{Tag, Written};
 pub const MOST_COPIED: u64 = 5 << 30;
 
 impl S3Place {
-    /// Has the store copy `file`, as its manifest says it, from `below` in another place of it. `None` if the store cannot,
-    /// does not want to, or holds something else there: then the file is copied as any other.
+    /// Copies `file` server-side from `below` in `from`. Returns `None` if the store cannot or will not, or the object
+    /// differs from the manifest; the caller then copies it normally.
     pub(super) async fn copy_between(
         &self,
         path: &RelativePath,

@@ -1,4 +1,4 @@
-//! What a prefix is asked for that is written in place, file by file: one directory of it, and copies inside it.
+//! S3 operations for writable mounts: single-directory listings, and copies within the prefix.
 
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -10,10 +10,11 @@ use crate::place::{Found, Place, Tag};
 pub use super::copy::MOST_COPIED;
 
 impl S3Place {
-    /// What is in one directory: kinds, sizes and tags; of files larger than a link can be, no modes and times.
+    /// Lists one directory with types, sizes and version tokens. Mode and mtime are omitted for objects too large to be
+    /// symlinks.
     ///
     /// # Errors
-    /// [`TransferError::NotFound`] if nothing is there.
+    /// [`TransferError::NotFound`] if the directory does not exist.
     pub async fn children(&self, directory: &RelativePath) -> Result<Vec<Found>, TransferError> {
         let prefix = self.below(directory);
         let (mut found, mut looks) = (Vec::new(), Vec::new());
@@ -67,10 +68,10 @@ impl S3Place {
         Ok(found)
     }
 
-    /// Whether a directory is there, and whether anything is in it.
+    /// Returns whether a directory exists and whether it is empty.
     ///
     /// # Errors
-    /// When the store cannot say.
+    /// If the list request fails.
     pub async fn directory(&self, directory: &RelativePath) -> Result<Option<Level>, TransferError> {
         let prefix = self.below(directory);
         let page = self.client.list_level(&prefix, None, Some(2)).await?;
@@ -80,10 +81,10 @@ impl S3Place {
         Ok(there.then_some(Level { marked, empty: entries == 0 }))
     }
 
-    /// Copies a file of so many bytes inside the store, with other metadata if `file` is given, in place of whatever is there.
+    /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata.
     ///
     /// # Errors
-    /// As [`Place::stat`], and when the store refuses.
+    /// As [`Place::stat`], or if the store rejects the copy.
     pub async fn copy(
         &self,
         from: &RelativePath,
@@ -97,10 +98,10 @@ impl S3Place {
     }
 }
 
-/// A directory, as far as its store knows it.
+/// A directory's state in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Level {
-    /// It has an object of its own, and stays when it is empty.
+    /// Whether it has a marker object, and so persists when empty.
     pub marked: bool,
     /// Nothing is in it.
     pub empty: bool,
