@@ -44,7 +44,7 @@ pub const EXTRA_NAMES_MAX: usize = 64;
 pub enum Error {
     #[error("prepare authority key")]
     Key(#[source] keys::Error),
-    #[error("check identity to issue for")]
+    #[error("check certificate identity")]
     Identity(#[source] identity::Error),
     #[error("sign certificate")]
     Sign(#[source] rcgen::Error),
@@ -66,7 +66,7 @@ pub enum Error {
     Lifetime { lifetime: Duration },
     #[error("issue at {now}: the authority is valid from {not_before} to {not_after}")]
     OutsideValidity { now: Timestamp, not_before: Timestamp, not_after: Timestamp },
-    #[error("vouch for another authority: it is one of another trust domain")]
+    #[error("cross-sign another authority: it is part of a different trust domain")]
     OtherTrustDomain,
     #[error("issue at {now}: time out of range")]
     Time { now: Timestamp },

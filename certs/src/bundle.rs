@@ -18,7 +18,7 @@ use crate::pin::SpkiPin;
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
-    #[error("read roots: expected at least one certificate authority in PEM, and nothing but such")]
+    #[error("read roots: expected one or more certificate authority certificates in PEM and nothing else")]
     Roots,
     #[error("read leaf: expected one certificate in PEM")]
     Leaf,

@@ -83,7 +83,7 @@ pub enum Error {
     IsAuthority,
     #[error("read leaf: expected exactly one URI among the subject alternative names, found {found}")]
     UriCount { found: usize },
-    #[error("read leaf: subject does not repeat the identity {uri:?}")]
+    #[error("read leaf: subject does not match the identity {uri:?}")]
     Subject { uri: String },
     #[error("read leaf: serial {serial} was not made by a fluvial authority")]
     Serial { serial: String },

@@ -22,9 +22,12 @@ pub enum Revoked {
     Serial { serial: String, identity: String },
     #[error("hub {id} belongs to hubs that were replaced by a restore: remove its data directory, and join again")]
     Replaced { id: u64 },
-    #[error("certificate {serial} of {identity} was issued by an authority that was replaced: ask for a new one")]
+    #[error("certificate {serial} of {identity} was issued by an authority that was replaced: request a new one")]
     Authority { serial: String, identity: String },
-    #[error("certificate of {identity} issued at {issued_at} was revoked with all issued up to {until}; join again")]
+    #[error(
+        "certificate of {identity} issued at {issued_at} was revoked, along with all certificates issued up to \
+         {until}; join again"
+    )]
     Identity { identity: String, issued_at: Timestamp, until: Timestamp },
 }
 

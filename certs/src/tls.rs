@@ -53,7 +53,7 @@ pub enum Error {
 
 /// Why a chain was refused at first contact; the source inside the TLS error.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("no certificate authority in the presented chain has the pinned key {pin}; is this the hub of the token?")]
+#[error("no certificate authority in the presented chain has the pinned key {pin}; was the token issued by this hub?")]
 pub struct PinMismatch {
     /// The pin that was looked for.
     pub pin: SpkiPin,
@@ -319,7 +319,7 @@ impl ServerCertVerifier for PinnedAuthority {
 
 /// The peer has a different identity than expected.
 #[derive(Debug, thiserror::Error)]
-#[error("the certificate is that of {found}, expected {expected}")]
+#[error("the certificate belongs to {found}, expected {expected}")]
 pub struct OtherPeer {
     /// The identity that the peer presented.
     pub found: String,

@@ -47,11 +47,11 @@ pub enum Error {
     Parts { found: usize },
     #[error("parse join token: {found} bytes, expected {TEXT_BYTES}; was it copied whole?")]
     Length { found: usize },
-    #[error("parse join token: damaged id, expected 't' and 16 lower-case hexadecimal digits")]
+    #[error("parse join token: invalid id, expected 't' and 16 lower-case hexadecimal digits")]
     Id,
-    #[error("parse join token: damaged secret, expected 43 base64url characters")]
+    #[error("parse join token: invalid secret, expected 43 base64url characters")]
     Secret,
-    #[error("parse join token: damaged pin, expected 64 lower-case hexadecimal digits")]
+    #[error("parse join token: invalid pin, expected 64 lower-case hexadecimal digits")]
     Pin,
 }
 

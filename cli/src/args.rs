@@ -25,7 +25,8 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     let units = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
     let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
     let (number, factor) = unit.unwrap_or((text, 1));
-    let wrong = || format!("\"{text}\" is no duration: write a number of at least 1 with s, m, h or d, such as 15m");
+    let wrong =
+        || format!("invalid duration \"{text}\": write a number of at least 1 followed by s, m, h or d, such as 15m");
     number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
 }
 
@@ -58,7 +59,7 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
     let unit = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
     let (number, factor) = unit.unwrap_or((text, 1_u64));
     let wrong =
-        || format!("\"{text}\" is no number of bytes: write a whole number with Ki, Mi, Gi, k, M or G, such as 20Gi");
+        || format!("invalid size \"{text}\": write a whole number of bytes with Ki, Mi, Gi, k, M or G, such as 20Gi");
     number.parse::<u64>().ok().filter(|n| *n > 0).and_then(|n| n.checked_mul(factor)).ok_or_else(wrong)
 }
 

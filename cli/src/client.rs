@@ -44,7 +44,7 @@ pub(crate) enum Failure {
     Unreachable { what: String, why: String },
     #[error("the hub did not answer within {ANSWER_WITHIN:?}")]
     Silent,
-    #[error("the hub's answer to {path} cannot be read")]
+    #[error("the hub's response to {path} cannot be read")]
     Answer { path: String, source: BoxError },
 }
 
@@ -104,7 +104,7 @@ fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
             "there is no kubeconfig at {}: give --kubeconfig, or start a local fleet with `fluvial up --detach`",
             path.display()
         ),
-        None => bail!("no home folder is known: give --kubeconfig"),
+        None => bail!("home folder is unknown: pass --kubeconfig"),
     }
 }
 
@@ -291,7 +291,7 @@ pub(crate) async fn write(
 pub(crate) async fn post(client: &Client, path: &str, body: &Value) -> Result<String> {
     let content = Some((JSON, serde_json::to_vec(body).context("writing the request")?));
     let text = bytes(client, Call { method: Method::POST, path, content, accept: "*/*" }).await?;
-    String::from_utf8(text).context("reading the hub's answer")
+    String::from_utf8(text).context("reading the hub's response")
 }
 
 /// A path with a query string.

@@ -93,7 +93,7 @@ impl Federation {
         ensure!((1..=MAX_HUBS).contains(&wanted), "--hubs {wanted}: must be 1 to {MAX_HUBS}, best 1 or 3");
         ensure!(
             wanted >= there,
-            "--hubs {wanted}: {} holds {there} hubs, and each has a vote: ask for at least {there}",
+            "--hubs {wanted}: {} holds {there} hubs, all of them voters: specify at least {there}",
             data_dir.display()
         );
         let mut listener = None;
@@ -103,7 +103,7 @@ impl Federation {
             let record = Home::new(&hub_dir(&data_dir, 1)).record()?;
             ensure!(
                 record.listen == listen,
-                "--listen {listen}: the hub in {} was made for {}: ask for that",
+                "--listen {listen}: the hub in {} was made for {}: use that address",
                 data_dir.display(),
                 record.listen
             );
@@ -204,7 +204,8 @@ impl Federation {
             Ok(Ok(UplinkState::Revoked { message })) => {
                 agent.shutdown().await;
                 eprintln!(
-                    "warning: member \"{name}\" is not run: {message}; to let it back in, delete {} and start again",
+                    "warning: member \"{name}\" was not started: {message}; to add it back, delete {} and start \
+                     again",
                     data_dir.display()
                 );
                 Ok(())
@@ -224,7 +225,7 @@ impl Federation {
     /// Waits until the hub has seen the member too, so that work can be given to it.
     async fn until_ready(&self, name: &str) -> Result<()> {
         let ready = |cluster: Option<Cluster>| Ok(cluster.filter(|c| c.state() == ClusterState::Ready).map(|_| ()));
-        objects::until(&self.client, ("", name), MEMBER_READY, "the hub's welcome of the member", ready).await
+        objects::until(&self.client, ("", name), MEMBER_READY, "registration of the member with the hub", ready).await
     }
 
     /// The API, as administrator.
@@ -330,13 +331,13 @@ async fn voters(hubs: &[RunningHub]) -> Result<()> {
     };
     tokio::time::timeout(VOTERS_READY, all)
         .await
-        .map_err(|_| anyhow!("only {} of {} hubs got a vote within {VOTERS_READY:?}", first.voters(), hubs.len()))
+        .map_err(|_| anyhow!("only {} of {} hubs became voters within {VOTERS_READY:?}", first.voters(), hubs.len()))
 }
 
 async fn token(client: &Client, wish: &Value) -> Result<SecretString> {
     let answer = client::post(client, "/apis/fluvial.io/v1alpha1/tokens", wish).await?;
-    let answer: Value = serde_json::from_str(&answer).context("reading the hub's answer")?;
-    let token = answer.get("token").and_then(Value::as_str).context("the hub's answer has no token")?;
+    let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
+    let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;
     Ok(SecretString::from(token))
 }
 

@@ -257,7 +257,7 @@ fn raise_open_files() {
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
-        eprintln!("warning: the limit of open files stays as it is: {error}");
+        eprintln!("warning: cannot raise the open files limit, so it stays unchanged: {error}");
     }
 }
 

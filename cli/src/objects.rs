@@ -31,7 +31,7 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> Stri
 /// If the API call fails.
 pub(crate) async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<Option<R>> {
     match client::get(client, &path(&R::INFO, namespace, Some(name)), JSON).await {
-        Ok(object) => serde_json::from_value(object).map(Some).context("reading the hub's answer"),
+        Ok(object) => serde_json::from_value(object).map(Some).context("reading the hub's response"),
         Err(failure) if failure.is_not_found() => Ok(None),
         Err(failure) => Err(failure.into()),
     }
@@ -70,7 +70,8 @@ pub(crate) async fn until<R: Resource, T>(
         }
         if Instant::now() >= deadline {
             bail!(
-                "{what} is not done after {limit:?}; it goes on: look at it with `fluvial get {} {name}`",
+                "{what} is not done after {limit:?}; it is still in progress: look at its status with `fluvial get \
+                 {} {name}`",
                 R::INFO.singular
             );
         }

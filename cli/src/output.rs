@@ -111,7 +111,9 @@ fn kind_name(info: &KindInfo) -> String {
 pub(crate) fn value(value: &Value, form: Form) -> Result<()> {
     match form {
         Form::Yaml => print(&yaml(value)?),
-        Form::Json | Form::Table => print(&serde_json::to_string_pretty(value).context("writing the answer as JSON")?),
+        Form::Json | Form::Table => {
+            print(&serde_json::to_string_pretty(value).context("writing the response as JSON")?)
+        }
     }
 }
 
@@ -123,7 +125,7 @@ pub(crate) fn yaml(value: &Value) -> Result<String> {
     // The library writes YAML 1.2 and cannot be told to quote a string, while kubectl reads YAML 1.1, where `yes` is a
     // boolean. Such strings are written between two markers, which then become quotes.
     let marker = format!("q{:032x}q", rand::random::<u128>());
-    let text = serde_yaml_ng::to_string(&mark_ambiguous(value, &marker)).context("writing the answer as YAML")?;
+    let text = serde_yaml_ng::to_string(&mark_ambiguous(value, &marker)).context("writing the response as YAML")?;
     Ok(text.replace(&marker, "\""))
 }
 

@@ -98,7 +98,7 @@ pub(crate) fn number(value: &[u8]) -> Option<u64> {
 pub(crate) async fn run(inner: Arc<Inner>) {
     loop {
         if let Err(error) = follow(&inner).await {
-            tracing::warn!(error = %fluvial_model::causes::chain(&error), "following etcd was interrupted");
+            tracing::warn!(error = %fluvial_model::causes::chain(&error), "etcd watch was interrupted");
         }
         inner.progress.send_replace(None);
         tokio::time::sleep(AGAIN).await;
@@ -182,10 +182,10 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
                 continue;
             }
             () = tokio::time::sleep_until(silent_at.unwrap_or_else(Instant::now)), if silent_at.is_some() => {
-                return Err(StoreError::unavailable("etcd does not say how far the watch is"));
+                return Err(StoreError::unavailable("etcd is not reporting watch progress"));
             }
         };
-        let lost = |status: tonic::Status| StoreError::unavailable(format!("the watch broke: {}", status.message()));
+        let lost = |status: tonic::Status| StoreError::unavailable(format!("the watch failed: {}", status.message()));
         let Some(answer) = answer.map_err(lost)? else { return Err(StoreError::unavailable("the watch ended")) };
         unanswered = None;
         if answer.compact_revision > 0 {
@@ -230,7 +230,7 @@ async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<Begu
     // A member without a leader ends the watch instead of going silent.
     request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
     let answers = timeout(SILENCE, client.watch(request)).await;
-    let answers = answers.map_err(|_| StoreError::unavailable("etcd did not begin the watch in time"))?;
+    let answers = answers.map_err(|_| StoreError::unavailable("etcd did not start the watch in time"))?;
     let refused =
         |status: tonic::Status| StoreError::unavailable(format!("the watch was refused: {}", status.message()));
     Ok((requests, answers.map_err(refused)?.into_inner()))
@@ -327,7 +327,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
             if at == 0 {
                 let header = header(page.header)?;
                 if inner.source(header.cluster_id) != source {
-                    return Err(StoreError::unavailable("etcd became another one while it was read"));
+                    return Err(StoreError::unavailable("etcd became another cluster while it was read"));
                 }
                 at = header.revision;
             }
@@ -342,7 +342,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     }
     let filling = filling.order_trail(decode_audit).await?;
     inner.replica.install(filling, source, revision(at)).await?;
-    tracing::info!(count, revision = at, took = ?started.elapsed(), "the catalog is filled from etcd");
+    tracing::info!(count, revision = at, took = ?started.elapsed(), "filled the catalog from etcd");
     Ok(())
 }
 

@@ -152,7 +152,7 @@ impl Link {
                 });
             }
         };
-        let unreadable = |_| Fault::NotDone("etcd gave a token that cannot be sent back".to_owned());
+        let unreadable = |_| Fault::NotDone("etcd returned a token that cannot be sent back".to_owned());
         let mut token = AsciiMetadataValue::try_from(token).map_err(unreadable)?;
         token.set_sensitive(true);
         Ok(Some(token))

@@ -38,7 +38,7 @@ const GIVE_BACK: Duration = Duration::from_secs(2);
 pub(crate) async fn run(inner: Arc<Inner>, cancel: CancellationToken) {
     while !cancel.is_cancelled() {
         if let Err(error) = hold(&inner, &cancel).await {
-            tracing::warn!(error = %fluvial_model::causes::chain(&error), "this hub's lease of etcd was lost");
+            tracing::warn!(error = %fluvial_model::causes::chain(&error), "this hub lost its etcd lease");
         }
         publish(&inner, None);
         let _ = cancel.run_until_cancelled(tokio::time::sleep(AGAIN)).await;
@@ -80,7 +80,7 @@ async fn keep(
         // An unknown outcome is learned from the watch.
         match campaign(inner, leader, lease, *good_until).await {
             Ok(()) | Err(StoreError::UnknownOutcome { .. }) => {}
-            Err(error) => tracing::debug!(%error, "the lead could not be taken"),
+            Err(error) => tracing::debug!(%error, "leadership could not be taken"),
         }
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
@@ -92,7 +92,7 @@ async fn keep(
                     Ok(true) => *good_until = asked_at + LEASE - MARGIN,
                     Ok(false) => return Err(StoreError::unavailable("etcd has ended the lease")),
                     Err(error) if Instant::now() >= *good_until => return Err(error),
-                    Err(error) => tracing::debug!(%error, "a sign of life was not confirmed"),
+                    Err(error) => tracing::debug!(%error, "lease keep-alive was not confirmed"),
                 }
             }
         }

@@ -43,13 +43,13 @@ pub(crate) async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     match timeout_at(deadline, inner.reads.send(Waiting { answer })).await {
         Ok(Ok(())) => {}
         Ok(Err(_)) => return Err(closed()),
-        Err(_) => return Err(StoreError::unavailable("too many reads wait for etcd")),
+        Err(_) => return Err(StoreError::unavailable("too many reads are waiting for etcd")),
     }
     let newest = match timeout_at(deadline, wait).await {
         Ok(Ok(Ok(newest))) => newest,
         Ok(Ok(Err(reason))) => return Err(StoreError::unavailable(reason)),
         Ok(Err(_)) => return Err(closed()),
-        Err(_) => return Err(StoreError::unavailable("etcd did not say in time at which revision it is")),
+        Err(_) => return Err(StoreError::unavailable("etcd did not report in time which revision it is at")),
     };
     applied(inner, newest, deadline).await
 }

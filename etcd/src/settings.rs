@@ -31,11 +31,11 @@ pub struct Settings {
 /// Settings that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    #[error("no endpoint of etcd is given")]
+    #[error("no etcd endpoint specified")]
     NoEndpoint,
     #[error("etcd endpoint {endpoint:?}: must be http://HOST:PORT or https://HOST:PORT")]
     Endpoint { endpoint: String },
-    #[error("etcd endpoint {endpoint:?}: https needs the CA that vouches for it")]
+    #[error("etcd endpoint {endpoint:?}: https requires a CA certificate")]
     NoCa { endpoint: String },
     #[error("etcd prefix {prefix:?}: must begin and end with '/'")]
     Prefix { prefix: String },

@@ -49,7 +49,7 @@ pub struct Config {
 /// The store cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("the settings for etcd")]
+    #[error("invalid etcd settings")]
     Settings(#[from] SettingsError),
     #[error("the catalog cannot be opened")]
     Replica(#[from] ReplicaError),
@@ -57,7 +57,9 @@ pub enum OpenError {
     Store(#[from] StoreError),
     #[error("etcd holds fleet {found} at {prefix:?}, not {own}: use another prefix")]
     Foreign { prefix: String, own: String, found: String },
-    #[error("etcd holds no fleet at {prefix:?}: is it the right etcd and prefix? Only the first hub begins a fleet")]
+    #[error(
+        "etcd holds no fleet at {prefix:?}: check the etcd endpoints and prefix; only the first hub creates a fleet"
+    )]
     Missing { prefix: String },
 }
 
@@ -240,7 +242,7 @@ impl EtcdStore {
         if let Some(presence) = presence
             && let Err(error) = presence.await
         {
-            tracing::error!(%error, "the task of the lease failed");
+            tracing::error!(%error, "the lease task failed");
         }
         let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.shutdown().await;
@@ -255,7 +257,7 @@ impl EtcdStore {
         }
         match tokio::time::timeout(self.inner.request, caught_up.wait_for(|caught_up| *caught_up)).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(StoreError::unavailable("this hub has not caught up with etcd since its start")),
+            _ => Err(StoreError::unavailable("this hub has not caught up with etcd since startup")),
         }
     }
 }
@@ -291,7 +293,7 @@ async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
 impl EtcdStore {
     async fn conflict(&self, txn: &Txn, answer: &pb::TxnResponse, at: i64) -> Result<TxnOutcome, StoreError> {
         let Some(failed) = first_failed(&txn.compares, &answer.responses) else {
-            return Err(StoreError::unavailable("etcd refused a transaction whose compares hold"));
+            return Err(StoreError::unavailable("etcd refused a transaction although its comparisons are satisfied"));
         };
         let key = failed.key().to_owned();
         let request = pb::RangeRequest { key: self.inner.keys.data(&key), revision: at, ..pb::RangeRequest::default() };
@@ -334,7 +336,7 @@ impl Store for EtcdStore {
         let at = match &answer.header {
             Some(header) => header.revision,
             None if answer.succeeded => {
-                return Err(StoreError::UnknownOutcome { reason: "etcd's answer has no revision".into() });
+                return Err(StoreError::UnknownOutcome { reason: "the etcd response has no revision".into() });
             }
             None => 0,
         };

@@ -199,7 +199,7 @@ fn encode_audit(audit: Vec<audit::Entry>) -> Vec<u8> {
 
 /// Decodes a transaction's audit entries.
 pub(crate) fn decode_audit(bytes: &[u8]) -> Result<Vec<audit::Entry>, StoreError> {
-    let damaged = |_| StoreError::Corrupt { what: "a record of the audit trail in etcd".into() };
+    let damaged = |_| StoreError::Corrupt { what: "an audit log record in etcd".into() };
     fluvial_proto::v1::Txn::decode(bytes).map(|txn| Txn::from(txn).audit).map_err(damaged)
 }
 
@@ -224,7 +224,8 @@ pub(crate) fn signed(revision: Revision) -> i64 {
 
 /// Returns a response's header, or an error if it has none.
 pub(crate) fn header(header: Option<pb::ResponseHeader>) -> Result<pb::ResponseHeader, StoreError> {
-    header.ok_or_else(|| StoreError::unavailable("etcd's answer does not say at which revision it was made"))
+    header
+        .ok_or_else(|| StoreError::unavailable("the etcd response does not include the revision at which it was made"))
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
 pub enum BlockError {
     #[error("block {hash} is {size} bytes long; at most {MAX_BLOCK_BYTES} are allowed")]
     TooLarge { hash: BlockHash, size: usize },
-    #[error("block {hash} has other content than its name says")]
+    #[error("the content of block {hash} has a hash other than its name")]
     Mismatch { hash: BlockHash },
     #[error("a block's name must be 32 bytes, not {found}")]
     Name { found: usize },
@@ -159,7 +159,7 @@ impl Blocks {
             }
             // The block is valid; failing to store it only costs the next reader a fetch.
             Err(error) => {
-                tracing::warn!(%error, "a fetched block is not kept");
+                tracing::warn!(%error, "a fetched block could not be kept locally");
                 Ok(Some(data))
             }
         }
@@ -251,7 +251,7 @@ impl Inner {
         match fs::File::open(path) {
             Ok(file) => {
                 if let Err(error) = file.set_modified(SystemTime::now()) {
-                    tracing::warn!(%error, "it is not noted that a block was asked for");
+                    tracing::warn!(%error, "failed to note that a block was asked for");
                 }
                 true
             }
@@ -354,7 +354,7 @@ impl Inner {
         if BlockHash::of(&data) == hash {
             return Ok(Some(data.into()));
         }
-        tracing::warn!(%hash, "a block on disk is damaged and is removed");
+        tracing::warn!(%hash, "a block on disk is damaged and will be removed");
         fs::remove_file(&path).map_err(|source| BlockError::Read { hash, source })?;
         Ok(None)
     }

@@ -96,13 +96,13 @@ pub enum QueryError {
         #[source]
         source: rusqlite::Error,
     },
-    #[error("writing the answer as {format}")]
+    #[error("writing the result as {format}")]
     Encode {
         format: &'static str,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    #[error("the statement's task ended before it answered")]
+    #[error("the statement's task ended before returning a result")]
     Ended,
 }
 

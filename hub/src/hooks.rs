@@ -157,11 +157,13 @@ impl Hooks {
         match tokio::time::timeout(PATIENCE, answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(ApiError::Unavailable {
-                message: "this hub is ending: try again".to_owned(),
+                message: "this hub is shutting down: try again".to_owned(),
                 retry_after_seconds: 1,
             }),
             Err(_) => {
-                let message = format!("whether the notification was stored is not known after {PATIENCE:?}: repeat it");
+                let message = format!(
+                    "timed out after {PATIENCE:?}; it is unknown whether the notification was stored: send it again"
+                );
                 Err(ApiError::Timeout { message })
             }
         }
@@ -176,7 +178,7 @@ impl Hooks {
             Err(error) => Err(error),
         };
         if let Err(error) = written {
-            tracing::debug!(error = %chain(&error), "a call of a hook was not noted");
+            tracing::debug!(error = %chain(&error), "failed to note a call of a hook");
         }
     }
 }

@@ -51,13 +51,13 @@ pub fn holding_key(hub: u64) -> String {
 /// Why a key could not be activated or rotated.
 #[derive(Debug, Error)]
 pub enum KeyError {
-    #[error("the hub's data directory")]
+    #[error("cannot use the hub's data directory")]
     Home(#[from] HomeError),
     #[error("reading or writing the store")]
     Store(#[from] StoreError),
     #[error("the authority cannot be used")]
     Authority(#[source] fluvial_certs::authority::Error),
-    #[error("no hub gave the {key} key {id}")]
+    #[error("no hub provided the {key} key {id}")]
     Nowhere { key: SharedKey, id: String },
     #[error("what is kept as the {key} key {id} is none")]
     Damaged { key: SharedKey, id: String },

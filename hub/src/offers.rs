@@ -62,7 +62,7 @@ impl Offers<'_> {
                 return Ok(taken);
             }
         }
-        let message = format!("it changed {ROUNDS} times while this was computed; try again");
+        let message = format!("the object changed {ROUNDS} times during this update; try again");
         Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, &offer.name), message })
     }
 
@@ -149,7 +149,8 @@ impl Offers<'_> {
         let found = self.objects.get::<Namespace>("", name, Consistency::Linearizable).await?;
         if let Some(Stored { object, revision }) = found {
             if object.metadata.deletion_timestamp.is_some() {
-                let message = format!("namespace {name} is being terminated on the hub: nothing new can be there");
+                let message =
+                    format!("namespace {name} is being terminated on the hub: nothing new can be created there");
                 return Err(ApiError::Forbidden { subject: Some(Subject::new(&Namespace::INFO, name)), message });
             }
             return Ok(Compare::UnchangedSince { key: object.key(), revision });
@@ -222,11 +223,16 @@ impl Offers<'_> {
             dataset.metadata.generation += 1;
             let txn = Txn::replace(dataset.key(), revision, self.objects.encode(&dataset)?);
             if let TxnOutcome::Committed { .. } = self.objects.store.txn(txn).await? {
-                tracing::info!(self.cluster, namespace, name, "the dataset has homes and stays, without its cluster");
+                tracing::info!(
+                    self.cluster,
+                    namespace,
+                    name,
+                    "the dataset has homes, so it stays registered without its cluster"
+                );
                 return Ok(());
             }
         }
-        let message = format!("it changed {ROUNDS} times while it was let go; try again");
+        let message = format!("the object changed {ROUNDS} times while being unregistered; try again");
         Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, name), message })
     }
 }

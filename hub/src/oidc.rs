@@ -54,9 +54,9 @@ const ALGORITHMS: &[Algorithm] = &[
 /// Why a token was rejected. Never quotes the token.
 #[derive(Debug, Error)]
 pub enum Problem {
-    #[error("the bearer token is neither of this hub nor of an identity provider that it knows")]
+    #[error("the bearer token is not a token of this hub or of a known identity provider")]
     Unknown,
-    #[error("the bearer token is signed with {0:?}, which does not count")]
+    #[error("the bearer token is signed with {0:?}, which does not count as a valid algorithm")]
     Algorithm(Algorithm),
     #[error("the bearer token is signed with a key that its identity provider does not publish")]
     Key,
@@ -159,7 +159,7 @@ impl Providers {
             match fetch(provider).await {
                 Ok(set) => *keys = Keys { set: Some(set), fetched: Some(now), tried: Some(now), problem: None },
                 Err(why) => {
-                    tracing::warn!(provider = %meta.name, why, "the keys of an identity provider cannot be read");
+                    tracing::warn!(provider = %meta.name, why, "cannot read the keys of an identity provider");
                     keys.problem = Some(why);
                 }
             }

@@ -64,7 +64,7 @@ pub trait Membership: Send + Sync + 'static {
 /// Why a hub cannot be reached.
 #[derive(Debug, Error)]
 pub enum DialError {
-    #[error("\"{address}\" is no address: write HOST:PORT")]
+    #[error("invalid address \"{address}\": write HOST:PORT")]
     Address { address: String },
     #[error("connecting to {address}")]
     Connect {
@@ -74,7 +74,7 @@ pub enum DialError {
     },
     #[error("connecting to {address} took longer than {CONNECT_TIMEOUT:?}")]
     Timeout { address: String },
-    #[error("{address} is not hub {expected}: its certificate is that of {found}")]
+    #[error("{address} is not hub {expected}: its certificate belongs to {found}")]
     Other { address: String, expected: u64, found: String },
     #[error("{address} cannot be called")]
     Endpoint {
@@ -232,8 +232,8 @@ impl Peers {
             match tokio::time::timeout(SHORT, client.get_block(request)).await {
                 Ok(Ok(block)) => return Some(block.into_inner().data),
                 Ok(Err(status)) if status.code() == Code::NotFound => {}
-                Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "asking for a block"),
-                Err(_) => tracing::debug!(hub = hub.id, "asking for a block took too long"),
+                Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a block failed"),
+                Err(_) => tracing::debug!(hub = hub.id, "block request took too long"),
             }
         }
         None
@@ -246,8 +246,8 @@ impl Peers {
             let request = v1::SharedKeyRequest { key: key.as_str().to_owned(), id: id.to_owned() };
             match tokio::time::timeout(SHORT, client.get_shared_key(request)).await {
                 Ok(Ok(answer)) => return Some(answer.into_inner().secret),
-                Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "asking for a key"),
-                Err(_) => tracing::debug!(hub = hub.id, "asking for a key took too long"),
+                Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a key failed"),
+                Err(_) => tracing::debug!(hub = hub.id, "key request took too long"),
             }
         }
         None
@@ -270,7 +270,7 @@ impl Peers {
                 Ok(Ok(reply)) => return Ok(Some(reply.into_inner())),
                 Ok(Err(status)) if matches!(status.code(), Code::NotFound | Code::Unavailable) => {}
                 Ok(Err(status)) => return Err(status),
-                Err(_) => tracing::debug!(hub = hub.id, cluster, "asking for an agent took too long"),
+                Err(_) => tracing::debug!(hub = hub.id, cluster, "request for an agent took too long"),
             }
         }
         Ok(None)

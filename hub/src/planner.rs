@@ -60,10 +60,10 @@ pub async fn run(context: PlannerContext, cancel: CancellationToken) {
                 () = cancel.cancelled() => return,
                 outcome = lead(&context) => outcome,
                 never = tidy(&context) => match never {},
-                () = lost(leadership.clone(), term) => { info!(term, "planning ends: another hub leads"); continue },
+                () = lost(leadership.clone(), term) => { info!(term, "planner stopping: another hub now leads"); continue },
             };
             if let Err(error) = outcome {
-                warn!(error = %chain(&error), "planning is interrupted");
+                warn!(error = %chain(&error), "planning was interrupted");
             }
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -92,7 +92,7 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
     mirror.mark_all();
     let leading = Instant::now();
     let mut all_new = mirror.dirty.in_turns();
-    info!(datasets = all_new, "the store is mirrored");
+    info!(datasets = all_new, "informer cache synced with the store");
     loop {
         let began = Instant::now();
         reconcile(context, &mut mirror).await?;
@@ -193,7 +193,7 @@ async fn tidy(context: &PlannerContext) -> Infallible {
             warn!(error = %chain(&error), "collecting dependents without owners");
         }
         if let Err(error) = crate::quota::refresh(&context.objects).await {
-            warn!(error = %chain(&error), "counting what quotas count");
+            warn!(error = %chain(&error), "failed to recount what is used under quotas");
         }
         // Spend at most 1% of the time scanning.
         pause = TIDY_EVERY.max(started.elapsed() * 100);

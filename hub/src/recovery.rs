@@ -64,7 +64,7 @@ fn step(recovery: &Recovery, now: Timestamp) -> Step {
 pub async fn under_way(objects: &Objects) -> Result<Option<(Recovery, fluvial_model::store::Revision)>, StoreError> {
     let Some(stored) = objects.store.get(RECOVERY_KEY, Consistency::Linearizable).await? else { return Ok(None) };
     let recovery = serde_json::from_slice(&stored.value)
-        .map_err(|_| StoreError::Corrupt { what: format!("{RECOVERY_KEY} holds no recovery") })?;
+        .map_err(|_| StoreError::Corrupt { what: format!("{RECOVERY_KEY} holds an invalid recovery record") })?;
     Ok(Some((recovery, stored.mod_revision)))
 }
 
@@ -96,7 +96,7 @@ pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sen
                 recovering.send_replace(false);
                 return;
             }
-            Err(error) => tracing::debug!(%error, "looking whether the recovery is over"),
+            Err(error) => tracing::debug!(%error, "failed to look up whether the recovery is over"),
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -32,9 +32,9 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Why a bearer token was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum TokenProblem {
-    #[error("the bearer token is none of this hub's")]
+    #[error("the bearer token matches none issued by this hub")]
     Unknown,
-    #[error("the bearer token has expired: ask for another one")]
+    #[error("the bearer token has expired: request another one")]
     Expired,
 }
 
@@ -145,7 +145,7 @@ impl Rights {
     pub async fn run(self, store: Arc<dyn Store>) {
         loop {
             if let Err(error) = self.follow(&*store).await {
-                tracing::debug!(%error, "following roles and users");
+                tracing::debug!(%error, "watch on roles and users failed");
             }
             tokio::time::sleep(RETRY).await;
         }

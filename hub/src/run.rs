@@ -110,13 +110,19 @@ pub enum RunError {
     #[cfg(feature = "etcd")]
     #[error("opening the store over etcd")]
     Etcd(#[source] Box<fluvial_etcd::OpenError>),
-    #[error("this hub was made for etcd, and this build knows none: build it with the feature `etcd`")]
+    #[error(
+        "this hub was made to use etcd and needs etcd support, but this build has none: rebuild with the feature \
+         `etcd`"
+    )]
     NoEtcd,
-    #[error("this hub was made with a store of its own: make it anew with `hub init --store etcd`, or leave etcd out")]
+    #[error(
+        "this hub was made with the built-in store: create it anew with `hub init --store etcd`, or omit the etcd \
+         options"
+    )]
     NotOfEtcd,
-    #[error("the certificate for etcd and its key: give both or none")]
+    #[error("etcd client certificate and key: specify both or none")]
     EtcdIdentity,
-    #[error("etcd user \"{user}\": give its password by a file or by $FLUVIAL_ETCD_PASSWORD")]
+    #[error("etcd user \"{user}\": provide the password in a file or in $FLUVIAL_ETCD_PASSWORD")]
     NoEtcdPassword { user: String },
     #[error("reading the password for etcd from {path:?}")]
     EtcdPassword {
@@ -126,17 +132,17 @@ pub enum RunError {
     },
     #[error("opening the blocks")]
     Blocks(#[source] BlockError),
-    #[error("\"{address}\" is no address of a hub: write HOST:PORT")]
+    #[error("\"{address}\" is not a valid address of a hub: write HOST:PORT")]
     Address { address: String },
-    #[error("the join token")]
+    #[error("invalid join token")]
     Token(#[source] fluvial_certs::token::Error),
-    #[error("reaching the hub")]
+    #[error("connecting to the hub")]
     Dial(#[source] crate::peers::DialError),
     #[error("the hub refused: {}", .0.message())]
     Refused(#[source] Box<tonic::Status>),
     #[error("the hub did not answer within {0:?}")]
     Timeout(Duration),
-    #[error("the hub's reply makes no sense: {0}")]
+    #[error("invalid response from the hub: {0}")]
     Reply(String),
     #[error("issuing a certificate")]
     Issue(#[source] fluvial_certs::authority::Error),
@@ -477,7 +483,7 @@ impl RunningHub {
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         async move {
             if !self.store.hand_over(HAND_OVER).await {
-                tracing::warn!("no other hub took over the lead in time: the others elect one");
+                tracing::warn!("no other hub took over leadership in time: the others will elect a leader");
             }
             self.sessions.shutdown().await;
             self.server.shutdown(GRACE).await;

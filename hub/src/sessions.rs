@@ -142,7 +142,7 @@ pub async fn epoch(objects: &Objects) -> Result<u64, StoreError> {
     let found = objects.store.get(EPOCH_KEY, Consistency::Linearizable).await?;
     let text = found.ok_or_else(|| StoreError::unavailable("the store is not set up yet"))?;
     let number = std::str::from_utf8(&text.value).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| StoreError::Corrupt { what: format!("{EPOCH_KEY} holds no number") })
+    number.ok_or_else(|| StoreError::Corrupt { what: format!("{EPOCH_KEY} holds an invalid number") })
 }
 
 /// The cluster whose agent calls.
@@ -175,7 +175,8 @@ fn object_status(error: &ObjectError) -> Status {
 
 /// Decodes an agent's registration.
 fn offered<T: DeserializeOwned>(json: &[u8], what: &str) -> Result<T, Status> {
-    serde_json::from_slice(json).map_err(|error| Status::invalid_argument(format!("the offer is no {what}: {error}")))
+    serde_json::from_slice(json)
+        .map_err(|error| Status::invalid_argument(format!("the registration is not a valid {what}: {error}")))
 }
 
 /// Converts an API error into a gRPC status.
@@ -196,7 +197,7 @@ fn block_status(error: &BlockError) -> Status {
             Status::invalid_argument(error.to_string())
         }
         _ => {
-            tracing::error!(error = error as &dyn std::error::Error, "a block is not kept or found");
+            tracing::error!(error = error as &dyn std::error::Error, "a block could not be kept or found");
             Status::internal(error.to_string())
         }
     }
@@ -241,7 +242,7 @@ impl AgentService for Sessions {
         let mut stored = 0;
         loop {
             let next = tokio::time::timeout(NEXT_BLOCK, blocks.message()).await;
-            let next = next.map_err(|_| Status::deadline_exceeded("the next block did not come in time"))?;
+            let next = next.map_err(|_| Status::deadline_exceeded("the next block did not arrive in time"))?;
             let Some(block) = next? else { return Ok(Response::new(v1::PutBlocksResponse { stored })) };
             let hash = block_hash(&block.hash).map_err(|error| block_status(&error))?;
             self.context.blocks.put(hash, block.data).await.map_err(|error| block_status(&error))?;
@@ -312,7 +313,9 @@ impl AgentService for Sessions {
             (true, true) => Identity::Node { cluster: of, name: node.clone() },
             (false, true) => Identity::Reader { cluster: of, dataset },
             (true, false) => Identity::Claims { cluster: of, namespace },
-            (false, false) => return Err(Status::invalid_argument("a pod reads a dataset or gives claims, not both")),
+            (false, false) => {
+                return Err(Status::invalid_argument("a pod either reads a dataset or exports claims, not both"));
+            }
         };
         identity.check().map_err(|error| Status::invalid_argument(error.to_string()))?;
         self.is_member(&cluster).await?;

@@ -46,7 +46,7 @@ pub enum SnapshotError {
         format::FORMAT
     )]
     Newer { found: u16 },
-    #[error("the snapshot ends too early: it was not written or copied to its end")]
+    #[error("the snapshot ends too early: it was not completely written or copied")]
     Truncated,
     #[error("the snapshot is damaged: {what}")]
     Damaged { what: String },
@@ -56,11 +56,11 @@ pub enum SnapshotError {
     NoPassword,
     #[error("deriving a key from the password: {reason}")]
     Derive { reason: String },
-    #[error("there is something in {path} already: a hub is restored into a directory of its own")]
+    #[error("there is already something in {path}: a hub must be restored into its own directory")]
     Taken { path: PathBuf },
     #[error("making the store")]
     Seed(#[from] fluvial_raft::SeedError),
-    #[error("keeping the blocks of manifests")]
+    #[error("storing manifest blocks")]
     Blocks(#[from] crate::blocks::BlockError),
     #[error("setting up the hub")]
     Run(#[from] RunError),

@@ -32,7 +32,7 @@ pub enum Error {
         #[source]
         source: Box<tonic::Status>,
     },
-    #[error("pull block {block}: the hub sent other bytes")]
+    #[error("pull block {block}: the hub sent bytes other than those requested")]
     OtherBytes { block: BlockHash },
     #[error("push version {root}: block {block} is not here")]
     Missing { root: Root, block: BlockHash },
@@ -44,7 +44,7 @@ pub enum Error {
     },
     #[error("use block store")]
     Store(#[source] TransferError),
-    #[error("{op}: the agent is ending")]
+    #[error("{op}: the agent is shutting down")]
     Ending { op: &'static str },
 }
 
@@ -82,7 +82,8 @@ impl HubLink {
         call: impl AsyncFnOnce(Client) -> Result<T, tonic::Status>,
     ) -> Result<T, Error> {
         let connected = self.0.borrow().clone();
-        let none = || Error::Hub { op, source: Box::new(tonic::Status::unavailable("there is no connection to any")) };
+        let none =
+            || Error::Hub { op, source: Box::new(tonic::Status::unavailable("there is no connection to any hub")) };
         bounded(op, call(Client::new(connected.ok_or_else(none)?))).await
     }
 

@@ -88,7 +88,7 @@ impl Denials {
         self.changed.send_modify(|changes| *changes += 1);
         if let Err(error) = files::write_public(&self.file, &text) {
             // The denials still apply until exit, and the hub resends them.
-            tracing::error!(error = &error as &dyn std::error::Error, "denied identities were not written down");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to save denied identities");
         }
     }
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Why an identity cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("make data directory {dir}")]
+    #[error("create data directory {dir}")]
     Directory {
         dir: String,
         #[source]

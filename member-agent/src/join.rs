@@ -52,7 +52,7 @@ pub enum Error {
     Refused { message: String },
     #[error("join: the hub does not answer; the same command may be repeated with the same token")]
     NoAnswer(#[source] Box<tonic::Status>),
-    #[error("join: the hub's answer cannot be used: {why}")]
+    #[error("join: the hub's response cannot be used: {why}")]
     Answer { why: String },
 }
 
@@ -185,7 +185,7 @@ fn settle(
     let Newcomer { dir, known, cluster, node } = newcomer;
     let wrong = |why: &str| Error::Answer { why: why.to_owned() };
     if cluster.is_some_and(|asked| asked != answer.cluster) {
-        return Err(wrong("it is for another cluster than asked"));
+        return Err(wrong("it is for another cluster, not the one asked for"));
     }
     let roots = fluvial_certs::bundle::parse_roots(&answer.ca).map_err(|_| wrong("its roots cannot be read"))?;
     if pin.is_some_and(|pin| pin.find_in(&roots).is_none()) {

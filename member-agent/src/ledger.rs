@@ -51,14 +51,14 @@ pub enum Error {
         #[source]
         source: rusqlite::Error,
     },
-    #[error("{op}: what the ledger holds of {id:?} cannot be understood")]
+    #[error("{op}: cannot parse what the ledger holds for {id:?}")]
     Content {
         op: &'static str,
         id: String,
         #[source]
         source: serde_json::Error,
     },
-    #[error("{op}: the agent is ending")]
+    #[error("{op}: the agent is shutting down")]
     Ending { op: &'static str },
 }
 

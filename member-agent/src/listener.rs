@@ -50,7 +50,7 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
-    #[error("listen on {address}: say by --advertise HOST:PORT how others reach this machine")]
+    #[error("listen on {address}: set --advertise HOST:PORT to the address at which others reach this machine")]
     Advertise { address: SocketAddr },
 }
 

@@ -217,7 +217,7 @@ impl Mounts {
             return;
         };
         if let Err(error) = serve::serve(slot, self.shared.engine.clone(), socket, (pid, serving, versions)).await {
-            tracing::warn!(%error, mount = id, pid, "a mount process' connection broke");
+            tracing::warn!(%error, mount = id, pid, "lost the connection to a mount process");
         }
     }
 
@@ -304,7 +304,7 @@ impl Mounts {
         let all: Vec<Arc<Slot>> = self.entries().values().map(|entry| entry.slot.clone()).collect();
         for slot in all {
             if let Err(error) = self.take_away(&slot.id, &slot.directory, &slot.source).await {
-                tracing::warn!(error = &error as &dyn std::error::Error, "a mount is left behind");
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a mount");
             }
         }
     }
@@ -329,7 +329,7 @@ pub async fn is_of_process(directory: &str) -> Result<bool, Error> {
         std::fs::set_permissions(processing::MOUNTS, std::fs::Permissions::from_mode(0o700))
     };
     let closed = tokio::task::spawn_blocking(close).await;
-    let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is ending")));
+    let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     closed.map(|()| true).map_err(|source| Error::Directory { directory: processing::MOUNTS.to_owned(), source })
 }
 
@@ -344,7 +344,7 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
         named(&owned)
     };
     let resolved = tokio::task::spawn_blocking(resolve).await;
-    let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("the program is ending")));
+    let resolved = resolved.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     resolved.map_err(|source| Error::Directory { directory: directory.display().to_string(), source })
 }
 
@@ -438,7 +438,7 @@ impl Keeper {
         let prepared = self.slot.clone();
         tokio::task::spawn_blocking(move || prepare(&prepared))
             .await
-            .map_err(|_| io::Error::other("the program is ending"))??;
+            .map_err(|_| io::Error::other("the program is shutting down"))??;
         self.slot.begin();
         let Starter { program, control_groups } = &self.shared.starter;
         let mut command = Command::new(program);
@@ -484,7 +484,7 @@ impl Keeper {
                 () = &mut hello, if !*connected => {
                     child.start_kill()?;
                     child.wait().await?;
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the mount process did not say hello"));
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the mount process did not send its hello message"));
                 }
             }
         }
@@ -504,7 +504,7 @@ fn prepare(slot: &Slot) -> io::Result<()> {
             device::unmount(directory)?;
         }
         Some(line) => {
-            let message = format!("{shown} is a mount of {} ({}) already", line.source, line.fs_type);
+            let message = format!("{shown} is already a mount of {} ({})", line.source, line.fs_type);
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
         }
         None => slot.drop_device(),

@@ -229,7 +229,7 @@ impl Nodes {
             let before = std::mem::replace(&mut self.table().written, now.clone());
             let news = now.into_iter().filter(|(id, text)| before.get(id) != Some(text)).map(|(id, _)| id).collect();
             if let Err(error) = self.retell(news).await {
-                tracing::error!(error = &error as &dyn std::error::Error, "that pods have written could not be noted");
+                tracing::error!(error = &error as &dyn std::error::Error, "failed to note writes by pods");
             }
         }
     }

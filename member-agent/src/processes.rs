@@ -172,7 +172,7 @@ impl Processes {
         let told: Vec<io::Result<()>> = alive.iter().map(|folder| ask_to_stop(folder, Stop::Interrupted)).collect();
         for (folder, told) in alive.iter().zip(told) {
             if let Err(error) = told.and_then(|()| stop(folder, Stop::Interrupted)) {
-                tracing::warn!(%error, "a process is left behind");
+                tracing::warn!(%error, "failed to stop a process");
             }
         }
     }
@@ -199,7 +199,10 @@ fn stop(folder: &Path, why: Stop) -> io::Result<()> {
     let late = Instant::now() + STOP_WITHIN;
     while lives(folder)? {
         if Instant::now() >= late {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, format!("{} does not end", folder.display())));
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("timed out waiting for {} to exit", folder.display()),
+            ));
         }
         std::thread::sleep(LOOK_EVERY);
     }

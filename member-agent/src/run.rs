@@ -117,7 +117,7 @@ pub struct AgentConfig {
 /// Why an agent cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("start agent: {dir} belongs to no cluster yet: join with `fluvial member join`")]
+    #[error("start agent: {dir} has not joined a cluster yet: run `fluvial member join`")]
     NotJoined { dir: String },
     #[error("start agent: read identity")]
     Identity(#[source] identity::Error),
@@ -131,11 +131,11 @@ pub enum StartError {
     Stores(#[source] TransferError),
     #[error("start agent: open cache")]
     Engine(#[source] EngineError),
-    #[error("start agent: find this program, to start mount processes from")]
+    #[error("start agent: find the executable to start mount processes from")]
     Program(#[source] std::io::Error),
     #[error("start agent")]
     Mounts(#[source] mounts::Error),
-    #[error("start agent: go on with volumes")]
+    #[error("start agent: resume volumes")]
     Volumes(#[source] volumes::Error),
     #[error("start agent: serve volumes")]
     Csi(#[source] csi::Error),
@@ -151,7 +151,7 @@ pub enum StartError {
     Serve(#[source] std::io::Error),
     #[error("start agent: read identity")]
     TrustDomain(#[source] fluvial_certs::identity::Error),
-    #[error("start agent: the program is ending")]
+    #[error("start agent: the program is shutting down")]
     Ending,
 }
 
@@ -449,7 +449,7 @@ struct Profile {
 impl Profile {
     async fn describe(&self) -> AgentReport {
         let mut nodes = self.engine.usage().await.unwrap_or_else(|error| {
-            tracing::warn!(error = &error as &dyn std::error::Error, "the cache's use is not known");
+            tracing::warn!(error = &error as &dyn std::error::Error, "cache usage is not known");
             Vec::new()
         });
         let room = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
@@ -527,7 +527,7 @@ impl RunningAgent {
             }
             let all = async { while self.tasks.join_next().await.is_some() {} };
             if tokio::time::timeout(SHUTDOWN, all).await.is_err() {
-                tracing::warn!("the agent did not end in time and was dropped");
+                tracing::warn!("the agent did not shut down in time and was dropped");
                 self.tasks.shutdown().await;
             }
         }

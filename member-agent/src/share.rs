@@ -148,7 +148,7 @@ impl Sharing {
         let channel = self.channel(&node)?;
         let given = Self::ask(channel, range).await;
         if let Err(status) = &given {
-            tracing::debug!(node = node.name, why = status.message(), "a node does not give what it owns");
+            tracing::debug!(node = node.name, why = status.message(), "a node failed to serve what it owns");
             let silent = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
             if silent.contains(&status.code()) {
                 self.leave_out(&node.name, SILENT_FOR);
@@ -175,7 +175,7 @@ impl Sharing {
         let mut within = FIRST;
         while let Some(chunk) = tokio::time::timeout(within, chunks.message()).await.map_err(|_| late(within))?? {
             if data.len() + chunk.data.len() > length {
-                return Err(Status::data_loss("more bytes than were asked for"));
+                return Err(Status::data_loss("received more bytes than were asked for"));
             }
             data.extend_from_slice(&chunk.data);
             within = NEXT;
@@ -250,7 +250,7 @@ impl ShareService for Shares {
         if let Some(Identity::Reader { dataset, .. }) = peer.map(|verified| &verified.identity)
             && *dataset != request.get_ref().uid
         {
-            return Err(Status::permission_denied("this pod may read another dataset"));
+            return Err(Status::permission_denied("this pod is only allowed to read another dataset"));
         }
         let asked = request.into_inner();
         let path = RelativePath::parse(&asked.path).map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -258,7 +258,8 @@ impl ShareService for Shares {
         let tag = Some(asked.tag).filter(|tag| !tag.is_empty());
         let (uid, offset, length) = (asked.uid, asked.offset, asked.length);
         let range = SharedRange { uid, root, path, digest: None, tag, offset, length };
-        let turn = self.turns.clone().acquire_owned().await.map_err(|_| Status::unavailable("the agent is ending"))?;
+        let turn =
+            self.turns.clone().acquire_owned().await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
         let data = self.serve(range).await.map_err(|error| status(&error))?;
         let chunks = futures::stream::unfold((data, turn), |(mut data, turn)| async move {
             if data.is_empty() {

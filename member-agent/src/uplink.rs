@@ -76,11 +76,11 @@ pub(crate) enum Lost {
     Connect(#[source] connect::Error),
     #[error("hold session: the hub refuses or is gone")]
     Refused(#[source] Box<tonic::Status>),
-    #[error("hold session: the hub has been silent for {0:?}")]
+    #[error("hold session: no message from the hub for {0:?}")]
     Silent(Duration),
     #[error("hold session: the hub takes no messages")]
     Stuck,
-    #[error("hold session: the hub closed it")]
+    #[error("hold session: closed by the hub")]
     Closed,
     #[error("hold session: {0}")]
     Protocol(&'static str),
@@ -220,8 +220,8 @@ impl Uplink {
                     hub = address,
                     error,
                     cluster = self.agent.cluster,
-                    "another agent acts for this cluster: \
-                    stop it, or join this data directory to a cluster of its own"
+                    "another agent is active for this cluster: stop it, or join this data directory as its own \
+                     cluster"
                 );
                 self.state.send_replace(UplinkState::Conflict { message });
                 // The other agent may be shutting down, so retry quickly at first.

@@ -42,13 +42,16 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// Errors from staging or unstaging a volume.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("dataset {dataset} is not in this cluster: make a Placement for it, or wait until the hub has told so")]
+    #[error(
+        "dataset {dataset} is not in this cluster: create a Placement for it, or wait until the hub has told the \
+         cluster about it"
+    )]
     NotAssigned { dataset: String },
     #[error("{directory} shows dataset {dataset} already")]
     Taken { directory: String, dataset: String },
     #[error("mount dataset {dataset}: {problem}")]
     NotMounted { dataset: String, problem: String },
-    #[error("dataset {dataset} is loaded before its pods begin: {done} of {total} are here")]
+    #[error("dataset {dataset} is being loaded before its pods start: {done} of {total} are here")]
     Loading { dataset: String, done: String, total: String },
     #[error(transparent)]
     Mounts(#[from] mounts::Error),
@@ -62,7 +65,7 @@ pub enum Error {
     },
     #[error("this agent is none of a pod that reads by itself")]
     NoPod,
-    #[error("the agent is ending")]
+    #[error("the agent is shutting down")]
     Ending,
 }
 
@@ -367,7 +370,7 @@ impl Follower {
             let again = match self.update(&mut shown).await {
                 Ok(()) => None,
                 Err(problem) => {
-                    tracing::warn!(dataset = self.volume.dataset(), "a volume waits: {problem}");
+                    tracing::warn!(dataset = self.volume.dataset(), "a volume is waiting: {problem}");
                     self.standing.send_modify(|standing| standing.problem = problem);
                     Some(AGAIN)
                 }

@@ -124,7 +124,7 @@ fn begin(facts: &Facts<'_>, mut status: DataBackupStatus) -> Next {
         return Next { status, assignment: None };
     }
     if spec.repository.is_empty() {
-        let message = format!("spec.backupPath {} is no repository: name one in spec.repository", spec.backup_path);
+        let message = format!("spec.backupPath {} is not a repository: name one in spec.repository", spec.backup_path);
         return fail(status, "PathNotSupported", message);
     }
     let Some(dataset) = facts.dataset else {
@@ -136,13 +136,13 @@ fn begin(facts: &Facts<'_>, mut status: DataBackupStatus) -> Next {
     };
     let known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
-        status.operation.wait("waits until the dataset's sources were listed".to_owned());
+        status.operation.wait("waiting until the dataset's sources are listed".to_owned());
         return Next { status, assignment: None };
     }
     let route = match route(&route::sources(dataset, facts.storages), repository, facts.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
-            status.operation.wait(format!("waits for an agent: {}", none.reasons.join("; ")));
+            status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
             return Next { status, assignment: None };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
@@ -196,12 +196,12 @@ fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
 
 fn running(facts: &Facts<'_>, mut status: DataBackupStatus, cluster: &str, work: &BackupWork) -> Next {
     if !facts.clusters.contains_key(cluster) {
-        let message = format!("cluster {cluster}, whose agent did the work, was removed");
+        let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         return finish(facts, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
     let keep = |status| Next { status, assignment: Some((cluster.to_owned(), work.clone())) };
     let Some(report) = facts.report else {
-        status.operation.message = format!("waits for the agent of {cluster}");
+        status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status);
     };
     let problem = report.problem.as_ref();

@@ -90,13 +90,13 @@ fn begin(facts: &Facts<'_>, mut status: DataLoadStatus) -> Next {
     }
     let known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
-        return wait(status, "waits until the dataset's sources were listed", None);
+        return wait(status, "waiting until the dataset's sources are listed", None);
     }
     if spec.load_metadata && !spec.dry_run {
         let request = format!("load {}", facts.operation.metadata.uid);
         if known.rescan_handled != request {
             let asked = rescan::requested(dataset) == request;
-            return wait(status, "waits until the dataset's sources were listed again", (!asked).then_some(request));
+            return wait(status, "waiting until the dataset's sources are listed again", (!asked).then_some(request));
         }
     }
     let holders: Vec<(&String, &String)> =
@@ -155,7 +155,7 @@ fn planned(facts: &Facts<'_>, cluster: &str) -> ClusterLoad {
         message: if facts.operation.paths().is_empty() {
             String::new()
         } else {
-            "the numbers are those of the whole dataset".to_owned()
+            "the numbers cover the whole dataset".to_owned()
         },
         progress: Progress {
             files_done,

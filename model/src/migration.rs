@@ -134,7 +134,7 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
         let problem = known.conditions.iter().find(|c| c.kind == "Scanned" && !c.message.is_empty());
         let why = problem.map_or(String::new(), |c| format!(": {}", c.message));
-        return wait(status, format!("waits until the dataset's sources were listed{why}"));
+        return wait(status, format!("waiting until the dataset's sources are listed{why}"));
     }
     let there = known
         .homes
@@ -156,7 +156,7 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
     let route = match route {
         Ok(route) => route,
         Err(none) if none.may_change => {
-            return wait(status, format!("waits for an agent: {}", none.reasons.join("; ")));
+            return wait(status, format!("waiting for an agent: {}", none.reasons.join("; ")));
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
@@ -165,7 +165,8 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
         .capacity_bytes
         .map(|capacity| capacity.saturating_sub(target.status.as_ref().map_or(0, |s| s.used_bytes)));
     if let Some(room) = room.filter(|room| *room < known.total_bytes) {
-        let message = format!("Storage {target_name} has room for {room} bytes, the dataset has {}", known.total_bytes);
+        let message =
+            format!("Storage {target_name} has room for {room} bytes, but the dataset has {}", known.total_bytes);
         return fail(status, "NoSpace", message);
     }
     let Some(target_uri) = home_uri(facts.operation, target) else {
@@ -180,7 +181,7 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
             "server-side".clone_into(&mut plan.route);
         }
         Some(false) => {
-            plan.reasons.push("if the keys of both ends are the same, the store copies by itself".to_owned())
+            plan.reasons.push("if both ends use the same keys, the store performs the copy itself".to_owned())
         }
         None => {}
     }
@@ -194,7 +195,7 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
     }
     let cost = status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
     if let Some(most) = facts.operation.spec.max_cost.filter(|most| cost > *most) {
-        return fail(status, OVER_BUDGET, format!("it would cost {cost:.2}, and may cost {most:.2}"));
+        return fail(status, OVER_BUDGET, format!("estimated cost {cost:.2} exceeds the limit of {most:.2}"));
     }
     if let Some(why) = closed(facts, &status) {
         status.operation.hold_back(why);
@@ -305,7 +306,7 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
     status.operation.phase = OperationPhase::Executing;
     // The cluster was removed, so no more reports will arrive.
     if !facts.clusters.contains_key(cluster) {
-        let message = format!("cluster {cluster}, whose agent did the work, was removed");
+        let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
         return finish(facts, status, phase, "ClusterRemoved", &message);
     }
@@ -315,7 +316,7 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
         return finish(facts, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
     let Some(report) = facts.report else {
-        status.operation.message = format!("waits for the agent of {cluster}");
+        status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);
     };
     if report.progress != Progress::default() {
@@ -381,7 +382,7 @@ fn cut_over(
         .ok_or_else(|| ("DatasetNotFound", "the dataset was deleted meanwhile".to_owned()))?;
     // A source that is a home was read at a known root: the copy must have the same one.
     if let Some(root) = work.root.as_ref().filter(|root| **root != version.root) {
-        return Err(("Corrupt", format!("the copy has root {}, its source has {root}", version.root)));
+        return Err(("Corrupt", format!("the copy has root {}, but its source has {root}", version.root)));
     }
     status.root = Some(version.root.clone());
     let totals = version.totals;

@@ -65,8 +65,8 @@ fn subdomain_problem(name: &str) -> Option<String> {
 }
 
 fn segment_problem(name: &str) -> Option<String> {
-    let rule = "must not be '.' or '..', nor hold '/', '%' or control characters, and have at most 253 bytes (for example \
-                'team:readers')";
+    let rule = "must not be '.' or '..' or contain '/', '%' or control characters, and must be at most 253 bytes (for \
+         example 'team:readers')";
     let bad = |c: char| c == '/' || c == '%' || c.is_control();
     (name.len() > MAX_SUBDOMAIN || name == "." || name == ".." || name.contains(bad)).then(|| rule.to_owned())
 }

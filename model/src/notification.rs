@@ -25,7 +25,7 @@ pub struct ChangedObject {
 /// Why a notification could not be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NotificationError {
-    #[error("expected a notification of S3: an object with \"Records\", or with \"detail\" as EventBridge sends it")]
+    #[error("expected an S3 notification: an object with \"Records\", or with \"detail\" as sent by EventBridge")]
     Form,
     #[error("{at} must be a text")]
     Missing { at: String },

@@ -110,7 +110,7 @@ fn begin(facts: &Facts<'_>, mut status: DataProcessStatus) -> Next {
     }
     let known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
-        return wait(status, "waits until the dataset's sources were listed".to_owned());
+        return wait(status, "waiting until the dataset's sources are listed".to_owned());
     }
     let mut refused = Vec::new();
     let mut asked = facts.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
@@ -123,7 +123,7 @@ fn begin(facts: &Facts<'_>, mut status: DataProcessStatus) -> Next {
     });
     let Some(chosen) = chosen else {
         let why = if refused.is_empty() { "there is none".to_owned() } else { refused.join("; ") };
-        let message = format!("waits for a cluster that can run it: {why}");
+        let message = format!("waiting for a cluster that can run it: {why}");
         return if spec.dry_run { fail(status, "NoCluster", &message) } else { wait(status, message) };
     };
     let cluster = &chosen.cluster;
@@ -148,7 +148,7 @@ fn refusal(facts: &Facts<'_>, candidate: &Candidate) -> Option<String> {
         return Some(format!("it is {}", cluster.state().as_str()));
     }
     (!runs_itself(cluster) && !facts.caches.contains(&candidate.cluster))
-        .then(|| "its pods do not have the dataset: place it there by a Placement".to_owned())
+        .then(|| "its pods do not have the dataset: place it there with a Placement".to_owned())
 }
 
 fn runs_itself(cluster: &Cluster) -> bool {
@@ -263,7 +263,7 @@ fn running(facts: &Facts<'_>, mut status: DataProcessStatus, cluster: &str, work
         ProcessPhase::Waiting => {
             status.operation.go_on("Starting", &Progress::default(), report.problem.as_ref());
             if status.operation.message.is_empty() {
-                let silent = format!("waits for the agent of {cluster}");
+                let silent = format!("waiting for the agent of {cluster}");
                 status.operation.message = if report.message.is_empty() { silent } else { report.message };
             }
         }

@@ -62,7 +62,7 @@ pub fn held_back<'a>(
         if waiting.uid == uid {
             return full.map(|host| {
                 let most = most(host).unwrap_or_default();
-                format!("waits for a place: {host} takes {most} at once, and others are under way or go first")
+                format!("waiting for a place to run: {host} takes {most} at once, and others are running or go first")
             });
         }
         if full.is_none() {

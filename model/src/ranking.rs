@@ -100,7 +100,7 @@ fn judge(facts: &Facts<'_>, sources: &[Source], refused: Option<String>, mut can
     let name = candidate.cluster.clone();
     let Some(source) = route::nearest(sources, &name) else {
         candidate.fits = false;
-        candidate.reasons.push("reaches neither a home nor the mounts of the dataset".to_owned());
+        candidate.reasons.push("cannot reach a home or the mounts of the dataset".to_owned());
         return candidate;
     };
     let from = source.cluster.as_deref().unwrap_or_default();

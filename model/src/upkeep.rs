@@ -186,8 +186,11 @@ fn scan(facts: &Facts<'_>, next: &mut Next) {
         return;
     }
     let reason = if all_failed { "SourceUnreadable" } else { "Waiting" };
-    let message =
-        if said.is_empty() { "waits for a Ready cluster that can read the mounts".to_owned() } else { said.join("; ") };
+    let message = if said.is_empty() {
+        "waiting for a Ready cluster that can read the mounts".to_owned()
+    } else {
+        said.join("; ")
+    };
     condition(facts, &mut next.status, "Scanned", ConditionStatus::False, reason, &message);
 }
 
@@ -335,10 +338,10 @@ fn caches(facts: &Facts<'_>, next: &mut Next) {
             CacheLocationStatus { engine: ENGINE.to_owned(), phase: "Pending".to_owned(), ..Default::default() };
         let source = route::nearest(&sources, cluster);
         match (next.status.root.clone(), source) {
-            (None, _) => "waits until the dataset's sources were listed".clone_into(&mut status.message),
+            (None, _) => "waiting until the dataset's sources are listed".clone_into(&mut status.message),
             (Some(_), None) => {
                 "Failed".clone_into(&mut status.phase);
-                "the cluster reaches neither a home nor the mounts of the dataset".clone_into(&mut status.message);
+                "the cluster cannot reach a home or the mounts of the dataset".clone_into(&mut status.message);
             }
             (Some(root), Some(source)) => {
                 let all = paths.contains("");

@@ -36,7 +36,7 @@ pub enum UriError {
     NotAUri(String),
     #[error("scheme \"{0}\" is not supported: use one of file, s3, oss, gs, azblob, webhdfs, http, https, pvc")]
     Scheme(String),
-    #[error("\"{0}\" carries a user or password: give credentials as options")]
+    #[error("\"{0}\" contains a user or password: pass credentials as options")]
     Credentials(String),
     #[error("\"{0}\" has a query or fragment, which a location must not have")]
     Query(String),

@@ -128,7 +128,7 @@ impl Health {
         }
         let kind = kind_of(error);
         if kind == FailureKind::DiskFull {
-            reason += "; the disk has no room: when there is some, the hub goes on by itself";
+            reason += "; the disk has no room: the hub resumes by itself once there is some free space";
         }
         self.fail(kind, reason);
     }

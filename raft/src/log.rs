@@ -80,7 +80,7 @@ pub enum LogError {
     DamagedMeta { name: &'static str },
     #[error("the log's file is damaged: {report}; {REPLACE}")]
     DamagedFile { report: String },
-    #[error("the log has lost what was synced: it has {found} commits, and {synced} were made; {REPLACE}")]
+    #[error("the log has lost part of what was synced: it has {found} commits, and {synced} were made; {REPLACE}")]
     Lost { found: u64, synced: u64 },
     #[error("the log ends before record {found}, and it was written before record {written}; {REPLACE}")]
     End { found: u64, written: u64 },
@@ -183,7 +183,7 @@ impl Inner {
         if let Some(writer) = lock(&self.writer).take()
             && writer.join().is_err()
         {
-            tracing::error!("the log's writer thread had panicked");
+            tracing::error!("the log's writer thread panicked");
         }
     }
 }
@@ -210,13 +210,13 @@ fn record_checksum(index: u64, record: &[u8]) -> u32 {
 
 fn decode(index: u64, checksum: u32, record: Vec<u8>) -> Result<Entry, LogError> {
     if record_checksum(index, &record) != checksum {
-        return Err(LogError::Damaged { index, reason: "its checksum does not fit".into() });
+        return Err(LogError::Damaged { index, reason: "checksum mismatch".into() });
     }
     let damaged = |reason: String| LogError::Damaged { index, reason };
     let message = v1::RaftEntry::decode(Bytes::from(record)).map_err(|error| damaged(error.to_string()))?;
     let entry = entry_in(message).map_err(|error| damaged(error.to_string()))?;
     if entry.log_id.index != index {
-        return Err(damaged(format!("it says it is record {}", entry.log_id.index)));
+        return Err(damaged(format!("it identifies itself as record {}", entry.log_id.index)));
     }
     Ok(entry)
 }

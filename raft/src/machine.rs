@@ -55,7 +55,7 @@ pub enum MachineError {
     },
     #[error("the catalog's record of what is applied is damaged")]
     Damaged,
-    #[error("the catalog {path:?} is damaged, and the snapshot and the log do not have all of it; {REPLACE}")]
+    #[error("the catalog {path:?} is damaged and cannot be fully rebuilt from the snapshot and the log; {REPLACE}")]
     Lost { path: PathBuf },
 }
 
@@ -136,7 +136,7 @@ impl Catalog {
                 return Err(MachineError::Lost { path });
             }
             if newest.is_some() {
-                tracing::info!(path = %path.display(), "the catalog was not closed in order: it is made again");
+                tracing::info!(path = %path.display(), "the catalog was not closed cleanly, so it is made again");
                 generation += 1;
             }
         }
@@ -150,11 +150,11 @@ impl Catalog {
         let left = self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, i64>(0));
         let sealed = match left {
             Ok(0) => seal::seal(&self.path).map_err(|error| error.to_string()),
-            Ok(_) => Err("somebody reads it".into()),
+            Ok(_) => Err("someone still reads from it".into()),
             Err(error) => Err(error.to_string()),
         };
         if let Err(reason) = sealed {
-            tracing::info!(reason, "the catalog is not closed in order: it will be made again");
+            tracing::info!(reason, "the catalog was not closed cleanly: it will be made again");
         }
     }
 

@@ -27,7 +27,7 @@ pub enum MarkerError {
     LogLost { dir: PathBuf, log: PathBuf },
     #[error("data directory {dir:?} is in use by another process")]
     InUse { dir: PathBuf },
-    #[error("cannot lock the data directory by {path:?}")]
+    #[error("cannot lock the data directory using {path:?}")]
     Lock {
         path: PathBuf,
         #[source]

@@ -48,11 +48,11 @@ pub enum MembershipError {
     NotAMember { id: u64 },
     #[error("node {id} is the only voter: a store without voters cannot be used any more")]
     LastVoter { id: u64 },
-    #[error("node {id} did not catch up in time: it is a learner now, add it again to go on")]
+    #[error("node {id} did not catch up in time: it is now a learner; add it again to continue")]
     TooSlow { id: u64 },
     #[error("there is no leader to change the members")]
     NoLeader,
-    #[error("the change of members did not come through: {reason}")]
+    #[error("the membership change did not complete: {reason}")]
     Failed { reason: String },
 }
 
@@ -140,7 +140,7 @@ pub(crate) async fn change_here(inner: &Inner, change: Change) -> Result<(), Mem
         Change::Remove { id } => remove(inner, id).await,
     }?;
     if is_joint(&inner.membership()) {
-        return Err(MembershipError::Failed { reason: "the change is only half done: make it again".into() });
+        return Err(MembershipError::Failed { reason: "the change is only half done: run it again".into() });
     }
     Ok(())
 }
@@ -189,6 +189,6 @@ async fn run(inner: &Inner, change: ChangeMembers<u64, BasicNode>, retain: bool)
     match tokio::time::timeout(inner.timings.request, inner.raft.change_membership(change, retain)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(failed(error.to_string())),
-        Err(_) => Err(failed("no majority confirmed it in time; it may still happen".into())),
+        Err(_) => Err(failed("not confirmed by a majority in time; it may still take effect".into())),
     }
 }

@@ -62,7 +62,7 @@ pub enum OpenError {
     },
     #[error("the catalog cannot be opened")]
     Machine(#[from] MachineError),
-    #[error("the timings are impossible: {reason}")]
+    #[error("invalid timings: {reason}")]
     Timings { reason: String },
     #[error("the node cannot start: {reason}")]
     Start { reason: String },
@@ -338,7 +338,7 @@ impl RaftStore {
             }
             match tokio::time::timeout(SHUTDOWN, self.inner.raft.shutdown()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::error!(%error, "the node's core had panicked"),
+                Ok(Err(error)) => tracing::error!(%error, "the node's core panicked"),
                 Err(_) => tracing::warn!("the node's core did not stop in time"),
             }
             let files = self.inner.files.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -369,7 +369,7 @@ impl RaftStore {
         }
         match tokio::time::timeout(self.inner.timings.request, recovered.wait_for(|recovered| *recovered)).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(StoreError::unavailable("this replica has not recovered its state since its start")),
+            _ => Err(StoreError::unavailable("this replica has not recovered its state since startup")),
         }
     }
 
@@ -435,12 +435,12 @@ async fn stop_when_failed(inner: Arc<Inner>) {
     let mut failures = inner.shared.health.failures();
     let Ok(failure) = failures.wait_for(Option::is_some).await.map(|failure| failure.clone()) else { return };
     if let Some(failure) = failure {
-        tracing::error!(reason = failure.reason, kind = ?failure.kind, "this node stops");
+        tracing::error!(reason = failure.reason, kind = ?failure.kind, "this node is stopping");
     }
     inner.leadership.send_modify(|leadership| *leadership = Leadership { leader: None, is_self: false, ..*leadership });
     // This may block on the disk; nothing is sent meanwhile.
     if inner.raft.shutdown().await.is_err() {
-        tracing::error!("the node's core had panicked");
+        tracing::error!("the node's core panicked");
     }
 }
 
@@ -535,7 +535,7 @@ impl Store for RaftStore {
         match self.command(v1::command::Kind::Txn(txn.into())).await? {
             Applied::Txn(outcome) => Ok(outcome),
             Applied::Malformed { reason } => Err(StoreError::Malformed { reason }),
-            other => Err(StoreError::UnknownOutcome { reason: format!("an answer that does not fit: {other:?}") }),
+            other => Err(StoreError::UnknownOutcome { reason: format!("an answer of an unexpected type: {other:?}") }),
         }
     }
 
@@ -556,7 +556,7 @@ impl Store for RaftStore {
             Applied::Compacted { .. } => Ok(()),
             Applied::Future { newest } => Err(StoreError::FutureRevision { asked: up_to, newest }),
             Applied::Malformed { reason } => Err(StoreError::Malformed { reason }),
-            other => Err(StoreError::UnknownOutcome { reason: format!("an answer that does not fit: {other:?}") }),
+            other => Err(StoreError::UnknownOutcome { reason: format!("an answer of an unexpected type: {other:?}") }),
         }
     }
 

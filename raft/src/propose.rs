@@ -68,7 +68,7 @@ pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) ->
             return fates;
         }
         Err(_) => {
-            fates.resize_with(count, || unknown("the node did not take the write in time"));
+            fates.resize_with(count, || unknown("the node did not accept the write in time"));
             return fates;
         }
     };
@@ -88,7 +88,7 @@ fn fate_of(error: ClientWriteError<TypeConfig>) -> Fate {
     match error {
         ClientWriteError::ForwardToLeader(_) => Fate::NotLeader,
         ClientWriteError::LogEntryDiscarded(_) => {
-            Fate::Unknown("the leader changed while the write was replicated".into())
+            Fate::Unknown("the leader changed while the write was being replicated".into())
         }
         other => Fate::Unknown(other.to_string()),
     }
@@ -130,7 +130,7 @@ async fn forward(inner: &Inner, command: Command, deadline: Instant) -> Result<A
 
 async fn pause(deadline: Instant) -> Result<(), StoreError> {
     if Instant::now() + RETRY > deadline {
-        return Err(StoreError::unavailable("no leader took the write in time"));
+        return Err(StoreError::unavailable("no leader accepted the write in time"));
     }
     tokio::time::sleep(RETRY).await;
     Ok(())
@@ -221,7 +221,7 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
             return;
         }
         if pause(deadline).await.is_err() {
-            return fail(again, "no leader took the write in time");
+            return fail(again, "no leader accepted the write in time");
         }
         batch = again;
     }
@@ -255,10 +255,10 @@ async fn send(inner: &Inner, leader: u64, commands: Vec<Command>, deadline: Inst
                     },
                     Some(In::NotLeader(_)) => Fate::NotLeader,
                     Some(In::Unknown(reason)) => Fate::Unknown(reason),
-                    None => Fate::Unknown("the leader's answer is empty".into()),
+                    None => Fate::Unknown("the leader's response is empty".into()),
                 })
                 .collect();
-            fates.resize_with(count, || Fate::Unknown("the leader's answer is too short".into()));
+            fates.resize_with(count, || Fate::Unknown("the leader's response is too short".into()));
             fates
         }
         Ok(Err(status)) => {

@@ -111,7 +111,7 @@ async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
     let Some(earliest) = waiting.iter().map(|read| read.deadline).min() else { return Err(String::new()) };
     // A leader that hangs is replaced within two election times: by then another one can be asked.
     let deadline = earliest.min(Instant::now() + inner.timings.election_max * 2);
-    let late = || "the leader did not prove itself in time".to_owned();
+    let late = || "the leader did not confirm itself as leader in time".to_owned();
     let leader = leader(inner, deadline).await.map_err(|error| error.to_string())?;
     let index = if leader == inner.peers.self_id {
         tokio::time::timeout_at(deadline, confirm_here(&inner.raft)).await.map_err(|_| late())??

@@ -46,7 +46,7 @@ pub enum ReplicaError {
     Marker(#[from] MarkerError),
     #[error("the catalog cannot be opened")]
     Catalog(#[from] MachineError),
-    #[error("the catalog does not say whose history it follows")]
+    #[error("the catalog does not record the source of its history")]
     Source(#[source] rusqlite::Error),
 }
 

@@ -70,9 +70,9 @@ pub enum SeedError {
     Key(#[source] StoreError),
     #[error("cannot write the log")]
     Log(#[from] LogError),
-    #[error("the first members are impossible: {reason}")]
+    #[error("the first members are invalid: {reason}")]
     Membership { reason: String },
-    #[error("the data directory cannot be marked")]
+    #[error("cannot write the marker in the data directory")]
     Marker(#[from] MarkerError),
 }
 

@@ -116,7 +116,7 @@ impl PeerServer {
         let (mut bytes, mut crc32c) = (0_u64, 0);
         while let Some(part) = next_part(&mut parts).await? {
             let Part::Chunk(chunk) = part else {
-                return Err(Status::invalid_argument("a snapshot has one header"));
+                return Err(Status::invalid_argument("a snapshot must have only one header"));
             };
             crc32c = crc32c::crc32c_append(crc32c, &chunk);
             bytes += chunk.len() as u64;
@@ -127,7 +127,7 @@ impl PeerServer {
             file = blocking(write).await.map_err(stopped)?.map_err(disk)?;
         }
         if (bytes, crc32c) != (header.bytes, header.crc32c) {
-            return Err(Status::data_loss("the snapshot was damaged on its way: its checksum does not fit"));
+            return Err(Status::data_loss("the snapshot was corrupted in transit: checksum mismatch"));
         }
         // The temporary file is unlinked on drop; this handle keeps the data until it is installed.
         let opened = file.reopen().map_err(disk)?;
@@ -147,7 +147,7 @@ async fn next_part(
         Ok(Ok(Some(_))) => Err(Status::invalid_argument("a part of the snapshot is empty")),
         Ok(Ok(None)) => Ok(None),
         Ok(Err(status)) => Err(status),
-        Err(_) => Err(Status::deadline_exceeded("the snapshot's sender has fallen silent")),
+        Err(_) => Err(Status::deadline_exceeded("timed out waiting for the snapshot sender")),
     }
 }
 
@@ -275,7 +275,7 @@ impl PeerService for PeerServer {
         let change = match request.into_inner().change {
             Some(Change::Add(node)) => crate::membership::Change::Add { id: node.id, address: node.address },
             Some(Change::Remove(id)) => crate::membership::Change::Remove { id },
-            None => return Err(Status::invalid_argument("a change of members must add or remove one")),
+            None => return Err(Status::invalid_argument("a membership change must add or remove a member")),
         };
         crate::membership::change_here(&self.inner, change).await.map_err(|error| error.to_status())?;
         Ok(Response::new(v1::PeerChangeMembersResponse {}))

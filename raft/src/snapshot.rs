@@ -47,7 +47,7 @@ pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {
     source.rewind()?;
     let (bytes, crc32c) = copy(&mut source, Some(to))?;
     if (bytes, crc32c) != (from.bytes, from.crc32c) {
-        return Err(io::Error::other("the snapshot file is damaged: its checksum does not fit"));
+        return Err(io::Error::other("the snapshot file is damaged: checksum mismatch"));
     }
     Ok(())
 }
@@ -128,7 +128,7 @@ impl Snapshots {
             } else if copy(&mut File::open(&path)?, None)?.1 == found.crc32c {
                 current = Some(found);
             } else {
-                tracing::error!(path = %path.display(), "this snapshot is damaged: its checksum does not fit");
+                tracing::error!(path = %path.display(), "this snapshot is damaged: checksum mismatch");
                 damaged.push(path);
             }
         }
@@ -178,7 +178,7 @@ impl Snapshots {
         let Some(free) = free_bytes(&self.dir) else { return true };
         let enough = free >= bytes.saturating_add(SPARE_BYTES);
         if !enough && !self.told.swap(true, Ordering::Relaxed) {
-            tracing::warn!(dir = %self.dir.display(), free, bytes, "there is no room for a snapshot: the log grows until there is");
+            tracing::warn!(dir = %self.dir.display(), free, bytes, "no room for a snapshot: the log will grow until there is enough space");
         }
         if enough {
             self.told.store(false, Ordering::Relaxed);

@@ -81,7 +81,7 @@ pub enum StoreError {
     #[error("the revision is compacted: history begins at revision {oldest}")]
     Compacted { oldest: Revision },
     /// The revision has not happened yet.
-    #[error("revision {asked} has not happened yet: the newest is {newest}")]
+    #[error("revision {asked} does not exist yet: the latest is {newest}")]
     FutureRevision { asked: Revision, newest: Revision },
     /// Certainly not applied; try again after `retry_after`.
     #[error("the store is unavailable: {reason}")]

@@ -137,7 +137,8 @@ impl Peers {
             return Ok(());
         }
         let message = format!(
-            "node {} speaks protocol {PROTOCOL} between hubs, and node {from} protocol {found}: hubs of one federation must run versions that speak the same",
+            "node {} uses protocol {PROTOCOL} between hubs, but node {from} uses protocol {found}: all hubs in a \
+             federation must run versions with the same protocol",
             self.self_id
         );
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
@@ -458,7 +459,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         };
         let request = self.peers.request(self.id, message);
         let call = |mut client: PeerServiceClient<Channel>| async move { client.transfer_leader(request).await };
-        let response = self.call("a transfer of the lead", option.soft_ttl(), call).await?;
+        let response = self.call("a transfer of the leadership", option.soft_ttl(), call).await?;
         Ok(match response.refused {
             None => Ok(()),
             Some(Refused::VoteChanged(changed)) => Err(TransferLeaderError::VoteChanged {

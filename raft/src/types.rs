@@ -63,7 +63,7 @@ pub type Raft = openraft::Raft<TypeConfig, crate::machine::StateMachine>;
 /// A message that another version or a damaged peer sent.
 #[derive(Debug, thiserror::Error)]
 pub enum ShapeError {
-    #[error("{message} lacks its field {field}")]
+    #[error("{message} lacks required field {field}")]
     Missing { message: &'static str, field: &'static str },
     #[error("a membership names a voter that is not among its nodes")]
     Membership,

@@ -127,7 +127,7 @@ impl Acceptor {
 
     fn spawn(&self, socket: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
         let Some(stranger) = self.strangers.enter(address.ip()) else {
-            return debug!(%address, "too many connections of this address have not shown who they are");
+            return debug!(%address, "too many connections from this address have not shown credentials");
         };
         let (guard, front) = (self.guard.clone(), self.front.clone());
         let (handshakes, ending, tasks) = (self.handshakes.clone(), self.ending.clone(), self.tasks.clone());
@@ -135,7 +135,7 @@ impl Acceptor {
             let _permit = permit;
             let stream = tokio::select! {
                 () = ending.soon.cancelled() => return,
-                () = stranger.displaced() => return debug!(%address, "handshake made way for another"),
+                () = stranger.displaced() => return debug!(%address, "handshake dropped: made room for another connection"),
                 done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &guard, &handshakes, &stranger))) => match done {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(error)) => return debug!(%address, %error, "handshake failed"),
@@ -178,7 +178,7 @@ pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, guard: &
         Ok(mut verified) => {
             verified.authority = guard.credentials.current().bundle.root_of(leaf);
             if verified.authority.is_none() {
-                debug!(%address, "the authority of this certificate went during the handshake");
+                debug!(%address, "the certificate's authority was removed during the handshake");
                 return None;
             }
             let is_expired = guard.credentials.accepts_expired() && verified.not_after < Timestamp::now();
@@ -187,7 +187,7 @@ pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, guard: &
             Some(Peer { address, verified, expired, known: Arc::default() })
         }
         Err(error) => {
-            warn!(%address, %error, "connection with a certificate that this trust domain does not issue");
+            warn!(%address, %error, "connection presented a certificate not issued by this trust domain");
             None
         }
     }

@@ -130,7 +130,7 @@ pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
             // Each request is authenticated again, and keep-alive pings detect a dead peer.
             std::future::pending::<()>().await;
         }
-        return "without a certificate a connection is short";
+        return "connections without a certificate are short-lived";
     };
     if guard.denied.check(verified).is_err() {
         tokio::time::sleep(REVOKED_LIFE).await;

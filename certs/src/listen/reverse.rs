@@ -44,9 +44,9 @@ impl Connection {
         let address = self.peer.address;
         let carried = async {
             let purpose = tokio::time::timeout(PURPOSE_WITHIN, purpose(&mut self.stream)).await;
-            let Ok(Ok(purpose)) = purpose else { return "it did not say in time what for" };
+            let Ok(Ok(purpose)) = purpose else { return "peer did not state in time what the connection is for" };
             if self.peer.verified.as_ref().is_none_or(|verified| self.guard.denied.check(verified).is_err()) {
-                return "its certificate is none, or was revoked";
+                return "peer certificate was revoked, or none was presented";
             }
             match self.front.reversed(&self.peer, &purpose) {
                 Some(inside) => carry(self.stream, inside).await,
@@ -56,7 +56,7 @@ impl Connection {
         let why = tokio::select! {
             why = carried => why,
             why = must_end(&self.peer, &self.guard) => why,
-            () = self.ending.soon.cancelled() => "the server ends",
+            () = self.ending.soon.cancelled() => "the server is shutting down",
         };
         debug!(%address, why, "reverse connection closed");
     }

@@ -110,7 +110,7 @@ fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value
     let (api_version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
     for (field, value) in [("apiVersion", &api_version), ("kind", &kind), ("metadata.name", &name)] {
         if value.is_empty() {
-            bail!("{at}: {field}: required value: a text");
+            bail!("{at}: {field}: required value: must be text");
         }
     }
     let found = kinds.of(&api_version, &kind);
@@ -213,7 +213,7 @@ async fn bring(client: &Client, document: &Document<'_>, dry_run: bool) -> Resul
             Err(failure) => return Err(failure.into()),
         }
     }
-    bail!("it is created and deleted again and again by somebody else: try again")
+    bail!("the object is being created and deleted again and again by someone else: try again")
 }
 
 /// The three-way merge patch from `live` to `wanted`. It sets changed fields and removes previously applied ones that

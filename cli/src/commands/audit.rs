@@ -74,7 +74,7 @@ async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
             let short = "sequence, time, user, address, verb, resource, namespace, name, code, count, message";
             let answer =
                 ask(client, &format!("SELECT {short} FROM ({sql})"), query::Form::Table, "linearizable").await?;
-            output::print(&table(&serde_json::from_slice(&answer).context("reading the hub's answer")?))
+            output::print(&table(&serde_json::from_slice(&answer).context("reading the hub's response")?))
         }
     }
 }
@@ -142,14 +142,15 @@ impl TryFrom<Row> for Record {
     fn try_from(row: Row) -> Result<Self> {
         let sequence = row.sequence;
         let hash = |text: &str| -> Result<Hash> {
-            let digest: Digest = text.parse().with_context(|| format!("record {sequence} was changed: no hash"))?;
+            let digest: Digest =
+                text.parse().with_context(|| format!("record {sequence} was changed: invalid hash"))?;
             Ok(*digest.as_bytes())
         };
         let groups = serde_json::from_str(&row.groups);
         let entry = Entry {
             time: row.time,
             user: row.user,
-            groups: groups.with_context(|| format!("record {sequence} was changed: its groups are no list"))?,
+            groups: groups.with_context(|| format!("record {sequence} was changed: its groups are not a list"))?,
             address: row.address,
             request: row.request,
             verb: row.verb,

@@ -76,7 +76,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let patch = json!({ "spec": { "drain": !undo } });
             client::write(&client, Method::PATCH, &path(&name)?, Some((MERGE_PATCH, &patch))).await?;
             if undo {
-                return output::print(&format!("cluster \"{name}\" takes work again"));
+                return output::print(&format!("cluster \"{name}\" accepts work again"));
             }
             output::print(&format!(
                 "cluster \"{name}\" takes no new work and its caches move elsewhere; homes in its storages stay. \
@@ -102,7 +102,7 @@ fn path(name: &str) -> Result<String> {
 async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
     let all = client::get(client, path, JSON).await?;
     let items = all.get("items").and_then(Value::as_array).into_iter().flatten();
-    items.map(R::from_value).collect::<Result<Vec<_>, _>>().context("reading the hub's answer")
+    items.map(R::from_value).collect::<Result<Vec<_>, _>>().context("reading the hub's response")
 }
 
 /// Removes a cluster, and waits for that if `within` is set. Reports what is cleaned up and what remains through

@@ -151,7 +151,7 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     if no_wait {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
     }
-    let before = Dataset::from_value(&before).context("reading the hub's answer")?.status.unwrap_or_default();
+    let before = Dataset::from_value(&before).context("reading the hub's response")?.status.unwrap_or_default();
     let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
     let changed = if before.root == after.root { "; nothing changed" } else { "; a new version" };
     output::print(&format!("{}{changed}", totals(&name, &after)))
@@ -192,7 +192,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, wish: Wish) -> Resu
     in_path("namespace", namespace)?;
     let path = objects::path(&Dataset::INFO, namespace, None);
     let made = options::create_with(client, &path, &object, &keeper).await?;
-    Dataset::from_value(&made).context("reading the hub's answer")
+    Dataset::from_value(&made).context("reading the hub's response")
 }
 
 /// The Secret that holds the secret options of a dataset.
@@ -230,7 +230,7 @@ pub(crate) async fn scanned(
     loop {
         match client::get(client, &path, JSON).await {
             Ok(object) => {
-                let dataset = Dataset::from_value(&object).context("reading the hub's answer")?;
+                let dataset = Dataset::from_value(&object).context("reading the hub's response")?;
                 let status = dataset.status.unwrap_or_default();
                 let condition = status.conditions.iter().find(|condition| condition.kind == "Scanned");
                 let reason = condition.map_or("", |condition| condition.reason.as_str());
@@ -253,8 +253,8 @@ pub(crate) async fn scanned(
         }
         if Instant::now() >= deadline {
             bail!(
-                "dataset \"{name}\" was not scanned within {within:?}: {last}; the scan goes on: look at it by \
-                 `fluvial describe dataset {name} -n {namespace}`"
+                "dataset \"{name}\" was not scanned within {within:?}: {last}; the scan continues: look at its \
+                 status with `fluvial describe dataset {name} -n {namespace}`"
             );
         }
         waiting.update(&last);

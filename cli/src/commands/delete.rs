@@ -101,7 +101,7 @@ pub(crate) async fn gone(client: &Client, path: &str, object: &Value, within: Du
             Err(failure) => return Err(failure.into()),
         }
         if Instant::now() >= deadline {
-            bail!("it is still there after {within:?} and waits for {}; its deletion goes on", finalizers(&last));
+            bail!("the object is still there after {within:?} and waits for {}; deletion continues", finalizers(&last));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -66,7 +66,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let stop = until_told_to_stop()?;
     let outcome = tokio::select! {
         outcome = Box::pin(perform(&source, &data_dir)) => outcome,
-        () = stop => Err(anyhow!("stopped before the end")),
+        () = stop => Err(anyhow!("stopped before completion")),
     };
     if let Some(temporary) = temporary {
         temporary.close().with_context(|| format!("removing {}", data_dir.display()))?;
@@ -162,7 +162,7 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
     show.step("three questions to the catalog")?;
     for sql in QUESTIONS {
         let answer = query::ask(&client, sql, query::Form::Table, "linearizable").await?;
-        let answer = serde_json::from_slice(&answer).context("reading the hub's answer")?;
+        let answer = serde_json::from_slice(&answer).context("reading the hub's response")?;
         show.note(&format!("> {sql}"))?;
         show.note(&query::table(&answer))?;
     }
@@ -245,8 +245,8 @@ async fn home(client: &Client) -> Result<Home> {
     let dataset = objects::get::<Dataset>(client, NAMESPACE, DATASET).await?.context("the dataset is gone")?;
     let DatasetStatus { root, homes, .. } = dataset.status.unwrap_or_default();
     let home =
-        homes.into_iter().find(|home| home.storage == STORE).context("the catalog knows no home in the cloud")?;
-    ensure!(root.as_ref() == Some(&home.root), "the home in the cloud is not of the dataset's version");
+        homes.into_iter().find(|home| home.storage == STORE).context("the catalog lists no home in the cloud")?;
+    ensure!(root.as_ref() == Some(&home.root), "the home in the cloud does not match the dataset's version");
     Ok(home)
 }
 

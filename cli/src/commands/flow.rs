@@ -64,7 +64,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             for (name, value) in parameters {
                 let Some(known) = flow.spec.parameters.get_mut(&name) else {
                     let known: Vec<&str> = flow.spec.parameters.keys().map(String::as_str).collect();
-                    bail!("the flow has no parameter \"{name}\"; it has: {}", known.join(", "));
+                    bail!("the flow has no parameter \"{name}\"; available parameters: {}", known.join(", "));
                 };
                 *known = value;
             }
@@ -96,7 +96,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let path = operation::path(&DataFlow::INFO, namespace, &name)?;
             client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
             if !wait {
-                return output::print(&format!("what failed in flow \"{name}\" is run again"));
+                return output::print(&format!("running what failed in flow \"{name}\" again"));
             }
             let attempt = flow.spec.attempt + 1;
             let limit = timeout.unwrap_or(operation::DAY);
@@ -117,7 +117,7 @@ fn read(file: &std::path::Path) -> Result<(DataFlow, Vec<(String, Value)>)> {
         documents::load(file)?.into_iter().partition(|(_, object)| object["kind"] == DataFlow::INFO.kind);
     match flows.as_slice() {
         [(at, flow)] => Ok((DataFlow::from_value(flow).with_context(|| format!("reading {at}"))?, others)),
-        [] => bail!("{} has no DataFlow: make other objects with `fluvial apply`", file.display()),
+        [] => bail!("{} does not contain a DataFlow: create other objects with `fluvial apply`", file.display()),
         _ => bail!("{} has {} DataFlows instead of one: start them with `fluvial apply`", file.display(), flows.len()),
     }
 }

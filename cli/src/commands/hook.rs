@@ -77,6 +77,6 @@ pub(super) fn hub(path: &std::path::Path) -> Result<(String, Vec<u8>)> {
     let server =
         cluster.and_then(|cluster| cluster.server.clone()).context("it names no server").with_context(shown)?;
     let ca = cluster.and_then(|cluster| cluster.certificate_authority_data.as_deref()).unwrap_or_default();
-    let ca = STANDARD.decode(ca).context("certificate-authority-data is no base64").with_context(shown)?;
+    let ca = STANDARD.decode(ca).context("certificate-authority-data is not valid base64").with_context(shown)?;
     Ok((server.trim_end_matches('/').to_owned(), ca))
 }

@@ -143,7 +143,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 etcd: store.etcd()?,
             };
             let record = run::join(options).await?;
-            eprintln!("hub {} may join; start it: fluvial hub run --data-dir {}", record.node_id, data_dir.display());
+            eprintln!(
+                "hub {} is ready to join; start it: fluvial hub run --data-dir {}",
+                record.node_id,
+                data_dir.display()
+            );
             Ok(())
         }
         Command::Run { data_dir, certificate_lifetime, certificate_grace_period, log, store } => {
@@ -167,7 +171,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 format!("ID \"{}\": must be a hub's id or name, such as 2 or hub-2", output::plain(&id))
             })?;
             remove(&client, number, timeout).await?;
-            output::print(&format!("hub {number} is out of the fleet"))
+            output::print(&format!("hub {number} was removed from the fleet"))
         }
     }
 }

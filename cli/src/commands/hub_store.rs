@@ -48,7 +48,7 @@ impl StoreArgs {
         let named = !self.etcd_endpoints.is_empty();
         if self.store != Some(Kind::Etcd) {
             let alone = self.etcd_ca.is_none() && self.etcd_cert.is_none() && self.etcd_user.is_none();
-            ensure!(alone && (!named || self.store.is_none()), "--etcd-…: says nothing without --store etcd");
+            ensure!(alone && (!named || self.store.is_none()), "--etcd-… flags do nothing without --store etcd");
             return Ok(None);
         }
         ensure!(named, "--store etcd: needs --etcd-endpoints URL[,URL]");

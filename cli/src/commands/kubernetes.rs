@@ -68,7 +68,7 @@ impl Options {
                 (self.adopt, "--adopt"),
             ] {
                 if given {
-                    bail!("{option} is for --platform kubernetes");
+                    bail!("{option} requires --platform kubernetes");
                 }
             }
             return Ok(None);
@@ -77,7 +77,10 @@ impl Options {
             && listen.ip().is_unspecified()
             && !self.installed
         {
-            bail!("--webhook {listen} is every address of this machine: say with --webhook-address which to call");
+            bail!(
+                "--webhook {listen} listens on every address of this machine: set --webhook-address to the one to \
+                 call"
+            );
         }
         let (way, profile) = (self.webhook_address.map(webhook::Way::Address), self.webhook_profile);
         let webhook = self.webhook.map(|listen| webhook::Config { listen, way, profile });

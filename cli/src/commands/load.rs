@@ -51,7 +51,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
         let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
-        let status = serde_json::from_value(planned).context("reading the hub's answer")?;
+        let status = serde_json::from_value(planned).context("reading the hub's response")?;
         return show_plan(&status, arguments.begin.output);
     }
     operation::begun(&client, named, &made, &arguments.begin).await
@@ -86,7 +86,7 @@ fn wish(namespace: &str, arguments: &Arguments) -> DataLoad {
 
 fn show_plan(status: &DataLoadStatus, form: output::Form) -> Result<()> {
     if status.operation.phase != OperationPhase::Complete {
-        bail!("it cannot be loaded: {}: {}", status.operation.reason, status.operation.message);
+        bail!("the dataset cannot be loaded: {}: {}", status.operation.reason, status.operation.message);
     }
     if form != output::Form::Table {
         return output::value(&serde_json::to_value(&status.clusters).context("writing the plan")?, form);

@@ -120,7 +120,11 @@ impl Volumes {
 
 pub(super) fn socket(text: &str) -> Result<PathBuf, String> {
     let path = text.strip_prefix("unix://").unwrap_or(text);
-    if path.starts_with('/') { Ok(path.into()) } else { Err(format!("\"{text}\" is no socket: write unix:///PATH")) }
+    if path.starts_with('/') {
+        Ok(path.into())
+    } else {
+        Err(format!("invalid socket address \"{text}\": write unix:///PATH"))
+    }
 }
 
 pub(super) fn tier(text: &str) -> Result<TierConfig, String> {
@@ -130,7 +134,7 @@ pub(super) fn tier(text: &str) -> Result<TierConfig, String> {
              SSD=/cache:20Gi:95-90"
         )
     };
-    let (medium, rest) = text.split_once('=').ok_or_else(|| wrong("it has no '='"))?;
+    let (medium, rest) = text.split_once('=').ok_or_else(|| wrong("missing '='"))?;
     if !["MEM", "SSD", "HDD"].contains(&medium) {
         return Err(wrong("the medium must be MEM, SSD or HDD"));
     }
@@ -138,17 +142,17 @@ pub(super) fn tier(text: &str) -> Result<TierConfig, String> {
         Some((before, (high, low))) if before.contains(':') => {
             let number = |text: &str| text.parse::<u8>().ok().filter(|number| (1..=100).contains(number));
             let marks = number(high).zip(number(low)).filter(|(high, low)| low <= high);
-            let wrong = || wrong("its marks are no two numbers from 100 to 1, the higher one first");
+            let wrong = || wrong("its marks (watermarks) must be two numbers from 1 to 100, the higher one first");
             (before, marks.map(|(high, low)| Marks { high, low }).ok_or_else(wrong)?)
         }
         _ => (rest, Marks::default()),
     };
     let (dir, quota_bytes) = match rest.rsplit_once(':') {
-        Some((dir, size)) => (dir, Some(bytes(size).ok_or_else(|| wrong("its size is no number of bytes"))?)),
+        Some((dir, size)) => (dir, Some(bytes(size).ok_or_else(|| wrong("the size is not a valid number of bytes"))?)),
         None => (rest, None),
     };
     if dir.is_empty() {
-        return Err(wrong("it has no folder"));
+        return Err(wrong("no folder specified"));
     }
     Ok(TierConfig { medium: medium.to_owned(), dir: dir.into(), quota_bytes, marks })
 }
@@ -162,12 +166,12 @@ fn bytes(text: &str) -> Option<u64> {
 }
 
 fn amount(text: &str) -> Result<u64, String> {
-    bytes(text).ok_or_else(|| format!("\"{text}\" is no number of bytes: write 1048576, 512Mi or 20Gi"))
+    bytes(text).ok_or_else(|| format!("\"{text}\" is not a valid number of bytes: write 1048576, 512Mi or 20Gi"))
 }
 
 pub(super) fn memory(text: &str) -> Result<MemoryLimit, String> {
     let bytes = amount(text)?;
-    MemoryLimit::new(bytes).ok_or_else(|| format!("\"{text}\" is too little memory: an agent needs 192Mi at least"))
+    MemoryLimit::new(bytes).ok_or_else(|| format!("memory limit \"{text}\" is too low: an agent needs at least 192Mi"))
 }
 
 fn user(text: &str) -> Result<(u32, u32), String> {
@@ -177,7 +181,7 @@ fn user(text: &str) -> Result<(u32, u32), String> {
 pub(super) fn label(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(format!("\"{text}\" is no label: write KEY=VALUE")),
+        _ => Err(format!("invalid label \"{text}\": write KEY=VALUE")),
     }
 }
 
@@ -185,7 +189,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Join { platform: kubernetes::Kind::Kubernetes, manifest, data_dir, cluster, timeout } => {
             if data_dir.is_some() {
-                bail!("--data-dir is for a machine: a Kubernetes cluster keeps what its agent needs");
+                bail!("--data-dir applies only to a machine: a Kubernetes cluster keeps what its agent needs");
             }
             // `FLUVIAL_KUBECONFIG` points at a hub, not at the cluster that joins.
             let kubeconfig = kubeconfig
@@ -194,7 +198,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Join { manifest, data_dir, cluster, .. } => {
             let manifest::Options { hub, token, .. } = manifest;
-            let data_dir = data_dir.context("--data-dir DIR must say where the agent has its files")?;
+            let data_dir = data_dir.context("--data-dir DIR is required: the directory for the agent's files")?;
             let shown = data_dir.display().to_string();
             let token = SecretString::from(token);
             let joined = fluvial_member_agent::join(JoinConfig { hub, token, data_dir, cluster, node: None }).await?;

@@ -116,7 +116,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     if arguments.dry_run {
         let named = (&DataMigrate::INFO, namespace.as_str(), name.as_str());
         let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
-        let planned = serde_json::from_value(planned).context("reading the hub's answer")?;
+        let planned = serde_json::from_value(planned).context("reading the hub's response")?;
         return show_plan(&planned, arguments.begin.output);
     }
     let made = serde_json::to_value(&made).context("writing the operation")?;
@@ -150,7 +150,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, wish: &Wish) -> Res
         operation.metadata.generate_name = format!("{}-", wish.dataset);
     }
     let (_, made) = operation::make(client, &operation).await?;
-    DataMigrate::from_value(&made).context("reading the hub's answer")
+    DataMigrate::from_value(&made).context("reading the hub's response")
 }
 
 /// Waits until a migration reaches a final phase.
@@ -165,7 +165,7 @@ pub(crate) async fn follow(
     progress: &mut Progress,
 ) -> Result<DataMigrateStatus> {
     let ended = operation::follow(client, (&DataMigrate::INFO, namespace, name), within, progress).await?;
-    serde_json::from_value(ended).context("reading the hub's answer")
+    serde_json::from_value(ended).context("reading the hub's response")
 }
 
 /// Checks that a migration completed.
@@ -179,7 +179,7 @@ pub(crate) fn complete(name: &str, status: &DataMigrateStatus) -> Result<()> {
 
 fn show_plan(status: &DataMigrateStatus, form: output::Form) -> Result<()> {
     let Some(plan) = status.plan.as_ref().filter(|_| status.operation.phase == OperationPhase::Complete) else {
-        bail!("it cannot be migrated: {}: {}", status.operation.reason, status.operation.message);
+        bail!("the dataset cannot be migrated: {}: {}", status.operation.reason, status.operation.message);
     };
     if form != output::Form::Table {
         return output::value(&serde_json::to_value(plan).context("writing the plan")?, form);

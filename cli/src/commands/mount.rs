@@ -266,8 +266,8 @@ async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names
     match best {
         Some((_, name)) => Ok(name),
         None => bail!(
-            "no member agent runs on this machine: start one with `fluvial member join` and `fluvial member run`, or \
-             name the member that is to mount it with --cluster"
+            "no member agent runs on this machine: start one with `fluvial member join` and `fluvial member run`, \
+             or use --cluster to name the member to mount on"
         ),
     }
 }
@@ -279,7 +279,7 @@ async fn create(client: &Client, namespace: &str, name: &str, spec: &DatasetMoun
         if known.spec == spec && known.metadata.deletion_timestamp.is_none() {
             return Ok(());
         }
-        bail!("DatasetMount {name} is another mount already: delete it with `fluvial unmount {name}`");
+        bail!("DatasetMount {name} already exists for another mount: delete it with `fluvial unmount {name}`");
     }
     let object =
         serde_json::to_value(DatasetMount::new(namespace, name, spec.clone())).context("writing it as JSON")?;

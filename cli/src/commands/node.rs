@@ -212,7 +212,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Shows { folder } => match mounted_at(&folder)? {
             Some(line) if line.fs_type == FS_TYPE => Ok(()),
-            _ => bail!("{} is no dataset", folder.display()),
+            _ => bail!("no dataset is mounted at {}", folder.display()),
         },
     }
 }

@@ -87,7 +87,7 @@ pub(crate) async fn make<R: Resource>(client: &Client, wish: &R) -> Result<(Stri
     let object = wish.to_value().context("writing the operation as JSON")?;
     let path = objects::path(&R::INFO, &wish.meta().namespace, None);
     let made = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
-    let name = R::from_value(&made).context("reading the hub's answer")?.meta().name.clone();
+    let name = R::from_value(&made).context("reading the hub's response")?.meta().name.clone();
     Ok((name, made))
 }
 
@@ -121,7 +121,7 @@ pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin
     if made["spec"]["schedule"].as_str().is_some_and(|schedule| !schedule.is_empty()) {
         eprintln!("see its runs: fluvial op list -n {namespace}");
     } else {
-        eprintln!("follow it by: fluvial op wait {name} -n {namespace}");
+        eprintln!("to follow it, run: fluvial op wait {name} -n {namespace}");
     }
     Ok(())
 }
@@ -172,7 +172,7 @@ pub(crate) async fn wait(
         status = ended => status?,
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.context("listening for Ctrl-C")?;
-            bail!("{}", goes_on(namespace, name, "the waiting was interrupted"));
+            bail!("{}", goes_on(namespace, name, "interrupted while waiting"));
         }
     };
     let ended = standing(&status)?;
@@ -279,7 +279,7 @@ pub(crate) async fn follow(
             }
             Err(failure) if failure.may_pass() => progress.trouble(&failure.to_string()),
             Err(failure) if failure.is_not_found() => {
-                break Err(anyhow::anyhow!("operation \"{name}\" was deleted before its end"));
+                break Err(anyhow::anyhow!("operation \"{name}\" was deleted before it finished"));
             }
             Err(failure) => break Err(failure.into()),
         }
@@ -317,7 +317,7 @@ fn summary(name: &str, status: &Standing) -> String {
 }
 
 fn standing(status: &Value) -> Result<Standing> {
-    serde_json::from_value(status.clone()).context("reading the hub's answer")
+    serde_json::from_value(status.clone()).context("reading the hub's response")
 }
 
 #[cfg(test)]

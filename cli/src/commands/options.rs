@@ -111,7 +111,7 @@ pub(crate) fn secret_value(text: &str) -> Result<SecretString> {
     let file = std::fs::File::open(path).with_context(|| format!("reading {path}"))?;
     let size = file.take(MAX_VALUE + 1).read_to_string(&mut value).with_context(|| format!("reading {path}"))?;
     if size as u64 > MAX_VALUE {
-        bail!("{path} has more than {MAX_VALUE} bytes: a secret is short");
+        bail!("{path} has more than {MAX_VALUE} bytes: use a shorter secret");
     }
     // Editors end files with a line feed that is no part of the secret.
     Ok(value.trim_end_matches(['\n', '\r']).into())
@@ -199,7 +199,7 @@ impl Keeper {
         let owner = held.pointer("/metadata/labels").and_then(|labels| labels.get(OWNER_LABEL)).and_then(Value::as_str);
         if owner != Some(self.owner.as_str()) {
             bail!(
-                "secret \"{}\" in namespace \"{}\" is in the way of these options: delete or rename it",
+                "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",
                 self.name,
                 self.namespace
             );

@@ -154,7 +154,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: P
     let object = Placement::new(namespace, name, spec).to_value().context("writing it as JSON")?;
     let path = objects::path(&Placement::INFO, namespace, None);
     let made = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
-    Placement::from_value(&made).context("reading the hub's answer")
+    Placement::from_value(&made).context("reading the hub's response")
 }
 
 /// Waits until the Placement was decided and every cache of the datasets that it names, in the clusters chosen, is
@@ -180,8 +180,8 @@ pub(crate) async fn filled(
         };
         if Instant::now() >= deadline {
             bail!(
-                "placement \"{name}\" is not complete after {within:?}: {last}; it goes on: look at it by \
-                 `fluvial describe placement {name} -n {namespace}`"
+                "placement \"{name}\" is not complete after {within:?}: {last}; it is still in progress: look at \
+                 its status with `fluvial describe placement {name} -n {namespace}`"
             );
         }
         waiting.update(&last);
@@ -198,11 +198,11 @@ async fn look(
     let placement = Placement::from_value(&client::get(client, path, JSON).await?).context("reading the placement")?;
     let status = placement.status.unwrap_or_default();
     if status.observed_generation != placement.metadata.generation {
-        return Ok(Err("it was not decided yet".to_owned()));
+        return Ok(Err("no placement decision yet".to_owned()));
     }
     if status.clusters.is_empty() || status.datasets == 0 {
         let reasons: Vec<String> = status.reasons.iter().map(|(cluster, why)| format!("{cluster}: {why}")).collect();
-        let what = if status.datasets == 0 { "no dataset is chosen" } else { "no cluster is chosen" };
+        let what = if status.datasets == 0 { "no dataset is selected" } else { "no cluster is selected" };
         return Ok(Err([vec![what.to_owned()], reasons].concat().join("; ")));
     }
     let all = objects::list::<CacheLocation>(client, namespace).await?;

@@ -84,7 +84,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
     let said = |field: &str| planned.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     if said("phase") != "Complete" {
-        bail!("it cannot be run: {}: {}", said("reason"), said("message"));
+        bail!("the process cannot be run: {}: {}", said("reason"), said("message"));
     }
     if arguments.begin.output != output::Form::Table {
         return output::value(&planned, arguments.begin.output);

@@ -51,7 +51,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let terminal = stdout().is_terminal();
     let form = arguments.output.unwrap_or(if terminal { Form::Table } else { Form::Json });
     if form == Form::Arrow && terminal {
-        bail!("-o arrow writes bytes that are not for a terminal: send them to a file or a program");
+        bail!("-o arrow writes raw bytes and cannot print to a terminal: redirect to a file or pipe to a program");
     }
     let client = client::connect(kubeconfig).await?;
     let Some(sql) = arguments.sql else { return schema(&client, form).await };
@@ -62,7 +62,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let answer = ask(&client, &sql, form, consistency).await?;
     match form {
         Form::Table => {
-            let answer = serde_json::from_slice(&answer).context("reading the hub's answer")?;
+            let answer = serde_json::from_slice(&answer).context("reading the hub's response")?;
             output::print(&table(&answer))
         }
         Form::Json => output::print(String::from_utf8_lossy(&answer).trim_end()),
@@ -114,7 +114,7 @@ async fn schema(client: &Client, form: Form) -> Result<()> {
             let lines: Vec<String> = rows.iter().map(|row| row.join(",") + "\n").collect();
             output::print(&format!("table,column,type\n{}", lines.concat()))
         }
-        Form::Arrow => bail!("--schema has the forms table, json and csv"),
+        Form::Arrow => bail!("--schema supports only the table, json and csv formats"),
     }
 }
 

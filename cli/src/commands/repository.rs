@@ -189,7 +189,7 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     let object = BackupRepository::new("", name, spec).to_value().context("writing the repository as JSON")?;
     let made =
         options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &keeper).await?;
-    let made = BackupRepository::from_value(&made).context("reading the hub's answer")?;
+    let made = BackupRepository::from_value(&made).context("reading the hub's response")?;
     if arguments.no_wait {
         return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &made);
     }

@@ -112,5 +112,5 @@ pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, optio
     let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);
     let made = options::create_with(client, &path, &storage, &keeper).await?;
-    Storage::from_value(&made).context("reading the hub's answer")
+    Storage::from_value(&made).context("reading the hub's response")
 }

@@ -51,9 +51,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 json!({ "cluster": cluster, "ttlSeconds": ttl })
             };
             let answer = client::post(&client, TOKENS, &wish).await?;
-            let answer: Value = serde_json::from_str(&answer).context("reading the hub's answer")?;
-            let line = answer.get("command").and_then(Value::as_str).context("the hub's answer has no command")?;
-            let token = answer.get("token").and_then(Value::as_str).context("the hub's answer has no token")?;
+            let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
+            let line = answer.get("command").and_then(Value::as_str).context("the hub's response has no command")?;
+            let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;
             print.print_value(line, token, || Ok(answer.clone()))
         }
         Command::List { output } => get::one_kind(&client, "jointokens", Which::default(), output).await,

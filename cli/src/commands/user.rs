@@ -87,14 +87,14 @@ async fn give(client: &Client, settings: &std::path::Path, name: &str, credentia
     let path = credentials(name)?;
     let ask = async |wish: Value| -> Result<Value> {
         let answer = client::post(client, &path, &wish).await?;
-        serde_json::from_str(&answer).context("reading the hub's answer")
+        serde_json::from_str(&answer).context("reading the hub's response")
     };
     let (user, answer) = if token {
         let answer = ask(json!({ "token": true, "ttlSeconds": ttl })).await?;
         (json!({ "token": text(&answer, "token")? }), answer)
     } else {
         let key = KeyPair::generate().context("making a key")?;
-        let csr = key.csr().context("asking for a certificate")?;
+        let csr = key.csr().context("requesting a certificate")?;
         let answer = ask(json!({ "csr": csr, "ttlSeconds": ttl })).await?;
         (run::by_certificate(text(&answer, "certificate")?, &key), answer)
     };
@@ -108,5 +108,5 @@ async fn give(client: &Client, settings: &std::path::Path, name: &str, credentia
 }
 
 fn text<'a>(answer: &'a Value, field: &str) -> Result<&'a str> {
-    answer.get(field).and_then(Value::as_str).with_context(|| format!("the hub's answer has no {field}"))
+    answer.get(field).and_then(Value::as_str).with_context(|| format!("the hub's response has no {field}"))
 }

@@ -68,7 +68,7 @@ async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)
     let mut bytes = BytesMut::new();
     let mut receiving = None;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| ApiError::BadRequest("the body broke off".into()))?;
+        let frame = frame.map_err(|_| ApiError::BadRequest("the request body was truncated".into()))?;
         let Ok(data) = frame.into_data() else { continue };
         if bytes.len() + data.len() > MAX_BODY {
             return Err(ApiError::TooLarge { limit: MAX_BODY });
@@ -84,9 +84,9 @@ async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)
 async fn turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
     match tokio::time::timeout(TURN_WITHIN, turns.clone().acquire_owned()).await {
         Ok(Ok(turn)) => Ok(turn),
-        Ok(Err(_)) | Err(_) => {
-            Err(ApiError::TooManyRequests { message: "many large bodies are being read already: try again".into() })
-        }
+        Ok(Err(_)) | Err(_) => Err(ApiError::TooManyRequests {
+            message: "too many large request bodies are already being read: try again".into(),
+        }),
     }
 }
 
@@ -142,22 +142,22 @@ pub fn parse(bytes: &[u8], notation: Notation, secret: bool) -> Result<Value, Ap
         Notation::Json => match serde_json::from_slice(bytes) {
             Ok(value) => return Ok(value),
             Err(error) if error.to_string().starts_with("recursion limit exceeded") => {
-                "it is nested deeper than 127 levels, the greatest depth that is accepted".to_owned()
+                "nested deeper than the maximum of 127 levels".to_owned()
             }
             // Syntax errors contain positions, never values.
             Err(error) => error.to_string(),
         },
         Notation::Yaml if opens_too_much(bytes) => {
-            format!("it is nested deeper than {MAX_OPEN} levels, far beyond the greatest depth that is accepted")
+            format!("nested deeper than {MAX_OPEN} levels, far beyond the maximum depth")
         }
         Notation::Yaml => match serde_yaml_ng::from_slice(bytes) {
             Ok(value) => return Ok(value),
             Err(error) if secret => match error.location() {
                 Some(at) => format!("at line {} column {}", at.line(), at.column()),
-                None => "it is no YAML of an object".to_owned(),
+                None => "not a YAML representation of an object".to_owned(),
             },
             Err(error) if error.to_string().contains("recursion limit") => {
-                "it is nested deeper than 128 levels, the greatest depth that is accepted".to_owned()
+                "nested deeper than the maximum of 128 levels".to_owned()
             }
             Err(error) => error.to_string(),
         },
@@ -181,7 +181,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     let info = &kind.info;
     let bad = |message: String| ApiError::BadRequest(message);
     let Some(fields) = value.as_object_mut() else {
-        return Err(bad(format!("the body is no object: a {} is expected", info.kind)));
+        return Err(bad(format!("the body contains no object: a {} is expected", info.kind)));
     };
     for (field, expected) in [("apiVersion", info.api_version()), ("kind", info.kind.to_owned())] {
         match fields.get(field) {

@@ -64,13 +64,13 @@ fn how(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<How, ApiE
     } else {
         let value = body::parse(bytes, Notation::of(&content_type(headers))?, false)?;
         if !value.is_object() {
-            return Err(ApiError::BadRequest("the body is no DeleteOptions: it is no object".into()));
+            return Err(ApiError::BadRequest("invalid DeleteOptions: the body contains no object".into()));
         }
         serde_json::from_value(value)
-            .map_err(|error| ApiError::BadRequest(format!("the body is no DeleteOptions: {error}")))?
+            .map_err(|error| ApiError::BadRequest(format!("the body is not valid DeleteOptions: {error}")))?
     };
     if body.kind.as_deref().is_some_and(|kind| kind != "DeleteOptions" && !kind.is_empty()) {
-        return Err(ApiError::BadRequest("the body is no DeleteOptions: its kind is another".into()));
+        return Err(ApiError::BadRequest("expected DeleteOptions, but the body is another kind".into()));
     }
     let orphan = match body.propagation_policy.as_deref().or_else(|| options.text("propagationPolicy")) {
         None | Some("" | "Background" | "Foreground") => false,
@@ -104,7 +104,9 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
     if matches!(info.writers, Writers::Users | Writers::HubUntilDeleted) {
         return Ok(());
     }
-    Err(ApiError::MethodNotAllowed { message: format!("the hub alone writes {}: they can be read", info.plural) })
+    Err(ApiError::MethodNotAllowed {
+        message: format!("{} can be read but not modified: the hub alone writes them", info.plural),
+    })
 }
 
 /// Deletes one object, or marks it for deletion.
@@ -168,14 +170,14 @@ fn check(subject: &Subject, wanted: &Preconditions, uid: &str, revision: Revisio
         && wanted != uid
     {
         let wanted = fluvial_model::names::printable(wanted);
-        return conflict(format!("the uid in the precondition ({wanted}) is not the object's ({uid})"));
+        return conflict(format!("the uid in the precondition ({wanted}) does not match the object's ({uid})"));
     }
     if let Some(wanted) = &wanted.resource_version
         && *wanted != revision.to_string()
     {
         let wanted = fluvial_model::names::printable(wanted);
         return conflict(format!(
-            "the resourceVersion in the precondition ({wanted}) is not the object's ({revision})"
+            "the resourceVersion in the precondition ({wanted}) does not match the object's ({revision})"
         ));
     }
     Ok(())

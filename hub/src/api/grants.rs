@@ -119,7 +119,7 @@ fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) ->
         Ungranted::Parts(parts) => {
             let named: Vec<String> = parts.iter().take(MOST_NAMED).map(|part| json!(part).to_string()).collect();
             let more = if parts.len() > MOST_NAMED { ", and more" } else { "" };
-            format!("they do not have these rights themselves: {}{more}", named.join(", "))
+            format!("they do not hold these permissions themselves: {}{more}", named.join(", "))
         }
     };
     let message =

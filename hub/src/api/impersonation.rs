@@ -32,7 +32,7 @@ pub(crate) fn acts_as(headers: &HeaderMap, rights: &Rights, caller: Caller) -> R
     if let Some(other) =
         headers.keys().map(http::HeaderName::as_str).find(|name| name.starts_with(ANY) && ![USER, GROUP].contains(name))
     {
-        return Err(ApiError::BadRequest(format!("header {other} is not understood: impersonate a user and groups")));
+        return Err(ApiError::BadRequest(format!("header {other} is not supported: impersonate a user and groups")));
     }
     let Some(user) = headers.get(USER) else {
         return Err(ApiError::BadRequest(format!("header {first} needs {USER} beside it")));

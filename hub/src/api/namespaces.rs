@@ -77,7 +77,7 @@ impl Namespaces {
     pub async fn run(self, store: Arc<dyn Store>) {
         loop {
             if let Err(error) = self.follow(&*store).await {
-                tracing::debug!(%error, "following the namespaces");
+                tracing::debug!(%error, "namespaces watch failed");
             }
             *self.known.write().unwrap_or_else(PoisonError::into_inner) = None;
             tokio::time::sleep(RETRY).await;

@@ -86,13 +86,13 @@ fn decode(part: &str) -> Result<String, ApiError> {
         }
         let hex = |byte: Option<u8>| byte.and_then(|b| char::from(b).to_digit(16));
         let (Some(high), Some(low)) = (hex(rest.next()), hex(rest.next())) else {
-            return Err(bad("has a '%' that two hexadecimal digits do not follow"));
+            return Err(bad("has a '%' that is not followed by two hexadecimal digits"));
         };
         bytes.push(u8::try_from(high * 16 + low).unwrap_or_default());
     }
     let text = String::from_utf8(bytes).map_err(|_| bad("is not UTF-8"))?;
     if text.is_empty() || text == "." || text == ".." || text.contains('/') || text.chars().any(char::is_control) {
-        return Err(bad("must not be empty, '.' or '..', nor hold '/' or control characters"));
+        return Err(bad("must not be empty, '.' or '..', or contain '/' or control characters"));
     }
     Ok(text)
 }

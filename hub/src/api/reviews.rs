@@ -107,7 +107,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
     let bytes = body::read(body).await?;
     let media_type = content_type(&parts.headers);
     let mut object = if media_type == protobuf::MEDIA_TYPE {
-        let malformed = || ApiError::BadRequest(format!("the body is no protobuf of a {kind}"));
+        let malformed = || ApiError::BadRequest(format!("the body is not a valid protobuf encoding of a {kind}"));
         protobuf::parse_review(kind, &bytes).ok_or_else(malformed)?
     } else {
         body::parse(&bytes, Notation::of(&media_type)?, false)?
@@ -117,14 +117,16 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
     }
     let spec = object.get("spec").filter(|spec| !spec.is_null()).cloned().unwrap_or_else(|| json!({}));
     let spec: Spec = serde_json::from_value(spec)
-        .map_err(|error| ApiError::BadRequest(format!("the body is no {kind}: spec: {error}")))?;
+        .map_err(|error| ApiError::BadRequest(format!("the body is not a valid {kind}: spec: {error}")))?;
     let (caller, rights) = caller(&parts.extensions);
     let own = caller.who().ok_or(ApiError::Unauthorized)?;
     let status = match review {
         Review::SelfAccess => may(&rights, own, &spec, None)?,
         Review::Access | Review::LocalAccess { .. } => {
             if spec.user.is_empty() && spec.groups.is_empty() {
-                return Err(ApiError::BadRequest("spec.user or spec.groups must say whom it is about".into()));
+                return Err(ApiError::BadRequest(
+                    "spec.user or spec.groups must specify who the review is about".into(),
+                ));
             }
             let who = Who { user: &spec.user, groups: &spec.groups };
             may(&rights, who, &spec, (!namespace.is_empty()).then_some(namespace))?

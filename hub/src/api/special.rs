@@ -45,7 +45,7 @@ enum Freshness {
 pub async fn query(state: &ApiState, headers: &HeaderMap, bytes: &[u8], sight: &Sight) -> Result<Response, ApiError> {
     let value = body::parse(bytes, Notation::of(&content_type(headers))?, false)?;
     let question: Question = serde_json::from_value(value)
-        .map_err(|error| ApiError::BadRequest(format!("the body is no query: {error}")))?;
+        .map_err(|error| ApiError::BadRequest(format!("the body is not a valid query: {error}")))?;
     if question.consistency == Freshness::Linearizable {
         // Once this read is answered, everything acknowledged before has been applied here.
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;

@@ -59,7 +59,7 @@ pub enum ApiError {
     Unauthorized,
     #[error("{message}")]
     TokenRefused { message: String },
-    #[error("the bearer token is not the one of this hook: it must be sent as `Authorization: Bearer TOKEN`")]
+    #[error("invalid bearer token for this hook: send it as `Authorization: Bearer TOKEN`")]
     BadToken,
     #[error("{message}")]
     Forbidden { subject: Option<Subject>, message: String },
@@ -69,7 +69,7 @@ pub enum ApiError {
     NotFound(Subject),
     #[error("{message}")]
     MethodNotAllowed { message: String },
-    #[error("the server can answer with {offered} only")]
+    #[error("the server can only respond with {offered}")]
     NotAcceptable { offered: &'static str },
     #[error("{} \"{}\" already exists", .0.resource(), .0.name)]
     AlreadyExists(Subject),
@@ -81,13 +81,13 @@ pub enum ApiError {
     Expired { message: String },
     #[error("the body has more than {limit} bytes")]
     TooLarge { limit: usize },
-    #[error("the body of the request did not come within {seconds} s")]
+    #[error("the request body was not received within {seconds} s")]
     TooSlow { seconds: u64 },
     #[error("{message}")]
     UnsupportedMediaType { message: String },
     #[error("{} \"{}\" is invalid: {}", qualified(.subject.kind, .subject.group), .subject.name, listed(.errors))]
     Invalid { subject: Subject, errors: FieldErrors },
-    #[error("the patch does not fit the object: {message}")]
+    #[error("the patch cannot be applied to the object: {message}")]
     PatchDoesNotFit { subject: Subject, message: String },
     #[error("{message}")]
     TooManyRequests { message: String },
@@ -224,7 +224,7 @@ pub fn deleted(subject: &Subject, uid: &str) -> Value {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         if let Self::Internal { message } = &self {
-            tracing::error!(error = %message, "a call could not be answered");
+            tracing::error!(error = %message, "API call failed");
         }
         let mut response = json_response(self.code(), &self.status());
         if let Some(seconds) = self.retry_after() {

@@ -47,7 +47,7 @@ fn hub_writes(target: &Target) -> Result<(), ApiError> {
     match target.kind.info.writers {
         Writers::Users => Ok(()),
         Writers::Hub | Writers::HubUntilDeleted => Err(ApiError::MethodNotAllowed {
-            message: format!("the hub alone writes {}: they can be read", target.kind.info.plural),
+            message: format!("{} can be read but not modified: the hub alone writes them", target.kind.info.plural),
         }),
     }
 }
@@ -126,7 +126,8 @@ fn incoming(
     let info = &target.kind.info;
     let media_type = content_type(headers);
     let value = if media_type == protobuf::MEDIA_TYPE && protobuf::is_read(info) {
-        let malformed = || ApiError::BadRequest(format!("the body is no protobuf of a {}", info.kind));
+        let malformed =
+            || ApiError::BadRequest(format!("the body is not a valid protobuf encoding of a {}", info.kind));
         protobuf::parse(info, bytes).ok_or_else(malformed)?
     } else {
         body::parse(bytes, Notation::of(&media_type)?, info.secret)?
@@ -412,7 +413,7 @@ fn preconditions(subject: &Subject, held: &Held, new: &Value) -> Result<(), ApiE
     let version = stored::meta(new, "resourceVersion");
     if !version.is_empty() {
         let version: u64 = version.parse().map_err(|_| {
-            ApiError::invalid(subject.clone(), "metadata.resourceVersion", "must be one that this API handed out")
+            ApiError::invalid(subject.clone(), "metadata.resourceVersion", "must be a value returned by this API")
         })?;
         if Revision(version) != held.revision {
             return conflict(

@@ -93,7 +93,7 @@ impl Notes {
     pub async fn finish(&self) {
         let rest = self.state().waiting.take(usize::MAX, usize::MAX);
         if tokio::time::timeout(LAST, self.write(rest)).await.is_err() {
-            tracing::warn!("the last notes for the audit trail were not written in time");
+            tracing::warn!("the last audit log notes were not written in time");
         }
     }
 
@@ -115,7 +115,7 @@ impl Notes {
         }
         let txn = Txn { audit: entries.clone(), ..Txn::default() };
         if let Err(error) = self.store.txn(txn).await {
-            tracing::debug!(error = &error as &dyn std::error::Error, "notes for the audit trail wait");
+            tracing::debug!(error = &error as &dyn std::error::Error, "cannot write audit log notes; waiting to retry");
             // Retrying after an unknown outcome may duplicate entries, which is better than losing them.
             let mut state = self.state();
             entries.into_iter().for_each(|entry| state.waiting.put(entry));

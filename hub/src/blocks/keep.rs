@@ -53,15 +53,15 @@ pub async fn keep(blocks: Blocks, objects: Objects) {
     loop {
         let followed = tokio::time::timeout_at(next_look, follow(&blocks, &objects)).await;
         if let Ok(Err(error)) = followed {
-            tracing::debug!(error = &error as &dyn std::error::Error, "following the versions of datasets");
+            tracing::debug!(error = &error as &dyn std::error::Error, "watch on the versions of datasets failed");
             tokio::time::sleep(RETRY).await;
             continue;
         }
         match look_through(&blocks, &objects, KEEP).await {
             Ok(0) => {}
-            Ok(removed) => tracing::info!(removed, "blocks that no version needs any more are removed"),
+            Ok(removed) => tracing::info!(removed, "removed blocks that no version references any more"),
             Err(error) => {
-                tracing::warn!(error = &error as &dyn std::error::Error, "blocks are not looked through");
+                tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks");
             }
         }
         next_look = tokio::time::Instant::now() + LOOK_EVERY;

@@ -304,7 +304,7 @@ fn problem(context: &AuthContext<'_>, window: Option<&Window>) -> Option<String>
         AuthAction::Delete { table_name } => Some(format!("DELETE from {table_name}")),
         AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => Some("a transaction".into()),
         // DDL, maintenance, and any action that SQLite adds in future.
-        _ => Some("it changes the database or its definitions".into()),
+        _ => Some("it changes the database or its schema".into()),
     }
 }
 

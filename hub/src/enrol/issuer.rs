@@ -22,7 +22,7 @@ use crate::peers::split_address;
 /// Why a certificate was not issued.
 #[derive(Debug, Error)]
 pub enum IssueError {
-    #[error("the certificate signing request is not one")]
+    #[error("invalid certificate signing request")]
     Request(#[source] csr::Error),
     #[error("issuing a certificate for {identity}")]
     Issue {

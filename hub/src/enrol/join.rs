@@ -127,7 +127,7 @@ impl Joins {
                 Step::Again => {}
             }
         }
-        Err(Status::aborted("the token is being used by several at once: try again"))
+        Err(Status::aborted("the token is being used by several callers at once: try again"))
     }
 
     async fn try_admit(
@@ -233,7 +233,7 @@ impl Joins {
             }
             Some(_) => Err(Status::failed_precondition(format!("cluster \"{cluster}\" is being removed"))),
             None => Err(Status::failed_precondition(format!(
-                "cluster \"{cluster}\" has no agent yet: let one join by `fluvial member join`, then its nodes"
+                "cluster \"{cluster}\" has no agent yet: join one with `fluvial member join`, then join its nodes"
             ))),
         }
     }
@@ -245,7 +245,7 @@ impl Joins {
         let id: u64 = std::str::from_utf8(&counter.value)
             .ok()
             .and_then(|text| text.parse().ok())
-            .ok_or_else(|| Status::internal(format!("{NEXT_HUB_KEY} holds no number")))?;
+            .ok_or_else(|| Status::internal(format!("{NEXT_HUB_KEY} holds an invalid number")))?;
         let hub = AdmittedHub {
             id,
             address: address.to_owned(),
@@ -320,7 +320,7 @@ impl JoinService for Joins {
         let origin = request.extensions().get::<Origin>().cloned().unwrap_or_default();
         if let Err(wait) = self.rate.take(peer.address.ip(), Instant::now()) {
             let seconds = wait.as_secs() + 1;
-            let message = format!("too many tries to join from {}: try again in {seconds} s", peer.address.ip());
+            let message = format!("too many join attempts from {}: try again in {seconds} s", peer.address.ip());
             let status = Status::resource_exhausted(message);
             self.note(&origin, "", &status);
             return Err(status);
@@ -415,6 +415,6 @@ fn refused(refusal: Refusal) -> Status {
 
 fn unavailable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Status {
     let error: Box<dyn std::error::Error + Send + Sync> = error.into();
-    tracing::warn!(error = &*error as &dyn std::error::Error, "a join could not be decided");
+    tracing::warn!(error = &*error as &dyn std::error::Error, "failed to process a join request");
     Status::unavailable("the store did not answer: try again")
 }

@@ -30,11 +30,11 @@ impl NodeCalls {
     async fn cluster<T>(&self, request: &Request<T>) -> Result<Cluster, Status> {
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let Some(Identity::Node { cluster, .. }) = peer.map(|verified| &verified.identity) else {
-            return Err(Status::permission_denied("only the node of a cluster may call this"));
+            return Err(Status::permission_denied("only a node of a cluster may call this method"));
         };
         let found = self.objects.get::<Cluster>("", cluster, Consistency::Linearizable).await;
         let found = found.map_err(|error| {
-            tracing::warn!(error = &error as &dyn std::error::Error, "a node's call could not be answered");
+            tracing::warn!(error = &error as &dyn std::error::Error, "failed to handle a call from a node");
             Status::unavailable("the store did not answer: try again")
         })?;
         let removed = || Status::permission_denied(format!("cluster \"{cluster}\" was removed: join again"));

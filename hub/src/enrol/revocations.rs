@@ -125,14 +125,14 @@ fn deny_list(stored: &[KeyValue]) -> Denied {
         if kv.key == HUBS_BELOW {
             match serde_json::from_slice::<HubsBelow>(&kv.value) {
                 Ok(HubsBelow { below }) => denied.hubs_below = below,
-                Err(error) => tracing::error!(%error, "hubs that a restore replaced are not denied"),
+                Err(error) => tracing::error!(%error, "cannot deny access to hubs replaced by a restore"),
             }
             continue;
         }
         if let Some(pin) = kv.key.strip_prefix(AUTHORITIES) {
             match SpkiPin::from_hex(pin) {
                 Ok(pin) => _ = denied.authorities.insert(pin),
-                Err(error) => tracing::error!(%error, "an authority that was replaced is not denied"),
+                Err(error) => tracing::error!(%error, "cannot add a replaced authority to the deny list"),
             }
             continue;
         }
@@ -189,7 +189,7 @@ impl RevocationWatcher {
     pub async fn run(self) {
         loop {
             if let Err(error) = self.follow().await {
-                tracing::debug!(%error, "following the revocations");
+                tracing::debug!(%error, "revocations watch failed");
             }
             tokio::time::sleep(RETRY).await;
         }

@@ -19,7 +19,7 @@ use crate::objects::{ObjectError, Objects};
 /// Why no token was made.
 #[derive(Debug, Error)]
 pub enum TokenError {
-    #[error("say either which cluster the token is for, or that it is for a hub, and not both")]
+    #[error("specify either the cluster the token is for or that it is for a hub, but not both")]
     Purpose,
     #[error("cluster \"{name}\": {problem}")]
     Cluster { name: String, problem: String },
@@ -27,7 +27,7 @@ pub enum TokenError {
     Lifetime { seconds: u64 },
     #[error("storing the token")]
     Store(#[source] ObjectError),
-    #[error("a token of this id exists already: try again")]
+    #[error("a token with this id already exists: try again")]
     Collision,
 }
 

@@ -41,6 +41,6 @@ pub(super) async fn heard(
         let now = hooks.objects.get(&namespace, &name, Consistency::Linearizable).await?;
         hook = now.ok_or(ApiError::BadToken)?;
     }
-    let message = "many events come at once: try again".to_owned();
+    let message = "too many events at once: try again".to_owned();
     Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
 }

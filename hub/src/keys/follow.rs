@@ -43,7 +43,7 @@ impl Follower {
     pub async fn run(self) {
         loop {
             if let Err(error) = self.follow().await {
-                tracing::debug!(error = &error as &dyn std::error::Error, "following the rotation of keys");
+                tracing::debug!(error = &error as &dyn std::error::Error, "watch on the rotation of keys failed");
             }
             tokio::time::sleep(RETRY).await;
         }

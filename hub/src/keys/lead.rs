@@ -99,7 +99,7 @@ pub async fn lead(objects: Objects, clock: SharedClock) {
             match once(&objects, key, &clock).await {
                 Ok(found) => under_way |= found,
                 Err(error) => {
-                    tracing::debug!(%key, error = &error as &dyn std::error::Error, "a rotation does not go on yet");
+                    tracing::debug!(%key, error = &error as &dyn std::error::Error, "key rotation cannot advance yet");
                 }
             }
         }
@@ -114,11 +114,11 @@ async fn once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<
     let Survey { rotation, step, revision, unsealed } = survey;
     reseal(objects, unsealed).await?;
     match step {
-        Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "a rotation waits"),
+        Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "key rotation is waiting"),
         Step::Change(next) => {
             let (from, to) = (rotation.phase, next.phase);
             if change(objects, key, revision, &next).await? && from != to {
-                tracing::info!(%key, phase = ?to, "a rotation goes on");
+                tracing::info!(%key, phase = ?to, "key rotation advanced");
             }
         }
         Step::Finish => finish(objects, key, &rotation, revision, now).await?,

@@ -71,7 +71,7 @@ impl Offers<'_> {
             txn.ops.push(Op::Put { key: key.clone(), value: serde_json::to_vec(&taken).map_err(no_json)? });
             self.objects.store.txn(txn).await?;
         }
-        let message = format!("it changed {ROUNDS} times while this was computed; try again");
+        let message = format!("the object changed {ROUNDS} times during this update; try again");
         Err(ApiError::Conflict { subject: Subject::new(&O::INFO, &offer.name), message })
     }
 
@@ -106,7 +106,8 @@ impl Offers<'_> {
         }
         // Do not reveal whether the target exists.
         Err(refused(format!(
-            "the hub has no {kind} \"{name}\" that is open to this cluster: its annotation {SHARED_WITH} names those that it is"
+            "the hub has no {kind} \"{name}\" that is open to this cluster: the annotation {SHARED_WITH} names the \
+             clusters it is shared with"
         )))
     }
 

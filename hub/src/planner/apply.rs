@@ -155,12 +155,12 @@ pub(super) async fn committed(context: &PlannerContext, txn: Txn) -> Result<Opti
     match context.objects.txn(txn).await {
         Ok(TxnOutcome::Committed { revision }) => Ok(Some(revision)),
         Ok(TxnOutcome::Conflict { key, .. }) => {
-            debug!(key, "the plan was overtaken");
+            debug!(key, "the plan was overtaken by a concurrent write");
             Ok(None)
         }
         // If it committed, the watch delivers it; otherwise the next tick plans it again.
         Err(ObjectError::Store { source: StoreError::UnknownOutcome { reason }, key }) => {
-            debug!(key, reason, "the plan's fate is unknown");
+            debug!(key, reason, "the outcome of the plan's write is unknown");
             Ok(None)
         }
         Err(error) => Err(error),

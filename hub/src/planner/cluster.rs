@@ -133,7 +133,7 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
     let left: BTreeSet<String> = mirror.upkeep.in_cluster(name).map(str::to_owned).chain(operations).collect();
     let left = Vec::from_iter(left);
     if !has_left || !left.iter().all(|id| id.starts_with("leave/")) {
-        warn!(cluster = name, assignments = left.len(), "the cluster is removed before its agent has cleaned up");
+        warn!(cluster = name, assignments = left.len(), "the cluster is being removed before its agent has cleaned up");
     }
     for batch in left.chunks(WITHDRAW_BATCH) {
         let mut change = Change::default();

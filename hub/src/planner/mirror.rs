@@ -371,7 +371,9 @@ fn read<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<At<R>> {
 
 fn logged<T>(kv: &KeyValue, decoded: Result<T, ObjectError>) -> Option<T> {
     decoded
-        .inspect_err(|error| warn!(key = kv.key, error = %fluvial_model::causes::chain(error), "left out of planning"))
+        .inspect_err(
+            |error| warn!(key = kv.key, error = %fluvial_model::causes::chain(error), "object excluded from planning"),
+        )
         .ok()
 }
 
@@ -379,7 +381,7 @@ fn json<T: serde::de::DeserializeOwned>(kv: &KeyValue) -> Option<T> {
     match serde_json::from_slice(&kv.value) {
         Ok(value) => Some(value),
         Err(error) => {
-            warn!(key = kv.key, %error, "left out of planning");
+            warn!(key = kv.key, %error, "object excluded from planning");
             None
         }
     }

@@ -122,13 +122,13 @@ fn checked(
     advertise: String,
 ) -> Result<(HubRecord, Authority, Zeroizing<[u8; KEY_BYTES]>), RunError> {
     let wrong = |what: &str| RunError::Reply(what.to_owned());
-    let grant = response.hub.as_ref().ok_or_else(|| wrong("it grants no hub"))?;
+    let grant = response.hub.as_ref().ok_or_else(|| wrong("it contains no hub grant"))?;
     let roots = bundle::parse_roots(&response.ca).map_err(|_| wrong("its authority cannot be read"))?;
     if token.pin().find_in(&roots).is_none() {
-        return Err(wrong("its authority is not the one that the token pins"));
+        return Err(wrong("its authority does not match the one pinned in the token"));
     }
     let authority = Authority::from_pem(&response.ca, &grant.ca_key.clone().into())
-        .map_err(|_| wrong("its authority and key do not fit"))?;
+        .map_err(|_| wrong("its authority certificate and key do not match"))?;
     let own = Bundle::new(&response.certificate, key, &response.ca)
         .ok()
         .and_then(|bundle| bundle.verified(authority.trust_domain()).ok());

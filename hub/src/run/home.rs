@@ -56,7 +56,7 @@ pub enum HomeError {
     },
     #[error("reading or writing a file of the hub")]
     File(#[from] files::Error),
-    #[error("{path} does not say who this hub is")]
+    #[error("{path} is not a valid hub identity record")]
     Record {
         path: PathBuf,
         #[source]
@@ -69,8 +69,9 @@ pub enum HomeError {
     #[error("{path} must hold {KEY_BYTES} bytes in base64")]
     DataKey { path: PathBuf },
     #[error(
-        "{path} has lost its replica of the store: it must not return under its old id without what it voted for; remove this \
-         hub from the federation (`fluvial hub remove`) and let a new one join, in an empty directory"
+        "{path} has lost its replica of the store: it must not rejoin under its old id without the record of what \
+         it voted for; remove this hub from the federation (`fluvial hub remove`) and let a new one join with an \
+         empty directory"
     )]
     StoreLost { path: PathBuf },
     #[error("reading the authority")]

@@ -33,7 +33,7 @@ const HAND_OVER: Duration = Duration::from_secs(3);
 /// Why a membership change failed.
 #[derive(Debug, Error)]
 enum MemberError {
-    #[error("reading who should be a member")]
+    #[error("reading the desired membership")]
     Store(#[from] StoreError),
     #[error("calling hub {id}")]
     Call {
@@ -41,7 +41,7 @@ enum MemberError {
         #[source]
         source: DialError,
     },
-    #[error("completing a change of members that a former leader left half done")]
+    #[error("completing a membership change that a former leader left half done")]
     Settle(#[source] MembershipError),
     #[error("changing the membership of hub {id}")]
     Change {
@@ -59,7 +59,7 @@ pub(super) async fn keep(own: u64, store: HubStore, objects: Objects, dialler: D
             return;
         }
         if let Err(error) = once(own, &store, &objects, &dialler, &clock).await {
-            tracing::debug!(error = &error as &dyn std::error::Error, "the members are not yet as they should be");
+            tracing::debug!(error = &error as &dyn std::error::Error, "membership is not yet in the desired state");
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -73,7 +73,7 @@ async fn once(
     clock: &SharedClock,
 ) -> Result<(), MemberError> {
     if store.settle_members().await.map_err(MemberError::Settle)? {
-        tracing::info!("a change of members that a former leader left half done is complete");
+        tracing::info!("completed a membership change that a former leader left half done");
     }
     let members: HashMap<_, _> = store.members().into_iter().map(|m| (m.id, m.role)).collect();
     let hubs = admitted_hubs(objects, Consistency::Stale).await?;

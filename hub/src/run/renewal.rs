@@ -38,7 +38,7 @@ pub(crate) fn issue(
     home.write_key(&key)?;
     home.write_certificate(&leaf.cert_pem)?;
     Bundle::new(&leaf.cert_pem, &key, certificates)
-        .map_err(|error| RunError::Reply(format!("the own certificate: {error}")))
+        .map_err(|error| RunError::Reply(format!("this hub's certificate: {error}")))
 }
 
 /// The hub's own certificate, in force for its connections.
@@ -125,7 +125,7 @@ impl OwnCertificate {
             match self.renewed_by(jitter) {
                 Ok(()) => jitter = rand::random(),
                 Err(error) => {
-                    tracing::error!(error = &error as &dyn std::error::Error, "the hub's certificate was not renewed");
+                    tracing::error!(error = &error as &dyn std::error::Error, "failed to renew the hub's certificate");
                     tokio::time::sleep(RETRY).await;
                 }
             }

@@ -73,10 +73,10 @@ const RULES: &[(&str, Rule)] = &[
 const _: () = {
     let mut at = 0;
     while at < METHODS.len() {
-        assert!(is_ruled(METHODS[at]), "a method of the protocol has no rule: RULES says who may call it");
+        assert!(is_ruled(METHODS[at]), "a protocol method has no access rule: add who may call it to RULES");
         at += 1;
     }
-    assert!(RULES.len() == METHODS.len(), "a rule is of no method of the protocol");
+    assert!(RULES.len() == METHODS.len(), "an access rule matches no protocol method");
 };
 
 const fn is_ruled(method: &str) -> bool {

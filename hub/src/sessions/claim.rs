@@ -50,7 +50,7 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
         let other = !before.instance.is_empty() && before.instance != report.instance;
         if other && (!may_take || is_alive(context, name, &report.instance).await) {
             return Err(Status::already_exists(format!(
-                "another agent speaks for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
+                "another agent is connected for cluster \"{name}\": stop it first, and try again after {TAKEOVER:?}"
             )));
         }
         let after = described(before.clone(), report);
@@ -87,8 +87,8 @@ pub(super) async fn alone(context: &SessionContext, cluster: &str, report: &Agen
         return Ok(());
     }
     Err(Status::already_exists(format!(
-        "another agent with the same identity speaks for cluster \"{cluster}\": two must not run on copies of one data \
-         directory"
+        "another agent with the same identity is connected for cluster \"{cluster}\": do not run two agents on \
+         copies of one data directory"
     )))
 }
 

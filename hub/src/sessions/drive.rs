@@ -113,10 +113,11 @@ impl Session {
         if hello.newest_epoch > epoch {
             tracing::error!(
                 cluster = self.cluster,
-                "an agent knows hubs that replaced this one: end this hub for good"
+                "an agent has seen hubs that replaced this one: shut this hub down for good"
             );
             return Err(Status::unavailable(
-                "this hub belongs to hubs that were replaced by a restore, which this agent has met",
+                "this hub is one of the hubs replaced by a restore, and this agent has already seen their \
+                 replacement",
             )
             .into());
         }
@@ -144,7 +145,7 @@ impl Session {
             Ok(Ok(Some(v1::AgentMessage { message: Some(FromAgent::Hello(hello)) }))) => Ok(hello),
             Ok(Ok(Some(_))) => Err(Status::invalid_argument("the first message must be a hello").into()),
             Ok(Ok(None) | Err(_)) => Err(End::Left),
-            Err(_) => Err(Status::deadline_exceeded("no hello came").into()),
+            Err(_) => Err(Status::deadline_exceeded("no hello message received").into()),
         }
     }
 
@@ -208,7 +209,7 @@ impl Session {
                 status = writing.as_mut() => return Err(status.into()),
                 _ = tick.tick() => {
                     if heard.elapsed() > UNREACHABLE_AFTER {
-                        return Err(Status::deadline_exceeded("the agent fell silent").into());
+                        return Err(Status::deadline_exceeded("the agent stopped responding").into());
                     }
                     talk.forget_abandoned();
                     queue.owe_sync();

@@ -88,7 +88,7 @@ impl HubService for HubCalls {
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.clone());
         let Some(Identity::Hub { id }) = peer.map(|verified| verified.identity.clone()) else {
-            return Err(Status::permission_denied("only a hub may call this"));
+            return Err(Status::permission_denied("only a hub may call this method"));
         };
         let Some(hub) = self.context.peers.hubs().into_iter().find(|hub| hub.id == id) else {
             return Err(Status::permission_denied(format!("hub {id} is not a member")));
@@ -104,16 +104,17 @@ impl HubService for HubCalls {
         request: Request<v1::SharedKeyRequest>,
     ) -> Result<Response<v1::SharedKeyResponse>, Status> {
         let v1::SharedKeyRequest { key, id } = request.get_ref();
-        let key = SharedKey::named(key)
-            .ok_or_else(|| Status::invalid_argument(format!("hubs share no key \"{}\"", printable(key))))?;
+        let key = SharedKey::named(key).ok_or_else(|| {
+            Status::invalid_argument(format!("\"{}\" is not a key shared between hubs", printable(key)))
+        })?;
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.clone());
         let Some(Identity::Hub { id: caller }) = peer.map(|verified| verified.identity.clone()) else {
-            return Err(Status::permission_denied("only a hub may call this"));
+            return Err(Status::permission_denied("only a hub may call this method"));
         };
         let objects = &self.context.objects;
         let fleet = admitted_hubs(objects, Consistency::Linearizable).await.map_err(|error| store_status(&error))?;
         if !fleet.iter().any(|hub| hub.id == caller && !hub.leaving) {
-            return Err(Status::permission_denied(format!("hub {caller} is not one of this fleet")));
+            return Err(Status::permission_denied(format!("hub {caller} is not a member of this fleet")));
         }
         let secret = self.context.issuer.keys.secret(key, id).map_err(|error| {
             tracing::error!(error = &error as &dyn std::error::Error, "a key cannot be read");
@@ -141,7 +142,7 @@ pub async fn tell_beats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
             continue;
         }
         if let Err(status) = peers.tell_leader(beats).await {
-            tracing::debug!(%status, "telling the leader whom this hub heard from");
+            tracing::debug!(%status, "failed to tell the leader about heartbeats from agents");
         }
     }
 }

@@ -93,7 +93,10 @@ impl Rates {
     pub async fn run(self, objects: Objects, clock: SharedClock) {
         loop {
             if let Err(error) = self.follow(&objects, clock.as_ref()).await {
-                tracing::debug!(error = &error as &dyn std::error::Error, "reckoning shares of links");
+                tracing::debug!(
+                    error = &error as &dyn std::error::Error,
+                    "failed to compute rate allocations for links"
+                );
             }
             tokio::time::sleep(RETRY).await;
         }
@@ -234,7 +237,7 @@ fn decode<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<R> {
     match objects.decode::<R>(kv) {
         Ok(found) => Some(found.object),
         Err(error) => {
-            tracing::warn!(key = kv.key, error = %fluvial_model::causes::chain(&error), "left out of the shares");
+            tracing::warn!(key = kv.key, error = %fluvial_model::causes::chain(&error), "object excluded from rate allocation");
             None
         }
     }

@@ -193,7 +193,7 @@ impl Writer<'_> {
                 Ok(None) => consistency = Consistency::Linearizable,
                 Err(_) if known_bug!(ReportTakenForStored) => return Outcome::Stored,
                 Err(error) => {
-                    tracing::debug!(cluster = self.cluster, id, %error, "a report waits");
+                    tracing::debug!(cluster = self.cluster, id, %error, "report not stored yet; waiting");
                     return Outcome::Later;
                 }
             }

@@ -37,7 +37,7 @@ impl SecretChanges {
     pub async fn run(self, store: Arc<dyn Store>) {
         loop {
             if let Err(error) = self.follow(&*store).await {
-                tracing::debug!(%error, "following the secrets");
+                tracing::debug!(%error, "failed to watch the secrets");
             }
             tokio::time::sleep(RETRY).await;
         }

@@ -125,7 +125,7 @@ impl Seal {
     fn seal(&mut self, piece: &[u8], footer: Option<&[u8]>) -> io::Result<Vec<u8>> {
         let (nonce, aad) = self.turn(footer);
         let sealed = self.cipher.encrypt(&nonce, Payload { msg: piece, aad: &aad });
-        sealed.map_err(|_| io::Error::other("a piece of the snapshot cannot be encrypted"))
+        sealed.map_err(|_| io::Error::other("cannot encrypt a snapshot chunk"))
     }
 
     fn open(&mut self, piece: &[u8], footer: Option<&[u8]>) -> Option<Vec<u8>> {
@@ -287,7 +287,7 @@ impl<R: Read> Taking<R> {
         match self.number()? as usize {
             0 => Ok(None),
             length if length <= PIECE + TAG => self.take(length).map(Some),
-            length => Err(damaged(format!("a piece cannot have {length} bytes"))),
+            length => Err(damaged(format!("a chunk cannot have {length} bytes"))),
         }
     }
 
@@ -338,10 +338,10 @@ fn read_all(file: &mut Taking<impl Read>) -> io::Result<Contents> {
     let mut written = [0; DIGEST];
     file.from.read_exact(&mut written)?;
     if digest != written {
-        return Err(damaged("its checksum does not fit"));
+        return Err(damaged("checksum mismatch"));
     }
     if file.from.read(&mut [0])? != 0 {
-        return Err(damaged("something follows after its end"));
+        return Err(damaged("some unexpected data follows after its end"));
     }
     let footer = serde_json::from_slice(&footer_text).map_err(|error| damaged(format!("its footer: {error}")))?;
     Ok(Contents { format, header, footer, bytes: file.bytes + DIGEST as u64, digest, footer_text })
@@ -365,7 +365,13 @@ impl<R: Read> Opening<R> {
         let first = self.seal.next == 0;
         let footer = self.next.is_none().then_some(self.footer.as_slice());
         // The checksum matched, so a failure on the first piece means a wrong password.
-        let wrong = || if first { SnapshotError::Password } else { SnapshotError::damaged("a piece is not its own") };
+        let wrong = || {
+            if first {
+                SnapshotError::Password
+            } else {
+                SnapshotError::damaged("it contains a chunk that is not its own")
+            }
+        };
         self.open = self.seal.open(&sealed, footer).ok_or_else(|| io::Error::other(wrong()))?;
         self.read = 0;
         Ok(true)
@@ -445,7 +451,7 @@ impl Reader {
                 return Ok(Some(length));
             }
         }
-        Err(damaged("the length of a record has no end"))
+        Err(damaged("the length prefix of a record is unterminated"))
     }
 }
 

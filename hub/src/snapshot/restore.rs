@@ -166,7 +166,7 @@ impl Restoring {
         let authority = Authority::from_pem(&keys.ca, &keys.ca_key.clone().into())
             .map_err(|error| SnapshotError::damaged(format!("its authority: {error}")))?;
         let data_key = keys.data_key.as_ref().try_into().map(Zeroizing::new);
-        let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has another length"))?;
+        let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has another length than expected"))?;
         self.home.write_authority(&authority, &keys.ca).map_err(RunError::Home)?;
         self.home.write_data_key(&data_key).map_err(RunError::Home)?;
         let blocks = Blocks::open(&self.home.blocks())?;
@@ -175,7 +175,8 @@ impl Restoring {
                 Record::Object(object) => self.object(&object)?,
                 Record::Block(block) => {
                     let hash = <[u8; 32]>::try_from(block.hash.as_ref()).map(BlockHash::from_bytes);
-                    let hash = hash.map_err(|_| SnapshotError::damaged("a block's name has another length"))?;
+                    let hash =
+                        hash.map_err(|_| SnapshotError::damaged("a block name has another length than expected"))?;
                     blocks.put_unsynced(hash, &block.data)?;
                 }
                 Record::Keys(_) => return Err(SnapshotError::damaged("it holds keys twice")),
@@ -188,7 +189,7 @@ impl Restoring {
         let key = object.key.as_str();
         if key == NEXT_HUB_KEY {
             let number = std::str::from_utf8(&object.value).ok().and_then(|text| text.parse().ok());
-            self.next_hub = number.ok_or_else(|| SnapshotError::damaged(format!("{key} holds no number")))?;
+            self.next_hub = number.ok_or_else(|| SnapshotError::damaged(format!("{key} holds an invalid number")))?;
             return Ok(());
         }
         let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
@@ -226,7 +227,7 @@ impl Restoring {
         let Above { revision, epoch, hub } = self.above;
         if self.next_hub > hub {
             return Err(SnapshotError::damaged(format!(
-                "its hubs are numbered up to {}, beyond this machine's clock: set the clock",
+                "its hubs are numbered up to {}, which is ahead of this machine's clock: correct the clock",
                 self.next_hub
             )));
         }

@@ -167,7 +167,9 @@ impl Saver {
     fn note_roots(&self, kv: &KeyValue, roots: &mut Vec<BlockHash>) {
         let dataset = match self.objects.decode::<Dataset>(kv) {
             Ok(stored) => stored.object,
-            Err(error) => return tracing::error!(key = kv.key, %error, "a dataset is saved without its manifests"),
+            Err(error) => {
+                return tracing::error!(key = kv.key, %error, "a dataset is being saved without its manifests");
+            }
         };
         let status = dataset.status.unwrap_or_default();
         let texts = status.root.iter().chain(status.homes.iter().map(|home| &home.root));

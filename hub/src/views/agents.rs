@@ -16,11 +16,11 @@ const PATIENCE: std::time::Duration = std::time::Duration::from_secs(35);
 /// Why a request to an agent failed.
 #[derive(Debug, Error)]
 pub(super) enum Unanswered {
-    #[error("no agent that is connected can read it")]
+    #[error("no connected agent can read it")]
     NoAgent,
     #[error("the agent of cluster \"{cluster}\" could not read it: {}: {}", .problem.reason, .problem.message)]
     Problem { cluster: String, problem: Problem },
-    #[error("asking the agent of cluster \"{cluster}\": {}", .status.message())]
+    #[error("querying the agent of cluster \"{cluster}\": {}", .status.message())]
     Ask { cluster: String, status: Status },
 }
 
@@ -40,7 +40,7 @@ pub(super) async fn ask(state: &ViewsState, cluster: &str, question: Question) -
     if reply.problem.is_empty() {
         return Ok(reply.data);
     }
-    let unreadable = |error| failed(Status::new(Code::Internal, format!("its problem cannot be read: {error}")));
+    let unreadable = |error| failed(Status::new(Code::Internal, format!("cannot read its error response: {error}")));
     let problem = serde_json::from_slice(&reply.problem).map_err(unreadable)?;
     Err(Unanswered::Problem { cluster: cluster.to_owned(), problem })
 }

@@ -83,7 +83,7 @@ pub(super) async fn create(
     match (&wish.csr, wish.token) {
         (Some(csr), false) => certificate(&state, &user, csr, life, &origin).await,
         (None, true) => token(&state, &user, life, &origin).await,
-        _ => Err(ApiError::BadRequest("say either csr, for a certificate, or token, and not both".into())),
+        _ => Err(ApiError::BadRequest("specify either csr (for a certificate) or token, but not both".into())),
     }
 }
 

@@ -38,11 +38,11 @@ pub(super) struct FileQuery {
 enum FileError {
     #[error(transparent)]
     Agent(#[from] Unanswered),
-    #[error("the source is shorter than the version says: it ends after {read} of {size} bytes")]
+    #[error("the source is shorter than recorded in the version: it ends after {read} of {size} bytes")]
     Short { read: u64, size: u64 },
     #[error("the agent sent more bytes than it was asked for")]
     Long,
-    #[error("the source was changed: its bytes are not those of this version")]
+    #[error("the source was changed: its bytes do not match this version")]
     Changed,
 }
 

@@ -50,7 +50,7 @@ pub(super) fn read_error(error: ReadError) -> ApiError {
         ReadError::NotADirectory { .. } | ReadError::Path(_) => ApiError::BadRequest(error.to_string()),
         // The block may arrive with the next push, or be on a hub that is offline.
         ReadError::Missing { block } => ApiError::Unavailable {
-            message: format!("no hub that can be reached has block {block} of this version"),
+            message: format!("block {block} of this version is not on any hub that can be reached"),
             retry_after_seconds: 5,
         },
         ReadError::Decode { .. } | ReadError::Misplaced { .. } => {

@@ -23,7 +23,7 @@ pub(crate) struct Digests {
 impl Digests {
     /// A new file for the digests of `files` files, replacing what is there.
     pub(crate) fn create(path: &Path, files: u64) -> Result<Self, BackupError> {
-        let failed = |error| BackupError::file("make the file of digests", path, error);
+        let failed = |error| BackupError::file("create the digest file", path, error);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path).map_err(failed)?;
         file.set_len(files * LENGTH).map_err(failed)?;
         Ok(Self { file, path: path.to_owned(), size: files * LENGTH })

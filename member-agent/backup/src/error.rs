@@ -18,13 +18,13 @@ pub enum BackupError {
         place: String,
     },
     /// No repository exists at the location.
-    #[error("open repository {place}: there is none; `fluvial repository create` makes it")]
+    #[error("open repository {place}: there is none; create it with `fluvial repository create`")]
     NoRepository {
         /// The location.
         place: String,
     },
     /// A repository that this release cannot use.
-    #[error("open repository {place}: its format is {version}; 1 and 2 can be used")]
+    #[error("open repository {place}: unsupported format {version}; only 1 and 2 can be used")]
     Version {
         /// The repository.
         place: String,
@@ -40,7 +40,7 @@ pub enum BackupError {
         holder: String,
     },
     /// Our lock could not be renewed, and others will soon consider it stale.
-    #[error("repository {place}: the lock could not be renewed for {minutes} minutes, so that nothing more is written")]
+    #[error("repository {place}: the lock could not be renewed for {minutes} minutes, so nothing more will be written")]
     LockLost {
         /// The repository.
         place: String,

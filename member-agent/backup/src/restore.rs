@@ -115,7 +115,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
     {
-        let what = format!("snapshot {} has manifest root {root}, its entry says {}", snapshot.id, entry.root);
+        let what = format!("snapshot {} has manifest root {root}, but its entry records {}", snapshot.id, entry.root);
         return Err(BackupError::Damaged { place: at.to_owned(), what });
     }
     let place = SnapshotPlace::new(place, indexed, top, selection, repository.stop.clone());

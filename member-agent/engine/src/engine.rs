@@ -153,7 +153,7 @@ pub enum EngineError {
         source: Box<TransferError>,
     },
     /// No source is mounted above a path of the version.
-    #[error("load {dataset}: {path:?} is below none of the sources' paths")]
+    #[error("load {dataset}: {path:?} is below none of the source paths")]
     NoSource {
         /// The dataset.
         dataset: String,
@@ -161,7 +161,7 @@ pub enum EngineError {
         path: String,
     },
     /// A file's contents are not those of the version.
-    #[error("load {dataset}: the contents of {path:?} do not have the digest that the version gives")]
+    #[error("load {dataset}: the contents of {path:?} do not match the digest recorded in the version")]
     DigestMismatch {
         /// The dataset.
         dataset: String,
@@ -169,7 +169,7 @@ pub enum EngineError {
         path: String,
     },
     /// The file at the source no longer matches the version.
-    #[error("load {dataset}: {path:?} is not the file of the version any more: {why}")]
+    #[error("load {dataset}: file {path:?} does not match the version any more: {why}")]
     SourceDiffers {
         /// The dataset.
         dataset: String,

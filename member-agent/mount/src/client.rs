@@ -416,7 +416,7 @@ impl Remote {
     fn fetch_ahead(self: Arc<Self>, from: u64, to: u64) {
         tokio::spawn(async move {
             if let Err(error) = self.fill(from, to).await {
-                tracing::debug!(%error, "not fetched ahead");
+                tracing::debug!(%error, "readahead failed");
             }
         });
     }
@@ -445,7 +445,9 @@ impl Complete {
             }
             // The file was evicted or its version superseded, but its data stays readable until closed. After a
             // disconnect, the next connection retries.
-            other => tracing::debug!(path = self.path.as_str(), kept = other.is_ok(), "the cache does not keep it"),
+            other => {
+                tracing::debug!(path = self.path.as_str(), kept = other.is_ok(), "the file is not kept in the cache")
+            }
         }
     }
 }

@@ -124,7 +124,7 @@ impl Device {
         message.extend(NOTIFY_RESEND.to_ne_bytes());
         message.extend(0_u64.to_ne_bytes());
         if let Err(error) = nix::unistd::write(&self.file, &message) {
-            tracing::warn!(%error, "the kernel does not repeat what it asked the process before this one");
+            tracing::warn!(%error, "the kernel cannot resend what it asked of the process before this one");
         }
     }
 }
@@ -203,7 +203,7 @@ pub fn raise_read_ahead(directory: &Path) {
         std::fs::write(format!("/sys/class/bdi/{}/read_ahead_kb", line.device), READ_AHEAD_KIB.to_string())
     };
     if let Err(error) = raise() {
-        tracing::info!(%error, "the kernel's readahead stays as it is");
+        tracing::info!(%error, "cannot raise kernel readahead; it stays as it is");
     }
 }
 

@@ -498,9 +498,10 @@ impl Filesystem for DatasetFs {
         let _ = config.set_max_write(MOST_READ);
         let _ = config.set_max_readahead(MOST_READ);
         if config.add_capabilities(InitFlags::FUSE_PASSTHROUGH).is_err() {
-            self.shared.passthrough().unsupported = Some("the kernel has no passthrough for FUSE");
+            self.shared.passthrough().unsupported = Some("the kernel does not support FUSE passthrough");
         } else if config.set_max_stack_depth(1).is_err() {
-            self.shared.passthrough().unsupported = Some("the kernel takes no file system below this one");
+            self.shared.passthrough().unsupported =
+                Some("the kernel does not allow stacking a file system below this one");
         }
         Ok(())
     }

@@ -66,7 +66,7 @@ pub enum ProcessError {
         source: io::Error,
     },
     /// The agent did not send the expected welcome.
-    #[error("the agent did not say what to mount")]
+    #[error("the agent did not specify what to mount")]
     NoWelcome,
     /// The blocks cannot be read.
     #[error("open blocks")]
@@ -272,7 +272,7 @@ async fn begin<F: Filesystem + 'static>(
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
 ) -> io::Result<(Begun, Served)> {
     let begun = tokio::task::spawn_blocking(move || begin_session(&at, taken_over, serve)).await;
-    let (device, session, served) = begun.unwrap_or_else(|_| Err(io::Error::other("the program is ending")))?;
+    let (device, session, served) = begun.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))?;
     let notifier = session.notifier();
     let (ended, end) = oneshot::channel();
     let serving = std::thread::Builder::new().name("session".to_owned()).spawn(move || {
@@ -386,7 +386,7 @@ impl Process {
                 Ok(Some(received)) => received,
                 Ok(None) => return,
                 Err(error) => {
-                    tracing::warn!(%error, "the agent's connection broke");
+                    tracing::warn!(%error, "lost the connection to the agent");
                     return;
                 }
             };
@@ -414,7 +414,9 @@ impl Process {
         let Served::Homes(probe, _, staging) = &self.served else { return };
         match spec::place(specs, staging, &[]).await {
             Ok(homes) => probe.replace(homes),
-            Err(error) => tracing::error!(error = %chain(&error), "the mount goes on with the homes before"),
+            Err(error) => {
+                tracing::error!(error = %chain(&error), "cannot update homes; the mount keeps the ones it had before")
+            }
         }
     }
 
@@ -451,7 +453,7 @@ impl Process {
         let failure = match ended {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error),
-            Err(_) => Some(io::Error::other("the session broke down")),
+            Err(_) => Some(io::Error::other("the session failed")),
         };
         if let Some(socket) = socket {
             let problem = failure.as_ref().map_or_else(String::new, ToString::to_string);

@@ -36,7 +36,7 @@ pub(crate) fn unregister(device: &File, number: u32) {
     match unsafe { backing_close(device.as_raw_fd(), &raw const number) } {
         Ok(_) | Err(nix::errno::Errno::ENOENT) => {}
         // Expected on kernels without passthrough.
-        Err(error) => tracing::debug!(%error, "no registration to end"),
+        Err(error) => tracing::debug!(%error, "no passthrough registration to release"),
     }
 }
 

@@ -444,7 +444,7 @@ impl Connection {
     async fn ahead(&self, root: Root, paths: Vec<RelativePath>) {
         let fetch = |path: RelativePath| async move {
             if let Err(error) = self.engine.ahead(&self.slot.uid, root, &path).await {
-                tracing::debug!(error = &error as &dyn std::error::Error, path = path.as_str(), "not fetched ahead");
+                tracing::debug!(error = &error as &dyn std::error::Error, path = path.as_str(), "prefetch failed");
             }
         };
         futures::stream::iter(paths).for_each_concurrent(AHEAD_AT_ONCE, fetch).await;
@@ -495,7 +495,7 @@ impl Connection {
     async fn answer(&self, message: FromAgent, file: Option<&File>) {
         // The receive loop detects a broken connection.
         if let Err(error) = wire::send(&self.socket, &message, file).await {
-            tracing::debug!(%error, "an answer to a mount process was not sent");
+            tracing::debug!(%error, "failed to send an answer to a mount process");
         }
     }
 }
@@ -540,7 +540,7 @@ where
             // No retry: the reader falls back to another tier or an uncached read.
             Err(error @ EngineError::TierFailed { .. }) => return Err(error),
             Err(error) if error.is_transient() && Instant::now() < deadline => {
-                tracing::debug!(error = &error as &dyn std::error::Error, "a reader waits for its source");
+                tracing::debug!(error = &error as &dyn std::error::Error, "a reader is waiting for its source");
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(RETRY_LONGEST);
             }

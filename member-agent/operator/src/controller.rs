@@ -74,7 +74,7 @@ pub enum Error {
     },
     #[error("the Dataset cannot be read")]
     Decode(#[from] DecodeError),
-    #[error("it is not what its definition says")]
+    #[error("the object does not match what its definition specifies")]
     Json(#[from] serde_json::Error),
 }
 
@@ -360,7 +360,7 @@ impl Context {
             }
             Err(refusal) => refusal,
         };
-        tracing::warn!(meta.namespace, meta.name, %refusal, "the hub does not know a Dataset of the cluster");
+        tracing::warn!(meta.namespace, meta.name, %refusal, "a Dataset in the cluster is not registered with the hub");
         Action::requeue(offer_again(&refusal))
     }
 
@@ -442,7 +442,13 @@ pub(crate) fn claimed_by(volume: &PersistentVolume) -> Option<(&String, &String)
 pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, Arc<Context>) -> Action {
     move |object, error, _| {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-        tracing::warn!(kind, namespace, name, error = error as &dyn std::error::Error, "an object waits");
+        tracing::warn!(
+            kind,
+            namespace,
+            name,
+            error = error as &dyn std::error::Error,
+            "reconcile failed; the object is waiting for a retry"
+        );
         let may_pass = matches!(error, Error::Api { .. }) && error.refusal().is_none();
         Action::requeue(if may_pass { RETRY } else { RECHECK * 2 })
     }

@@ -24,7 +24,7 @@ pub const PART_OF: (&str, &str) = ("app.kubernetes.io/part-of", "fluvial");
 
 /// A CRD could not be serialized.
 #[derive(Debug, Error)]
-#[error("the definition of {kind} is no YAML")]
+#[error("cannot serialize the definition of {kind} as YAML")]
 pub struct NoYaml {
     kind: &'static str,
     source: serde_yaml_ng::Error,

@@ -226,7 +226,7 @@ pub fn status(facts: &Facts<'_>) -> DatasetStatus {
                 }
                 (None, Some(problem)) => (DatasetPhase::Bound, said("CacheDegraded", told(problem))),
                 (None, None) => {
-                    (DatasetPhase::Bound, said(SERVED, format!("pods read it by the claim \"{}\"", meta.name)))
+                    (DatasetPhase::Bound, said(SERVED, format!("pods can read it through the claim \"{}\"", meta.name)))
                 }
             }
         }),
@@ -253,7 +253,7 @@ pub fn status(facts: &Facts<'_>) -> DatasetStatus {
                     DatasetPhase::Failed,
                     said("NoMounts", "spec.mounts is empty: name at least one source".to_owned()),
                 ),
-                None => (DatasetPhase::NotBound, said(LISTING, "waits until its sources were listed".to_owned())),
+                None => (DatasetPhase::NotBound, said(LISTING, "waiting until its sources are listed".to_owned())),
             },
         },
     };

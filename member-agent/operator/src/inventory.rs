@@ -79,7 +79,10 @@ pub(crate) async fn keep(context: Arc<Context>) {
         let began = Instant::now();
         standings.borrow_and_update();
         if let Err(error) = compare(&context, &mut told).await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "hub and cluster are compared again soon");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to compare hub and cluster; trying again soon"
+            );
         }
         let pause = rest(began, GATHER);
         let look_again = if told.is_some() { LOOK_AGAIN } else { RETRY };
@@ -205,7 +208,11 @@ pub(crate) async fn delete<K: Clone + DeserializeOwned + Debug>(
 async fn make(client: &Client, context: &Context, (namespace, name): &Named, cache: &CacheWork) -> Result<(), Error> {
     let there = Api::<Namespace>::all(client.clone()).get_opt(namespace).await;
     if there.map_err(Error::api("look for the namespace"))?.is_none() {
-        tracing::warn!(namespace, name, "the hub has placed a dataset here whose namespace the cluster does not have");
+        tracing::warn!(
+            namespace,
+            name,
+            "the hub placed a dataset here, but its namespace does not exist in the cluster"
+        );
         return Ok(());
     }
     let mount = |source: &fluvial_model::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
@@ -220,5 +227,5 @@ async fn make(client: &Client, context: &Context, (namespace, name): &Named, cac
     });
     let datasets = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &context.kind);
     let made = datasets.patch(name, &by_us(), &Patch::Apply(wanted)).await;
-    made.map(drop).map_err(Error::api("make a Dataset of the hub"))
+    made.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
 }

@@ -105,7 +105,7 @@ pub fn run<'a>(
             let agent = (client.clone(), agent.clone(), driver.to_owned(), service);
             tokio::select! {
                 () = look_after(agent, webhook, &served) => return Ok(()),
-                kinds = new_kinds(&client, &served) => tracing::info!(?kinds, "the cluster has more kinds"),
+                kinds = new_kinds(&client, &served) => tracing::info!(?kinds, "discovered more kinds in the cluster"),
             }
         }
     }

@@ -96,7 +96,7 @@ impl Context {
         }
         let again = match known_as {
             None => {
-                let message = format!("waits for a Dataset \"{dataset}\" in this namespace");
+                let message = format!("waiting for Dataset \"{dataset}\" in this namespace");
                 idle(&mut next, OperationPhase::Pending, "NoDataset", &message, now());
                 RETRY
             }

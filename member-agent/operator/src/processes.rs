@@ -59,7 +59,7 @@ impl Context {
         let meta = &process.metadata;
         let jobs = Api::<Job>::namespaced(self.client.clone(), &meta.namespace);
         let name = job_name(process);
-        let there = jobs.get_opt(&name).await.map_err(Error::api("look at the Job of a DataProcess"))?;
+        let there = jobs.get_opt(&name).await.map_err(Error::api("look up the Job of a DataProcess"))?;
         if process.spec.cancel {
             let Some(job) = there else {
                 status.finish(Cancelled, "Cancelled", "it was stopped", now());
@@ -121,7 +121,7 @@ impl Context {
         }
         let (namespace, dataset) = process.dataset();
         let Some(claim) = self.claim_of(process, namespace, dataset) else {
-            status.wait(format!("waits until the Dataset \"{dataset}\" of this namespace is bound"));
+            status.wait(format!("waiting until Dataset \"{dataset}\" in this namespace is bound"));
             return Ok(RETRY.min(LOOK_EVERY * 2));
         };
         let made = jobs.patch(&name, &by_us(), &Patch::Apply(job(process, &claim))).await;
@@ -134,7 +134,7 @@ impl Context {
             Err(kube::Error::Api(refused)) if [400, 403, 422].contains(&refused.code) => {
                 status.finish(Failed, "Refused", &refused.message, now());
             }
-            Err(error) => return Err(Error::api("make the Job of a DataProcess")(error)),
+            Err(error) => return Err(Error::api("create the Job of a DataProcess")(error)),
         }
         Ok(LOOK_EVERY)
     }
@@ -152,7 +152,7 @@ impl Context {
     async fn pods_of(&self, namespace: &str, job: &str) -> Result<Vec<Pod>, Error> {
         let pods = Api::<Pod>::namespaced(self.client.clone(), namespace);
         let of_it = ListParams::default().labels(&format!("batch.kubernetes.io/job-name={job}"));
-        Ok(pods.list(&of_it).await.map_err(Error::api("look at the pods of a DataProcess"))?.items)
+        Ok(pods.list(&of_it).await.map_err(Error::api("look up the pods of a DataProcess"))?.items)
     }
 }
 
@@ -164,7 +164,7 @@ fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
         return Some(("Invalid", error.to_string()));
     }
     if process.repetition().is_some() {
-        let message = "the hub runs processes again and again, a cluster runs them once: make it on the hub";
+        let message = "a cluster runs a process once, and only the hub runs one again and again: create it on the hub";
         return Some(("NotRun", message.to_owned()));
     }
     without_image(process).map(|field| ("Invalid", format!("{field}: required value: pods need an image")))

@@ -44,7 +44,7 @@ pub fn refers_to(dataset: &Dataset) -> Option<Result<Named, Refused>> {
     }
     match point.trim_end_matches('/').split_once('/') {
         Some((_, name)) if name.contains('/') => {
-            wrong("must name a whole Dataset: pods read a part of it by `subPath` of their volumeMounts")
+            wrong("must name a whole Dataset: pods can read part of it with `subPath` in their volumeMounts")
         }
         Some((namespace, name)) if !namespace.is_empty() && !name.is_empty() => {
             Some(Ok((namespace.to_owned(), name.to_owned())))
@@ -67,8 +67,8 @@ fn shown<'a>(source: Option<&'a Dataset>, of: &Named, namespace: &str) -> Result
             format!("there is no Dataset \"{name}\" in this namespace")
         } else {
             format!(
-                "there is no Dataset \"{name}\" in namespace \"{its}\" that is shared with \"{namespace}\": its annotation \
-                 {SHARED_WITH} says with whom"
+                "there is no Dataset \"{name}\" in namespace \"{its}\" that is shared with \"{namespace}\": sharing \
+                 is set by the annotation {SHARED_WITH}"
             )
         };
         return Err(("NotShared", message));

@@ -201,7 +201,7 @@ impl Webhook {
             Ok(profile) => *self.profile.write().unwrap_or_else(PoisonError::into_inner) = profile,
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
-                tracing::error!(error, "the profile of the webhook stays what it was");
+                tracing::error!(error, "cannot update the webhook profile; it stays what it was");
             }
         }
     }
@@ -237,7 +237,7 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Known<Node>, config: &Conf
                 let data = found.as_ref().and_then(|found| found.data.as_ref());
                 webhook.set_profile(data.and_then(|data| data.get(PROFILE)).map(String::as_str));
             }
-            Err(error) => tracing::warn!(%error, "the profile of the webhook is not followed"),
+            Err(error) => tracing::warn!(%error, "failed to watch the webhook profile"),
         }
         std::future::ready(())
     });
@@ -254,7 +254,10 @@ async fn introduce(client: &Client, way: &Way, mut shown: Certificate, tls: &Rus
     loop {
         let known: String = std::iter::once(&shown).chain(&next).map(Certificate::pem).collect();
         if let Err(error) = register(client, way, &known).await {
-            tracing::warn!(error = &error as &dyn std::error::Error, "the API server does not know of the webhook yet");
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "the webhook is not registered with the API server yet"
+            );
             tokio::time::sleep(RETRY).await;
             continue;
         }

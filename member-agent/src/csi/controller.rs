@@ -24,8 +24,9 @@ pub(super) struct Controller {
 impl Controller {
     /// Fails unless the volume is a dataset of this cluster.
     async fn known(&self, volume: &str) -> Result<(), Status> {
-        let unknown =
-            || Status::not_found(format!("volume {volume} is no dataset of this cluster: make a Placement for it"));
+        let unknown = || {
+            Status::not_found(format!("volume {volume} matches no dataset in this cluster: create a Placement for it"))
+        };
         let dataset = dataset(volume).ok_or_else(unknown)?;
         let here = self.volumes.has(dataset);
         if here { Ok(()) } else { Err(unknown()) }

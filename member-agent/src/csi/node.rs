@@ -50,7 +50,8 @@ pub(super) fn refused(error: &Error) -> Status {
 
 /// Runs a mount query or change on a blocking thread. It can hang on an unserved mount; the caller retries.
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Status> {
-    let done = tokio::task::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is ending"))?;
+    let done =
+        tokio::task::spawn_blocking(call).await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
     done.map_err(|error| Status::internal(error.to_string()))
 }
 
@@ -121,7 +122,7 @@ impl node_server::Node for Node {
         let directory = required("staging_target_path", &staging_target_path)?;
         check(volume_capability.as_slice())?;
         let Some(dataset) = dataset(volume) else {
-            return Err(Status::not_found(format!("volume {volume} is no dataset: its id must be NAMESPACE/NAME")));
+            return Err(Status::not_found(format!("volume {volume} names no dataset: its id must be NAMESPACE/NAME")));
         };
         self.volumes.stage(dataset, Path::new(directory)).await.map_err(|error| refused(&error))?;
         Ok(Response::new(NodeStageVolumeResponse {}))

@@ -76,9 +76,9 @@ impl registration_server::Registration for Plugin {
     ) -> Result<Response<RegistrationStatusResponse>, Status> {
         let RegistrationStatus { plugin_registered, error } = request.into_inner();
         if plugin_registered {
-            tracing::info!("the kubelet knows the driver {DRIVER}");
+            tracing::info!("the kubelet registered driver {DRIVER}");
         } else {
-            tracing::error!(error, "the kubelet does not take the driver {DRIVER}");
+            tracing::error!(error, "the kubelet rejected driver {DRIVER}");
         }
         Ok(Response::new(RegistrationStatusResponse {}))
     }
@@ -94,7 +94,7 @@ fn mended(call: UnixStream) -> DuplexStream {
             ended = tokio::io::copy(&mut answers, &mut to) => ended.map(drop),
         };
         if let Err(error) = ended {
-            tracing::debug!(%error, "a call of the kubelet ends");
+            tracing::debug!(%error, "a call from the kubelet ended with an error");
         }
     });
     ours
@@ -121,14 +121,16 @@ async fn mend(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
         };
         let length = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
         if length > BUFFER {
-            return Err(io::Error::other(format!("a frame of {length} bytes")));
+            return Err(io::Error::other(format!("frame of {length} bytes is too large")));
         }
         let mut payload = vec![0; length];
         from.read_exact(&mut payload).await?;
         if head[3] == HEADERS {
             // gRPC clients send headers in a single frame, without padding or priority.
             if head[4] & END_HEADERS == 0 || head[4] & PADDED_OR_WITH_PRIORITY != 0 {
-                return Err(io::Error::other("headers in parts, or with more than headers"));
+                return Err(io::Error::other(
+                    "unsupported header frame: split into parts, or carrying more than headers",
+                ));
             }
             let headers = decoder.decode(&payload).map_err(|error| io::Error::other(format!("headers: {error:?}")))?;
             payload = encoder.encode(headers.iter().map(|(name, value)| match name.as_slice() {

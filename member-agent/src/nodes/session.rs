@@ -72,7 +72,7 @@ fn node<T>(cluster: &str, request: &Request<T>) -> Result<String, Status> {
 }
 
 fn refused_to(cluster: &str) -> Status {
-    Status::permission_denied(format!("only a node of cluster \"{cluster}\" may call this"))
+    Status::permission_denied(format!("only a node of cluster \"{cluster}\" may call this method"))
 }
 
 fn refused(error: &crate::ledger::Error) -> Status {
@@ -89,7 +89,7 @@ impl AgentService for Nodes {
         request: Request<Streaming<v1::AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         if self.shared.ending.is_cancelled() {
-            return Err(Status::unavailable("the cluster's agent is ending"));
+            return Err(Status::unavailable("the cluster's agent is shutting down"));
         }
         let caller = caller(&self.shared.cluster, &request)?;
         let node = match &caller {
@@ -183,7 +183,7 @@ impl Session {
     async fn run(mut self, inbound: Streaming<v1::AgentMessage>) {
         let ended = Box::pin(self.serve(inbound)).await;
         if let Err(status) = ended {
-            tracing::info!(node = self.node, why = status.message(), "session with a node ends");
+            tracing::info!(node = self.node, why = status.message(), "node session ended");
             // Best effort: closing the stream is signal enough.
             let _ = self.out.send_timeout(Err(status), Duration::from_secs(1)).await;
         }
@@ -211,7 +211,7 @@ impl Session {
             recovering: false,
         }))
         .await?;
-        tracing::info!(node = self.node, "session with a node");
+        tracing::info!(node = self.node, "session established with a node");
         // Send the peer list before any cache assignment.
         self.tell_nodes(&mut sharing).await?;
         let mut told = Instant::now();
@@ -222,7 +222,7 @@ impl Session {
         tokio::pin!(silence);
         loop {
             tokio::select! {
-                () = shared.ending.cancelled() => return Err(Status::unavailable("the cluster's agent is ending")),
+                () = shared.ending.cancelled() => return Err(Status::unavailable("the cluster's agent is shutting down")),
                 said = inbound.message() => {
                     let Ok(Some(said)) = said else { return Ok(()) };
                     silence.as_mut().reset(Instant::now() + UNREACHABLE_AFTER);
@@ -230,7 +230,7 @@ impl Session {
                         self.hear(said).await?;
                     }
                 }
-                () = &mut silence => return Err(Status::deadline_exceeded("the node fell silent")),
+                () = &mut silence => return Err(Status::deadline_exceeded("the node stopped responding")),
                 Ok(()) = changes.changed() => {
                     self.assign(false).await?;
                 }
@@ -268,7 +268,7 @@ impl Session {
                 let giver = Node { name: report.address.clone(), address: report.address, claims, ..Node::default() };
                 let bytes = |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
                 if table.givers.values().chain([&giver]).map(bytes).sum::<usize>() > GIVERS_BYTES {
-                    let message = "the pods of the cluster give more claims than its nodes can be told of";
+                    let message = "the cluster's pods export more claims than its nodes can be told about";
                     return Err(Status::resource_exhausted(message));
                 }
                 table.givers.insert(self.number, giver);
@@ -311,13 +311,16 @@ impl Session {
         self.nodes.share();
         let said = [said.unwrap_or_default(), self.nodes.loads()].concat();
         if let Err(error) = self.nodes.retell(said).await {
-            tracing::error!(error = &error as &dyn std::error::Error, "that a node is gone could not be noted");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to note that a node is gone");
         }
     }
 
     async fn tell(&self, message: Told) -> Result<(), Status> {
         let message = Ok(v1::HubMessage { message: Some(message) });
-        self.out.send_timeout(message, STUCK).await.map_err(|_| Status::deadline_exceeded("the node takes no messages"))
+        self.out
+            .send_timeout(message, STUCK)
+            .await
+            .map_err(|_| Status::deadline_exceeded("the node is not accepting messages"))
     }
 
     async fn tell_nodes(&self, sharing: &mut watch::Receiver<Vec<Node>>) -> Result<(), Status> {

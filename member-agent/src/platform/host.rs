@@ -29,9 +29,9 @@ pub struct TierConfig {
 /// Why the platform cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("prepare tier {dir}: medium \"{medium}\" is not known; use MEM, SSD or HDD")]
+    #[error("prepare tier {dir}: unknown medium \"{medium}\"; use MEM, SSD or HDD")]
     Medium { dir: String, medium: String },
-    #[error("prepare tier {dir}: two tiers have this directory")]
+    #[error("prepare tier {dir}: two tiers use this directory")]
     Twice { dir: String },
     #[error("prepare tier {dir}")]
     Directory {

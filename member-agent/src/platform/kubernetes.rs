@@ -251,7 +251,7 @@ impl Kubernetes {
                 Ok(remains) if remains.in_use == 0 => break,
                 Ok(_) => tokio::time::sleep(LOOK_EVERY).await,
                 Err(error) => {
-                    tracing::error!(error = &error as &dyn std::error::Error, "the cluster is not clear yet");
+                    tracing::error!(error = &error as &dyn std::error::Error, "cluster cleanup has not completed yet");
                     tokio::time::sleep(AGAIN).await;
                 }
             }
@@ -329,7 +329,7 @@ impl Kubernetes {
         remembered.secrets.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
         remembered.secrets.insert(named, (Instant::now(), data));
         value.ok_or_else(|| {
-            let message = format!("Secret {namespace}/{name} of this cluster has no text under \"{key}\"");
+            let message = format!("Secret {namespace}/{name} of this cluster has no text value for key \"{key}\"");
             problem("NotFound", message, true)
         })
     }
@@ -401,14 +401,14 @@ fn problem(reason: &str, message: String, retrying: bool) -> Problem {
 
 /// Maps an API server error to a retryable problem.
 fn away(error: &kube::Error) -> Problem {
-    problem("Unreachable", format!("ask the cluster's API server: {}", chain(error)), true)
+    problem("Unreachable", format!("query the cluster's API server: {}", chain(error)), true)
 }
 
 /// Maps a failed write to a problem: permanent if it was rejected, retryable otherwise.
 fn refused(error: &kube::Error) -> Problem {
     match error {
         kube::Error::Api(status) if [400, 403, 404, 422].contains(&status.code) => {
-            problem("Refused", format!("the cluster does not take it: {}", status.message), false)
+            problem("Refused", format!("the cluster rejected it: {}", status.message), false)
         }
         error => away(error),
     }
@@ -464,7 +464,7 @@ impl Agent for Kubernetes {
         self.all_adopted().retain(|known_as, said| is_there(known_as, said));
         let let_go = kept.into_inner().let_go;
         if let_go > 0 {
-            tracing::info!(let_go, "the hub has let go what the cluster does not have any more");
+            tracing::info!(let_go, "the hub unregistered what the cluster does not have any more");
         }
         Ok(())
     }

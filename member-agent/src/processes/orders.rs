@@ -96,25 +96,28 @@ impl Orders {
             |of: &Map<String, Value>, name: &str| of.get(name).and_then(Value::as_array).cloned().unwrap_or_default();
         check_volumes("job.podSpec.volumes", &list(&pod, "volumes"))?;
         if !list(&pod, "initContainers").is_empty() {
-            let why = "a process of a machine has none: have a Kubernetes cluster run it, by spec.cluster";
+            let why = "a process of a machine supports none: set spec.cluster to run it in a Kubernetes cluster";
             return Err(unsupported("job.podSpec.initContainers", why));
         }
         let containers = list(&pod, "containers");
         let [Value::Object(container)] = containers.as_slice() else {
             return Err(unsupported(
                 "job.podSpec.containers",
-                "a machine runs one process: there must be one container",
+                "a machine runs a single process: there must be exactly one container",
             ));
         };
         let at = |field: &str| format!("job.podSpec.containers[0].{field}");
         let words = |name: &str| list(container, name).iter().filter_map(Value::as_str).map(str::to_owned).collect();
         let mut command: Vec<String> = words("command");
         if command.is_empty() {
-            return Err(unsupported(&at("command"), "must be given: a machine does not know what the image would run"));
+            return Err(unsupported(&at("command"), "must be set: a machine does not know what the image would run"));
         }
         command.extend::<Vec<String>>(words("args"));
         if !list(container, "envFrom").is_empty() {
-            return Err(unsupported(&at("envFrom"), "is for pods: give the variables with their values"));
+            return Err(unsupported(
+                &at("envFrom"),
+                "is supported only for pods: list the variables with their values",
+            ));
         }
         let variables: Vec<EnvVar> =
             list(container, "env").into_iter().filter_map(|variable| serde_json::from_value(variable).ok()).collect();
@@ -140,7 +143,7 @@ fn environment(field: &str, variables: &[EnvVar]) -> Result<BTreeMap<String, Str
     let read = |variable: &EnvVar| {
         let text = |name: &str| variable.0.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
         if variable.0.get("valueFrom").is_some_and(|from| !from.is_null()) {
-            let why = format!("{} has a valueFrom, which only pods have: give its value", text("name"));
+            let why = format!("{} has a valueFrom, which only pods support: set its value directly", text("name"));
             return Err(unsupported(field, &why));
         }
         Ok((text("name"), text("value")))
@@ -156,7 +159,9 @@ fn limits(field: &str, resources: Option<&ResourceRequirements>) -> Result<Limit
         Some(given) => {
             let amount = serde_json::from_value::<Quantity>(given.clone()).ok().as_ref().and_then(read);
             let amount = amount.filter(|amount| *amount > 0);
-            amount.map(Some).ok_or_else(|| unsupported(field, &format!("limits.{name}: {given} is no amount")))
+            amount
+                .map(Some)
+                .ok_or_else(|| unsupported(field, &format!("limits.{name}: {given} is not a valid quantity")))
         }
     };
     Ok(Limits { cpu_millis: amount("cpu", Quantity::millis)?, memory_bytes: amount("memory", Quantity::bytes)? })

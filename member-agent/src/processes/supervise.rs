@@ -123,7 +123,7 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
     fcntl(&alive, FcntlArg::F_SETFD(FdFlag::empty()))?;
     let orders: Orders = serde_json::from_slice(&fs::read(folder.join(ORDERS))?)?;
     let ended = follow(folder, &orders)
-        .unwrap_or_else(|error| Some(failed("NotStarted", format!("it could not be started: {error}"))));
+        .unwrap_or_else(|error| Some(failed("NotStarted", format!("the process could not be started: {error}"))));
     if let Some(end) = ended {
         write(folder, ENDED, &serde_json::to_string(&end)?)?;
     }
@@ -156,7 +156,7 @@ fn follow(folder: &Path, orders: &Orders) -> io::Result<Option<ProcessReport>> {
         }
         Over::Late => {
             let seconds = orders.timeout_seconds.unwrap_or_default();
-            Some(failed("DeadlineExceeded", format!("it had not ended after {seconds} s, and was stopped")))
+            Some(failed("DeadlineExceeded", format!("the process had not ended after {seconds} s and was stopped")))
         }
     };
     if let Some(stop) = look() {
@@ -231,7 +231,7 @@ fn enter(folder: &Path, orders: &Orders) -> io::Result<()> {
     let said = |what: &str, error: nix::Error| io::Error::other(format!("{what}: {error}"));
     let none: Option<&Path> = None;
     unshare(CloneFlags::CLONE_NEWNS)
-        .map_err(|error| said("have mounts of its own, for which the agent must be the superuser", error))?;
+        .map_err(|error| said("create a private namespace for mounts (the agent must run as root)", error))?;
     // Propagate host unmounts; otherwise this namespace would pin every host disk until the job ends.
     mount(none, Path::new("/"), none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
         .map_err(|error| said("keep its mounts to itself", error))?;

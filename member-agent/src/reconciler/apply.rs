@@ -125,7 +125,7 @@ impl Runner {
             Ok((task, outcome)) => (task, outcome),
             Err(error) => {
                 // A panic would recur, so do not retry at this generation.
-                tracing::error!(%error, "a piece of work broke down");
+                tracing::error!(%error, "a work task panicked");
                 (error.id(), Outcome::Settled)
             }
         };

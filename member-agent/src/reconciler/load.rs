@@ -82,7 +82,7 @@ impl Works {
         }
         if let Some(mut message) = warmed.without_room {
             if let Some(quota) = quota {
-                message += &format!("; the runtime's tieredstore gives the dataset {quota} bytes on each node");
+                message += &format!("; the runtime's tieredstore limits the dataset to {quota} bytes on each node");
             }
             last.phase = LoadPhase::Failed;
             last.problem = Some(Problem { reason: "NoSpace".to_owned(), message, retrying: false });
@@ -97,7 +97,7 @@ impl Works {
         self.peers.workers.want(&cache);
         if cache.replicas == Some(0) {
             let message =
-                "the runtime of the dataset has no replicas, so that no node keeps it: scale it out".to_owned();
+                "the dataset's runtime has no replicas, so no node keeps the dataset: scale out the runtime".to_owned();
             return Err(Trouble::Problem(Problem { reason: "NoWorkers".to_owned(), message, retrying: false }));
         }
         Ok(Some(cache))

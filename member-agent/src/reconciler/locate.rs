@@ -13,7 +13,7 @@ use crate::ledger::Secrets;
 pub enum Error {
     #[error("open {uri}: the value of option \"{option}\" (secret {secret}) did not come with the work")]
     NoSecret { uri: String, option: String, secret: String },
-    #[error("open {uri}: its path in the dataset")]
+    #[error("open {uri}: invalid path in the dataset")]
     Path {
         uri: String,
         #[source]

@@ -371,7 +371,8 @@ impl Works {
             changed.borrow_and_update();
             let Some(node) = nodes.first() else {
                 let message =
-                    "a folder of the cluster's machines is listed by one of them, and none is here".to_owned();
+                    "a folder on the cluster's machines must be listed by one of them, and there is none connected"
+                        .to_owned();
                 return Err(Trouble::Problem(Problem { reason: "NodeAway".to_owned(), message, retrying: true }));
             };
             match nodes.said(&node, id, generation) {

@@ -51,8 +51,8 @@ impl GivenPlace {
         let (giver, none) = match &self.namespace {
             Some(namespace) => (
                 self.sharing.giving(&format!("{namespace}/{}", self.path)),
-                "no pod gives it to read (yet): see the namespace's Deployments with the label fluvial.io/claims-of, which an agent \
-                 makes that is installed in its cluster",
+                "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
+                 fluvial.io/claims-of, which are created by an agent installed in its cluster",
             ),
             None => (self.sharing.machine(), "none of them is here (yet), or none answers"),
         };

@@ -156,7 +156,7 @@ pub async fn keep_dialling(dialler: &Dialler, front: &AgentFront, cluster: &str,
         match answered.await {
             Ok(true) => pause = DIAL_FIRST,
             Ok(false) => tracing::debug!(cluster, operation, "nobody waits for this connection"),
-            Err(error) => tracing::debug!(cluster, operation, %error, "the agent that reads cannot be dialled"),
+            Err(error) => tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data"),
         }
         // Jitter, so that agents that failed together do not retry together.
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;

@@ -49,12 +49,12 @@ pub struct Claims {
 impl Claims {
     fn open(&self, asked: &str) -> Result<LocalPlace, Status> {
         if !self.given.contains(asked) {
-            return Err(Status::permission_denied(format!("this pod does not give {asked}")));
+            return Err(Status::permission_denied(format!("this pod does not give access to {asked}")));
         }
         let claim = self.folder.join(asked.split('/').next().unwrap_or_default());
         let folder = self.folder.join(asked);
         if !is_below(&folder, &claim) {
-            return Err(Status::permission_denied(format!("{asked} leads out of its claim")));
+            return Err(Status::permission_denied(format!("{asked} leads outside its claim")));
         }
         Ok(LocalPlace::new(folder))
     }
@@ -175,7 +175,9 @@ impl Source {
     }
 
     async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, Status> {
-        let Ok(_turn) = self.reads.acquire().await else { return Err(Status::unavailable("the agent is ending")) };
+        let Ok(_turn) = self.reads.acquire().await else {
+            return Err(Status::unavailable("the agent is shutting down"));
+        };
         self.during(self.place.read(path, tag, offset, length)).await
     }
 }
@@ -253,7 +255,7 @@ impl RelayService for Relays {
             match listing.await {
                 Ok(Ok(())) => Ok(None),
                 Ok(Err(error)) => Err(status(&error)),
-                Err(_) => Err(Status::unavailable("the agent is ending")),
+                Err(_) => Err(Status::unavailable("the agent is shutting down")),
             }
         });
         Ok(Response::new(Box::pin(pages)))

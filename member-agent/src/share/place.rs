@@ -59,7 +59,7 @@ impl NodesPlace {
             let (code, why) = match self.sharing.read_from_owner(range).await {
                 Some((_, Ok(data))) => return Ok(data),
                 Some((node, Err(status))) => (status.code(), format!("node {node}: {}", status.message())),
-                None => (Code::Unavailable, "no node that has it answers".to_owned()),
+                None => (Code::Unavailable, "no node that has the data is responding".to_owned()),
             };
             if code == Code::NotFound || Instant::now() >= deadline {
                 return Err(TransferError::Unreachable { op: "read", place: self.name.clone(), why });

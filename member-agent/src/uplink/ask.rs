@@ -35,7 +35,7 @@ fn problem(reason: &str, message: String) -> Problem {
 
 /// The reply to a query rejected because too many are in flight.
 pub(super) fn busy(ask: &Ask) -> AskReply {
-    reply(ask.id, Err(problem("Unreachable", "answer: the agent has too many questions at once; ask again".to_owned())))
+    reply(ask.id, Err(problem("Unreachable", "the agent is handling too many requests at once; try again".to_owned())))
 }
 
 /// Answers a query. `process` identifies this agent process.
@@ -50,7 +50,7 @@ pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs) -> AskReply {
         Some(Question::WhichProcess(WhichProcess {})) => Ok(process),
         Some(Question::ReadLog(question)) => read_log(question, logs).await,
         Some(Question::CheckStorage(question)) => check_storage(question).await,
-        None => Err(problem("Unsupported", "answer: this agent does not know the question".to_owned())),
+        None => Err(problem("Unsupported", "this agent does not support the request".to_owned())),
     };
     reply(ask.id, answer)
 }
@@ -70,7 +70,7 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
     let failed = |why: String| problem("Internal", format!("read log: {why}"));
     // Validate the operation id, which becomes part of a path.
     if !operation.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-') {
-        return Err(problem("Invalid", "read log: that is no operation".to_owned()));
+        return Err(problem("Invalid", "read log: invalid operation id".to_owned()));
     }
     let length = length.min(LONGEST_READ);
     let Logs { processes, kubernetes } = logs;
@@ -79,7 +79,7 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
         return Ok([&offset.to_be_bytes()[..], &text].concat().into());
     }
     let read = move || processes::log::read(&processes.log(&operation), offset, length);
-    let read = tokio::task::spawn_blocking(read).await.map_err(|_| failed("the agent is ending".to_owned()))?;
+    let read = tokio::task::spawn_blocking(read).await.map_err(|_| failed("the agent is shutting down".to_owned()))?;
     let (begins, text) = read.map_err(|error| failed(error.to_string()))?;
     Ok([&begins.to_be_bytes()[..], &text].concat().into())
 }
@@ -102,7 +102,7 @@ async fn read_file(question: ReadFile) -> Result<Bytes, Problem> {
     };
     read.await.map_err(|trouble| match trouble {
         Trouble::Problem(problem) => Problem { retrying: false, ..problem },
-        Trouble::Cancelled => problem("Internal", "read file: the agent is ending".to_owned()),
+        Trouble::Cancelled => problem("Internal", "read file: the agent is shutting down".to_owned()),
     })
 }
 

@@ -75,7 +75,10 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, Lost> {
             if known.as_ref() != Some(&address) {
                 uplink.agent.member = Some(address.clone());
                 if let Err(error) = uplink.dir.set_agent(&uplink.agent) {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "where the agent listens was not noted");
+                    tracing::warn!(
+                        error = &error as &dyn std::error::Error,
+                        "failed to note the agent's listen address"
+                    );
                 }
             }
             Ok(address)
@@ -83,7 +86,7 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, Lost> {
         (Ok(_), Some(known)) => Ok(known),
         (Ok(_), None) => Err(Lost::Homeless),
         (Err(status), Some(known)) => {
-            tracing::debug!(why = status.message(), "no hub says where the agent of the cluster is");
+            tracing::debug!(why = status.message(), "no hub returned the address of the agent of the cluster");
             Ok(known)
         }
         (Err(status), None) => Err(Lost::Refused(Box::new(status))),
@@ -98,6 +101,6 @@ pub(super) async fn renew(uplink: &Uplink, csr: String) -> Result<v1::RenewRespo
     }
     match ask(uplink, &Question::Renew(csr)).await? {
         Answer::Certificate(renewed) => Ok(renewed),
-        Answer::Member(_) => Err(Status::internal("a hub answered another question")),
+        Answer::Member(_) => Err(Status::internal("a hub sent the response to another request")),
     }
 }

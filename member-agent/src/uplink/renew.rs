@@ -21,9 +21,9 @@ pub(crate) enum Error {
     Identity(#[source] identity::Error),
     #[error("renew certificate: the hub does not answer or refuses")]
     Hub(#[source] Box<tonic::Status>),
-    #[error("renew certificate: put it in force")]
+    #[error("renew certificate: activate the new certificate")]
     Tls(#[source] fluvial_certs::tls::Error),
-    #[error("renew certificate: the agent is ending")]
+    #[error("renew certificate: the agent is shutting down")]
     Ending,
 }
 

@@ -191,7 +191,7 @@ impl Session<'_> {
     /// When to renew, and how long to wait after a failure.
     fn renewal(&self, jitter: f64) -> (Sleep, Duration) {
         let (wait, again) = renew::schedule(self.uplink, jitter).unwrap_or_else(|error| {
-            tracing::error!(error = &error as &dyn std::error::Error, "the certificate in force cannot be read");
+            tracing::error!(error = &error as &dyn std::error::Error, "cannot read the current certificate");
             (Duration::ZERO, Duration::from_secs(60))
         });
         (tokio::time::sleep(wait), again)
@@ -206,7 +206,7 @@ impl Session<'_> {
         let welcomed = self.welcomed.is_some();
         match message.message {
             Some(Heard::Welcome(welcome)) if !welcomed => self.welcome(welcome, channel).await?,
-            Some(Heard::Welcome(_)) => return Err(Lost::Protocol("the hub welcomed this agent twice")),
+            Some(Heard::Welcome(_)) => return Err(Lost::Protocol("the hub sent this agent a second welcome message")),
             Some(Heard::MoveAfterMs(wait)) => return Ok(Some(Ended::Move(Duration::from_millis(wait)))),
             Some(Heard::Heartbeat(_)) => {}
             Some(Heard::RenewAfterMs(wait)) => self.renew_after = Some(Duration::from_millis(wait)),
@@ -273,12 +273,12 @@ impl Session<'_> {
         let epoch = welcome.epoch;
         let (position, newest) = (self.uplink.ledger.position(), self.ledger(move |ledger| ledger.met(epoch)).await?);
         if epoch < newest {
-            return Err(Lost::Protocol("the hub belongs to hubs that were replaced by a restore"));
+            return Err(Lost::Protocol("the hub is one of the hubs replaced by a restore"));
         }
         self.same_history = epoch == position.epoch;
         self.keeping = welcome.recovering && !self.same_history;
         if !self.same_history && !welcome.full {
-            return Err(Lost::Protocol("the hub has another history and does not send all of it"));
+            return Err(Lost::Protocol("the hub has another history but did not send a full sync"));
         }
         if welcome.full {
             self.mentioned = Some(HashSet::new());
@@ -288,7 +288,7 @@ impl Session<'_> {
         self.learn_hubs(&welcome.hubs);
         self.welcomed = Some(welcome);
         self.uplink.channel.send_replace(Some(channel.clone()));
-        tracing::info!(hub = self.address, "session with the hub");
+        tracing::info!(hub = self.address, "session established with the hub");
         if self.keeping {
             tracing::warn!(
                 hub = self.address,
@@ -324,7 +324,7 @@ impl Session<'_> {
             }
             Err(error) => {
                 return self
-                    .acknowledge(id, generation, format!("this agent does not understand the work: {error}"))
+                    .acknowledge(id, generation, format!("this agent cannot parse the assignment: {error}"))
                     .await;
             }
         };
@@ -343,7 +343,7 @@ impl Session<'_> {
             Acceptance::Stale => "a later generation is known".to_owned(),
             Acceptance::Contradiction => {
                 tracing::error!(id, generation, "the hub sent other content with a known generation; it is refused");
-                "this generation is known with other content".to_owned()
+                "this generation is already known with other content".to_owned()
             }
         };
         self.acknowledge(id, generation, refused).await

@@ -112,7 +112,7 @@ impl Volumes {
             Err(error) => Some(chain(&error)),
         };
         if let Some(why) = left_out {
-            tracing::warn!(dataset = dataset.name, "pods begin before all of it is loaded: {why}");
+            tracing::warn!(dataset = dataset.name, "pods are starting before the dataset is fully loaded: {why}");
         }
         {
             let mut loads = self.loads();

@@ -120,7 +120,7 @@ pub enum TransferError {
         code: String,
     },
     /// Any other error response.
-    #[error("{op} {place}: the server answered {status} {code} for {path:?}")]
+    #[error("{op} {place}: the server returned {status} {code} for {path:?}")]
     Server {
         /// What was being done.
         op: &'static str,
@@ -213,7 +213,7 @@ pub enum TransferError {
         found: Root,
     },
     /// The target already exists.
-    #[error("copy to {place}: it exists already and this job did not make it")]
+    #[error("copy to {place}: the target already exists and was not created by this job")]
     TargetExists {
         /// The target.
         place: String,

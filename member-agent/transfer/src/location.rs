@@ -168,7 +168,7 @@ impl Location {
             return Err(self.bad("a file location needs an absolute path, as in `file:///dir`"));
         }
         if rest.contains('\0') || rest.split('/').any(|component| component == "..") {
-            return Err(self.bad("the path must not hold `..` or NUL"));
+            return Err(self.bad("the path must not contain `..` or NUL"));
         }
         let trimmed = rest.trim_end_matches('/');
         Ok(PathBuf::from(if trimmed.is_empty() { "/" } else { trimmed }))

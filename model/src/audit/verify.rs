@@ -28,7 +28,9 @@ impl FromStr for Head {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("\"{}\" is no head of a trail: expected SEQUENCE:HASH", crate::names::printable(text));
+        let wrong = || {
+            format!("\"{}\" is not a valid head of an audit log: expected SEQUENCE:HASH", crate::names::printable(text))
+        };
         let (sequence, hash) = text.trim().split_once(':').ok_or_else(wrong)?;
         let hash: Digest = hash.parse().map_err(|_| wrong())?;
         Ok(Self { sequence: sequence.parse().map_err(|_| wrong())?, hash: *hash.as_bytes() })
@@ -40,17 +42,17 @@ impl FromStr for Head {
 pub enum Fault {
     #[error("record {found} follows record {last}: {} missing, or the order was changed", missing(*last, *found))]
     Gap { last: u64, found: u64 },
-    #[error("record {sequence} was changed: its hash is not that of what it says")]
+    #[error("record {sequence} was changed: its hash does not match what it contains")]
     Changed { sequence: u64 },
-    #[error("record {sequence} does not follow the record before it: one of the two was changed, removed or put in")]
+    #[error("record {sequence} does not follow the record before it: one of the two was changed, removed or inserted")]
     Broken { sequence: u64 },
-    #[error("the trail begins at record {first}, and no checkpoint says that the records before it were let go")]
+    #[error("the audit log starts at record {first}, but no checkpoint shows that the records before it were pruned")]
     NoCheckpoint { first: u64 },
-    #[error("the trail ends at record {last}, and record {head} was there: the end was cut off")]
+    #[error("the audit log ends at record {last}, but record {head} was there: the end was cut off")]
     Cut { last: u64, head: u64 },
     #[error("record {head} is another than the one that was noted: the trail was written anew")]
     OtherHead { head: u64 },
-    #[error("record {head} was let go, and records are kept from {first} on only: note a newer head")]
+    #[error("record {head} was pruned, and only records from {first} onward are kept: note a newer head")]
     HeadTooOld { head: u64, first: u64 },
 }
 

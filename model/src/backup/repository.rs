@@ -109,7 +109,7 @@ fn fold(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, work: &Repositor
         status.snapshots.clone_from(&found.newest);
         status.snapshot_count = found.count;
         status.observed_generation = facts.repository.metadata.generation;
-        ready(facts, status, ConditionStatus::True, "Opened", "it can be used");
+        ready(facts, status, ConditionStatus::True, "Opened", "the repository can be used");
     } else if report.problem.is_none() {
         return;
     }

@@ -87,7 +87,8 @@ fn begin(facts: &Facts<'_>, mut status: DataRestoreStatus) -> Next {
     };
     if !spec.storage.is_empty() && !spec.paths.is_empty() && facts.dataset.is_some() {
         let message = format!(
-            "dataset {} is there: a part of a snapshot cannot become its version; name a new dataset, or a directory",
+            "dataset {} is there already: part of a snapshot cannot become its version; name a new dataset or a \
+             directory",
             spec.dataset
         );
         return fail(status, "PartOfVersion", message);
@@ -100,7 +101,7 @@ fn begin(facts: &Facts<'_>, mut status: DataRestoreStatus) -> Next {
     let route = match route::direct(&[source], &storage, facts.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
-            status.operation.wait(format!("waits for an agent: {}", none.reasons.join("; ")));
+            status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
             return Next { status, assignment: None, dataset: None, release: false };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
@@ -163,12 +164,12 @@ fn running(facts: &Facts<'_>, mut status: DataRestoreStatus, cluster: &str, work
         Next { status, assignment: Some((cluster.to_owned(), work)), dataset: None, release: false }
     };
     if !facts.clusters.contains_key(cluster) {
-        let message = format!("cluster {cluster}, whose agent did the work, was removed");
+        let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
         return finish(facts, status, phase, "ClusterRemoved", &message);
     }
     let Some(report) = facts.report else {
-        status.operation.message = format!("waits for the agent of {cluster}");
+        status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);
     };
     let copy = &report.copy;

@@ -187,7 +187,7 @@ impl Resource for BackupRepository {
         validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);
         let local = Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local());
         if local && self.spec.cluster.is_empty() {
-            errors.required(&spec.key("cluster"), "the cluster whose machine the directory is on");
+            errors.required(&spec.key("cluster"), "the cluster whose machine has the directory");
         }
         if !self.spec.cluster.is_empty()
             && let Some(problem) = NameRule::Dns1123Subdomain.problem(&self.spec.cluster)
@@ -217,7 +217,7 @@ impl Resource for BackupRepository {
                 retention.keep_yearly,
             ];
             if retention.keep_within.is_empty() && counts.iter().all(|count| count.unwrap_or(0) == 0) {
-                errors.push(&at, "would keep nothing: give at least one rule, or leave it out to keep everything");
+                errors.push(&at, "would keep nothing: specify at least one rule, or omit it to keep everything");
             }
         }
         if let Some(old) = old

@@ -150,7 +150,7 @@ impl Resource for Cluster {
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let field = Path::root("spec").key("revokedNodes");
         if self.spec.revoked_nodes.len() > MOST_REVOKED_NODES {
-            errors.push(&field, format!("at most {MOST_REVOKED_NODES}: leave out those of long ago"));
+            errors.push(&field, format!("must have at most {MOST_REVOKED_NODES} entries: leave out old ones"));
         }
         if self.spec.max_operations == Some(0) {
             let field = Path::root("spec").key("maxOperations");

@@ -253,7 +253,7 @@ impl DataFlow {
             errors.required(&at, "what is to be done");
         }
         if steps.len() > MAX_STEPS {
-            errors.push(&at, format!("too many: {}, at most {MAX_STEPS}", steps.len()));
+            errors.push(&at, format!("too many items: {}, must have at most {MAX_STEPS}", steps.len()));
             return;
         }
         let before = self.before();
@@ -263,7 +263,7 @@ impl DataFlow {
             if let Some(problem) = NameRule::Dns1035Label.problem(&step.name) {
                 errors.invalid(&at.key("name"), &step.name, problem);
             } else if step.name.len() > longest {
-                let why = format!("must have at most {longest} letters: operations are called FLOW-STEP");
+                let why = format!("must have at most {longest} letters, because operations are called FLOW-STEP");
                 errors.invalid(&at.key("name"), &step.name, why);
             } else if steps[..number].iter().any(|other| other.name == step.name) {
                 errors.invalid(&at.key("name"), &step.name, "is the name of another step");
@@ -271,13 +271,13 @@ impl DataFlow {
             for (index, name) in step.depends_on.iter().enumerate() {
                 let at = at.key("dependsOn").index(index);
                 if !steps.iter().any(|other| other.name == *name) {
-                    errors.invalid(&at, name, "is no step of this flow");
+                    errors.invalid(&at, name, "is not a step of this flow");
                 } else if before.get(step.name.as_str()).is_some_and(|before| before.contains(step.name.as_str())) {
-                    errors.invalid(&at, name, "depends on this step itself");
+                    errors.invalid(&at, name, "itself depends on this step, forming a cycle");
                 }
             }
             for field in OF_THE_FLOW.iter().filter(|field| step.spec.0.contains_key(**field)) {
-                errors.push(&at.key("spec").key(field), "is not for a step: the flow says when it runs");
+                errors.push(&at.key("spec").key(field), "is not allowed in a step: the flow determines when it runs");
             }
             self.check_references(step, before.get(step.name.as_str()), &at, errors);
         }
@@ -310,7 +310,7 @@ impl DataFlow {
         for reference in found {
             let problem = match reference.split('.').collect::<Vec<_>>().as_slice() {
                 ["parameters", name] if self.spec.parameters.contains_key(*name) => continue,
-                ["parameters", ..] => "is no parameter of this flow",
+                ["parameters", ..] => "is not a parameter of this flow",
                 ["steps", name, _, ..] if before.is_some_and(|before| before.contains(name)) => {
                     of_steps = true;
                     continue;
@@ -373,7 +373,10 @@ impl Resource for DataFlow {
         let events = self.spec.trigger.iter().flat_map(|trigger| &trigger.events);
         if events.into_iter().any(|rule| matches!(rule.event, EventKind::SourceChanged | EventKind::CacheBelow)) {
             let at = Path::root("spec").key("trigger").key("events");
-            errors.push(&at, "SourceChanged and CacheBelow are for operations of one dataset: use OperationEnded");
+            errors.push(
+                &at,
+                "SourceChanged and CacheBelow apply only to operations on a single dataset: use OperationEnded",
+            );
         }
         if let Some(old) = old {
             let fixed = [
@@ -384,7 +387,7 @@ impl Resource for DataFlow {
             ];
             operation::check_change(&fixed, (old.spec.cancel, self.spec.cancel), errors);
             if self.spec.attempt < old.spec.attempt {
-                errors.push(&Path::root("spec").key("attempt"), "can only be raised");
+                errors.push(&Path::root("spec").key("attempt"), "can only be increased");
             }
         }
     }

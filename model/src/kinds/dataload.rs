@@ -199,7 +199,7 @@ impl Resource for DataLoad {
             errors.invalid(&at, namespace, "must be the operation's own namespace");
         }
         if self.spec.target.len() > MAX_TARGETS {
-            let message = format!("too many: {}, at most {MAX_TARGETS}", self.spec.target.len());
+            let message = format!("too many items: {}, must have at most {MAX_TARGETS}", self.spec.target.len());
             errors.push(&spec.key("target"), message);
         }
         for (number, target) in self.spec.target.iter().enumerate() {
@@ -211,7 +211,7 @@ impl Resource for DataLoad {
                 errors.invalid(&at.key("path"), &target.path, error.to_string());
             }
             if target.path.is_empty() {
-                errors.required(&at.key("path"), "a path of the dataset: / is all of it");
+                errors.required(&at.key("path"), "a path in the dataset: use / for the whole dataset");
             }
             if target.replicas.is_some_and(|replicas| replicas < 1) {
                 errors.push(&at.key("replicas"), "must be at least 1");

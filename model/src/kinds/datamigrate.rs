@@ -246,7 +246,7 @@ impl DataMigrate {
         };
         let at = to.key("externalStorage");
         if self.target().is_some() {
-            errors.push(&at, "must not be there together with a Storage");
+            errors.push(&at, "must not be set when there is also a Storage");
         }
         outside.check(&at, errors);
         if Uri::parse(&outside.uri).is_ok_and(|uri| uri.is_read_only()) {
@@ -275,10 +275,13 @@ impl DataMigrate {
             _ => errors.required(&to.key("dataset").key("name"), "the dataset that gets what is there"),
         }
         if self.spec.mode == MigrateMode::Move {
-            errors.push(&spec.key("mode"), "must be copy: what is at the location stays");
+            errors.push(&spec.key("mode"), "must be copy: what is at the location stays in place");
         }
         if self.spec.max_cost.is_some() {
-            errors.push(&spec.key("maxCost"), "cannot be kept: how much is at the location is not known before");
+            errors.push(
+                &spec.key("maxCost"),
+                "cannot be kept to: how much data is at the location is not known beforehand",
+            );
         }
     }
 
@@ -353,7 +356,7 @@ impl Resource for DataMigrate {
         let spec = Path::root("spec");
         match (&self.spec.from.dataset, &self.spec.from.external_storage) {
             (Some(_), Some(_)) => {
-                errors.push(&spec.key("from").key("externalStorage"), "must not be there together with a dataset");
+                errors.push(&spec.key("from").key("externalStorage"), "must not be set when there is also a dataset");
             }
             (None, Some(outside)) => self.check_arrival(outside, &spec, errors),
             (Some(dataset), None) if !dataset.name.is_empty() => {
@@ -361,12 +364,12 @@ impl Resource for DataMigrate {
                     errors.invalid(
                         &spec.key("from").key("dataset").key("path"),
                         &dataset.path,
-                        "migrating a part is not supported: leave it out",
+                        "migrating part of a dataset is not supported: omit this field",
                     );
                 }
                 self.check_namespace(dataset, &spec.key("from"), errors);
                 if self.spec.to.dataset.is_some() {
-                    let why = "gets only what comes from a location: give a Storage, or externalStorage";
+                    let why = "can only receive what comes from a location: specify a Storage or externalStorage";
                     errors.push(&spec.key("to").key("dataset"), why);
                 }
                 self.check_target(&spec.key("to"), errors);

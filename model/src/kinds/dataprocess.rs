@@ -207,12 +207,12 @@ impl DataProcessSpec {
         let spec = Path::root("spec");
         let at = spec.key("dataset");
         if self.dataset.name.is_empty() {
-            errors.required(&at.key("name"), "the dataset that it works on");
+            errors.required(&at.key("name"), "the dataset to process");
         }
         let mount_path = &self.dataset.mount_path;
         let goes_astray = |path: &str| path.split('/').any(|part| part == ".." || part == ".") || path.contains('\0');
         if mount_path.is_empty() {
-            errors.required(&at.key("mountPath"), "where the dataset is seen, as /data");
+            errors.required(&at.key("mountPath"), "the path at which the dataset is seen, such as /data");
         } else if !mount_path.starts_with('/') || mount_path.trim_matches('/').is_empty() || goes_astray(mount_path) {
             errors.invalid(
                 &at.key("mountPath"),
@@ -221,7 +221,7 @@ impl DataProcessSpec {
             );
         }
         if let Some(part) = self.dataset.sub_path.as_ref().filter(|part| part.starts_with('/') || goes_astray(part)) {
-            errors.invalid(&at.key("subPath"), part, "must be a path of the dataset, without / at its beginning");
+            errors.invalid(&at.key("subPath"), part, "must be a path in the dataset, without a leading /");
         }
         if let Some(retries) = self.retries.filter(|retries| *retries > MOST_RETRIES) {
             errors.invalid(&spec.key("retries"), &retries.to_string(), format!("must be at most {MOST_RETRIES}"));
@@ -241,7 +241,7 @@ impl Processor {
             (Some(job), None) => {
                 let containers = job.pod_spec.as_ref().and_then(|pod| pod.0.get("containers")?.as_array());
                 if containers.is_none_or(Vec::is_empty) {
-                    errors.required(&at.key("job").key("podSpec").key("containers"), "what is to run");
+                    errors.required(&at.key("job").key("podSpec").key("containers"), "what to run");
                 }
             }
             (None, Some(script)) => {

@@ -122,10 +122,10 @@ impl DataRestore {
         trigger::check(&self.metadata, when, false, errors);
         let Some(repetition) = self.repetition() else { return };
         if self.spec.directory.is_some() {
-            errors.push(&spec.key("directory"), "is made by a restore, which can do so once: name a Storage");
+            errors.push(&spec.key("directory"), "is made by the restore, so it can be used only once: name a Storage");
         }
         if repetition.trigger.events.iter().any(|rule| rule.event == EventKind::SourceChanged) {
-            let why = "SourceChanged happens with each restore: use OperationEnded, of the backup";
+            let why = "every restore triggers SourceChanged: use the backup's OperationEnded event";
             errors.push(&spec.key("trigger").key("events"), why);
         }
     }
@@ -182,7 +182,7 @@ impl Resource for DataRestore {
         }
         let word = self.spec.snapshot.as_str();
         if !matches!(word, "" | "latest") && !word.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f')) {
-            errors.invalid(&spec.key("snapshot"), word, "must be latest, or the beginning of a snapshot's id");
+            errors.invalid(&spec.key("snapshot"), word, "must be latest or a prefix of a snapshot id");
         }
         for (i, path) in self.spec.paths.iter().enumerate() {
             if let Err(problem) = RelativePath::parse(path.trim_matches('/')) {
@@ -191,7 +191,7 @@ impl Resource for DataRestore {
         }
         match (&self.spec.directory, self.spec.storage.is_empty()) {
             (None, true) => errors.required(&spec.key("storage"), "a Storage, or spec.directory"),
-            (Some(_), false) => errors.push(&spec.key("directory"), "cannot be given beside spec.storage"),
+            (Some(_), false) => errors.push(&spec.key("directory"), "cannot be set together with spec.storage"),
             (Some(directory), true) => {
                 let at = spec.key("directory");
                 if directory.cluster.is_empty() {

@@ -300,7 +300,7 @@ impl Resource for Dataset {
         let spec = Path::root("spec");
         let mounts = spec.key("mounts");
         if self.spec.mounts.len() > MAX_MOUNTS {
-            errors.push(&mounts, format!("too many: {}, at most {MAX_MOUNTS}", self.spec.mounts.len()));
+            errors.push(&mounts, format!("too many items: {}, must have at most {MAX_MOUNTS}", self.spec.mounts.len()));
         }
         if !matches!(self.spec.placement.as_str(), "" | "Exclusive" | "Shared") {
             errors.invalid(&spec.key("placement"), &self.spec.placement, "must be Exclusive or Shared");
@@ -317,7 +317,7 @@ impl Resource for Dataset {
                 errors.invalid(
                     &mounts.index(i).key("path"),
                     mount.tree_path(),
-                    "lies at or inside another mount's path",
+                    "is the same as or inside another mount's path",
                 );
             }
         }

@@ -141,7 +141,7 @@ impl Resource for DatasetMount {
         if let Some(old) = old
             && old.spec != self.spec
         {
-            errors.push(&spec, "cannot be changed: delete the mount and make another");
+            errors.push(&spec, "cannot be changed: delete the mount and create another");
         }
     }
 

@@ -75,7 +75,7 @@ pub struct Vouched {
 /// Why a token's claims were rejected. Messages quote no claim values except names.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ClaimProblem {
-    #[error("the token is not by this issuer")]
+    #[error("the token is not from this issuer")]
     Issuer,
     #[error("the token is for another audience: expected one of {expected}")]
     Audience { expected: String },
@@ -83,12 +83,13 @@ pub enum ClaimProblem {
     Expired,
     #[error("the token is not good yet")]
     NotYet,
-    #[error("the token has no text in the claim \"{claim}\"")]
+    #[error("the token has no text value in claim \"{claim}\"")]
     NoName { claim: String },
     #[error("the token's e-mail address is not verified")]
     Unverified,
     #[error(
-        "the token names \"{name}\": names that begin with {RESERVED} are the hub's own, and none has more than {MAX_NAME} bytes"
+        "the token names \"{name}\": names starting with {RESERVED} are reserved for the hub, and none may have \
+         more than {MAX_NAME} bytes"
     )]
     Name { name: String },
     #[error("the token has {count} groups, at most {MAX_GROUPS} are taken")]
@@ -202,7 +203,11 @@ impl Resource for IdentityProvider {
         }
         for (field, prefix) in [("usernamePrefix", &spec.username_prefix), ("groupsPrefix", &spec.groups_prefix)] {
             if let Some(prefix) = prefix.as_deref().filter(|prefix| prefix.starts_with(RESERVED)) {
-                errors.invalid(&at.key(field), prefix, format!("names that begin with {RESERVED} are the hub's own"));
+                errors.invalid(
+                    &at.key(field),
+                    prefix,
+                    format!("names starting with {RESERVED} are reserved for the hub's own use"),
+                );
             }
         }
         if !spec.ca_bundle.is_empty() && !spec.ca_bundle.contains("-----BEGIN CERTIFICATE-----") {

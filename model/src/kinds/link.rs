@@ -126,7 +126,9 @@ impl<'a> LinkEnd<'a> {
             Self::Cloud("") => Some("name the cloud: cloud:NAME".to_owned()),
             Self::Cloud(cloud) => label_value_problem(cloud).map(|problem| problem.to_string()),
             Self::Cluster(name) => NameRule::Dns1123Subdomain.problem(name).map(|problem| {
-                format!("must be a cluster's name, cloud:NAME, or * for every cluster; of a cluster's name: {problem}")
+                format!(
+                    "must be the name of a cluster, cloud:NAME, or * for every cluster; as a cluster name: {problem}"
+                )
             }),
         }
     }
@@ -174,7 +176,7 @@ impl Resource for Link {
             errors.invalid(
                 &spec.key("to"),
                 to,
-                "must be another cluster than from: bytes inside a cluster use no link",
+                "must name another cluster, not the one in from: bytes moved inside a cluster do not use a link",
             );
         }
         check_bandwidth(&spec, self.spec.bandwidth_bytes_per_second, errors);
@@ -184,7 +186,10 @@ impl Resource for Link {
             check_bandwidth(&at, window.bandwidth_bytes_per_second, errors);
         }
         if self.spec.windows.len() > MAX_WINDOWS {
-            errors.push(&spec.key("windows"), format!("too many: {}, at most {MAX_WINDOWS}", self.spec.windows.len()));
+            errors.push(
+                &spec.key("windows"),
+                format!("too many items: {}, must have at most {MAX_WINDOWS}", self.spec.windows.len()),
+            );
         }
         if self.spec.max_migrations == Some(0) {
             errors.invalid(&spec.key("maxMigrations"), "0", "must be at least 1; leave it out for no limit");

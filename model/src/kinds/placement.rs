@@ -120,7 +120,7 @@ impl Resource for Placement {
             }
         }
         if self.spec.clusters.count == Some(0) {
-            errors.push(&spec.key("clusters").key("count"), "must be at least 1; leave it out for all that fit");
+            errors.push(&spec.key("clusters").key("count"), "must be at least 1; omit it for all matching clusters");
         }
         if let Some(text) = &self.spec.failover_after
             && self.failover_after().is_none()

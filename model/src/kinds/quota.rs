@@ -78,7 +78,10 @@ impl Resource for Quota {
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let at = Path::root("spec").key("objects");
         if self.spec.objects.is_empty() && self.spec.monthly_cost.is_none() {
-            errors.required(&at, "the most objects of at least one kind, such as datasets: 100; or monthlyCost");
+            errors.required(
+                &at,
+                "the maximum number of objects of at least one kind, such as datasets: 100; or monthlyCost",
+            );
         }
         if self.spec.monthly_cost.is_some_and(|most| !most.is_finite() || most < 0.0) {
             errors.push(&Path::root("spec").key("monthlyCost"), "must not be less than nothing");

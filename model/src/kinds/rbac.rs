@@ -182,7 +182,7 @@ fn validate_rule(rule: &PolicyRule, at: &Path, scope: Scope, errors: &mut FieldE
     }
     let urls = at.key("nonResourceURLs");
     if scope == Scope::Namespaced {
-        errors.push(&urls, "a namespace has no paths: they belong into a ClusterRole");
+        errors.push(&urls, "paths are not namespaced: put them in a ClusterRole");
     }
     if !(rule.api_groups.is_empty() && rule.resources.is_empty() && rule.resource_names.is_empty()) {
         errors.push(&urls, "a rule is about resources or about paths, not about both");

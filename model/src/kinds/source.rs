@@ -115,7 +115,7 @@ pub fn validate_options(
     for key in options.keys().filter(|key| is_secret_option(key)) {
         errors.push(
             &path.key("options").key(key),
-            "is a secret and must not stand in a spec: put it into a Secret and refer to it by encryptOptions",
+            "is a secret and must not appear in a spec: put it in a Secret and reference it with encryptOptions",
         );
     }
     validate_encrypt_options(encrypt_options, &path.key("encryptOptions"), errors);
@@ -132,7 +132,7 @@ pub fn validate_encrypt_options(encrypt_options: &[EncryptOption], path: &Path, 
             }
         }
         if option.name.is_empty() {
-            errors.required(&at.key("name"), "the option that the Secret's key gives");
+            errors.required(&at.key("name"), "the name of the option that the Secret's key sets");
         }
     }
 }

@@ -80,7 +80,7 @@ impl SourceHook {
                 continue;
             }
             if status.events.len() >= MOST_TYPES && !status.events.contains_key(&event.kind) {
-                return Err(format!("the hook knows {MOST_TYPES} types of events already: use another hook"));
+                return Err(format!("the hook already tracks {MOST_TYPES} types of events: use another hook"));
             }
             *status.events.entry(event.kind.clone()).or_default() += 1;
             status.recent_events.push(event.name.clone());

@@ -152,7 +152,8 @@ impl Clockwork {
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let cron = parser.parse(schedule).map_err(|error| ("schedule", error.to_string()))?;
         let zone = if time_zone.is_empty() { "UTC" } else { time_zone };
-        let zone = TimeZone::get(zone).map_err(|_| ("timeZone", "must be a time zone, as Europe/Berlin".to_owned()))?;
+        let zone =
+            TimeZone::get(zone).map_err(|_| ("timeZone", "must be a time zone, such as Europe/Berlin".to_owned()))?;
         Ok(Self { cron, zone })
     }
 
@@ -190,7 +191,7 @@ pub(super) fn check(
     let Some(repetition) = Repetition::of(policy, schedule, trigger) else { return };
     let longest = NameRule::Dns1035Label.longest() - RUN_SUFFIX;
     if metadata.name.len() > longest {
-        let why = format!("must have at most {longest} letters: those of its runs are longer");
+        let why = format!("must have at most {longest} letters, because the names of its runs are longer");
         errors.invalid(&Path::root("metadata").key("name"), &metadata.name, why);
     }
     if runs_after {
@@ -200,7 +201,7 @@ pub(super) fn check(
     let (at, given) = (spec.key("trigger"), &repetition.trigger);
     let Some(schedule) = &repetition.schedule else { return check_events(&at.key("events"), &given.events, errors) };
     if schedule.is_empty() {
-        return errors.required(&spec.key("schedule"), "when it runs, as \"*/2 * * * *\": every two minutes");
+        return errors.required(&spec.key("schedule"), "when it runs, such as \"*/2 * * * *\" for every two minutes");
     }
     match Clockwork::read(schedule, &given.time_zone) {
         Err(("timeZone", why)) => errors.invalid(&at.key("timeZone"), &given.time_zone, why),
@@ -214,26 +215,29 @@ pub(super) fn check(
 
 fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
     if events.is_empty() {
-        errors.required(at, "what it runs on, as {event: SourceChanged}");
+        errors.required(at, "what events it runs on, such as {event: SourceChanged}");
     }
     if events.len() > MAX_EVENTS {
-        errors.push(at, format!("too many: {}, at most {MAX_EVENTS}", events.len()));
+        errors.push(at, format!("too many items: {}, must have at most {MAX_EVENTS}", events.len()));
     }
     for (number, rule) in events.iter().enumerate() {
         let at = at.index(number);
         match (rule.event, &rule.operation) {
             (EventKind::OperationEnded, None) => {
-                errors.required(&at.key("operation"), "the kind and name of the operation whose end is meant");
+                errors.required(&at.key("operation"), "the kind and name of the operation whose end is the trigger");
             }
             (EventKind::OperationEnded, Some(_)) | (_, None) => {}
-            (_, Some(_)) => errors.push(&at.key("operation"), "is for the event OperationEnded only"),
+            (_, Some(_)) => errors.push(&at.key("operation"), "is only valid for the OperationEnded event"),
         }
         if (rule.event == EventKind::CacheBelow) != rule.percent.is_some_and(|percent| (1..=100).contains(&percent)) {
-            errors.push(&at.key("percent"), "must be from 1 to 100 with the event CacheBelow, and is not for others");
+            errors.push(
+                &at.key("percent"),
+                "must be from 1 to 100 for the CacheBelow event, and is not valid for others",
+            );
         }
         let of_cluster = [EventKind::ClusterReady, EventKind::ClusterLost, EventKind::CacheBelow];
         if rule.cluster.is_some() && !of_cluster.contains(&rule.event) {
-            errors.push(&at.key("cluster"), "is for events of clusters and caches only");
+            errors.push(&at.key("cluster"), "is only valid for events of clusters and caches");
         }
         let is_told = rule.event == EventKind::CloudEvent;
         if is_told && rule.hook.as_ref().is_none_or(String::is_empty) {
@@ -241,7 +245,7 @@ fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
         }
         for (field, _) in [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, it)| !is_told && it.is_some())
         {
-            errors.push(&at.key(field), "is for the event CloudEvent only");
+            errors.push(&at.key(field), "is only valid for the CloudEvent event");
         }
         if rule.phase.is_some_and(|phase| !phase.is_final()) {
             errors.push(&at.key("phase"), "must be Complete, Failed or Cancelled");

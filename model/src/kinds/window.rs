@@ -91,13 +91,13 @@ impl Window {
     pub(super) fn check(&self, at: &Path, errors: &mut FieldErrors) {
         for (field, text) in [("start", &self.start), ("end", &self.end)] {
             if text.is_empty() {
-                errors.required(&at.key(field), "a time of day, as 22:00");
+                errors.required(&at.key(field), "a time of day, such as 22:00");
             } else if time(text).is_none() {
-                errors.invalid(&at.key(field), text, "must be a time of day, as 22:00");
+                errors.invalid(&at.key(field), text, "must be a time of day, such as 22:00");
             }
         }
         if zone(&self.time_zone).is_none() {
-            errors.invalid(&at.key("timeZone"), &self.time_zone, "must be a time zone, as Europe/Berlin");
+            errors.invalid(&at.key("timeZone"), &self.time_zone, "must be a time zone, such as Europe/Berlin");
         }
     }
 }

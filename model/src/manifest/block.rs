@@ -124,7 +124,7 @@ pub enum DecodeError {
         found: u8,
     },
     /// A tag, level, flag or mode that does not exist.
-    #[error("decode block: {what} {found} at byte {at} is not one that exists")]
+    #[error("decode block: unknown {what} {found} at byte {at}")]
     Unknown {
         /// What the value stands for.
         what: &'static str,
@@ -142,7 +142,7 @@ pub enum DecodeError {
         at: usize,
     },
     /// A text that is not UTF-8, is empty or holds NUL.
-    #[error("decode block: {what} at byte {at} is not a text that is allowed there")]
+    #[error("decode block: {what} at byte {at} contains text that is not allowed there")]
     Text {
         /// What was being read.
         what: &'static str,
@@ -153,7 +153,7 @@ pub enum DecodeError {
     #[error("decode block: a name is not allowed")]
     Name(#[source] PathError),
     /// Names out of order.
-    #[error("decode block: name {name:?} is not after the one before it")]
+    #[error("decode block: name {name:?} does not sort after the one before it")]
     Unsorted {
         /// The name.
         name: String,
@@ -162,7 +162,7 @@ pub enum DecodeError {
     #[error("decode block: an index without children")]
     EmptyIndex,
     /// Bytes after the end.
-    #[error("decode block: {bytes} bytes after its end")]
+    #[error("decode block: {bytes} unexpected bytes after the end")]
     Trailing {
         /// How many.
         bytes: usize,

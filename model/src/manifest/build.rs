@@ -22,7 +22,7 @@ pub enum BuildError<E: std::error::Error + 'static> {
     #[error("build manifest: the root cannot be an entry")]
     Root,
     /// Entries must come in path order, each once.
-    #[error("build manifest: {path:?} is not after the entry before it")]
+    #[error("build manifest: {path:?} does not sort after the entry before it")]
     Order {
         /// The entry.
         path: RelativePath,

@@ -41,7 +41,7 @@ where
     };
     // Levels must decrease, so a cycle of blocks is an error instead of an infinite loop.
     if level.is_some_and(|level| level != found) {
-        return Err(ReadError::Misplaced { block: *hash, why: "a block of another level than announced" });
+        return Err(ReadError::Misplaced { block: *hash, why: "expected a block of another level" });
     }
     Ok(node)
 }

@@ -29,7 +29,7 @@ pub enum ReadError {
         source: DecodeError,
     },
     /// Blocks that are valid each but do not fit together.
-    #[error("read manifest: block {block} does not fit its place: {why}")]
+    #[error("read manifest: block {block} is misplaced: {why}")]
     Misplaced {
         /// The block.
         block: BlockHash,
@@ -112,10 +112,10 @@ impl Cursor {
         match load(get, &hash)? {
             Node::Page(entries) => {
                 if level.is_some_and(|level| level != 0) {
-                    return Err(misplaced("a page where an index was announced"));
+                    return Err(misplaced("expected an index, found a page"));
                 }
                 if !fits(entries.first().map(|entry| entry.name.as_str())) {
-                    return Err(misplaced("its first name is another than announced"));
+                    return Err(misplaced("another first name was expected"));
                 }
                 // The last name must be before the next sibling's first.
                 let last = entries.last().map(|entry| entry.name.as_bytes());
@@ -124,10 +124,10 @@ impl Cursor {
             }
             Node::Index { level: found, children } => {
                 if level.is_some_and(|level| level != found) {
-                    return Err(misplaced("an index of another level than announced"));
+                    return Err(misplaced("expected an index of another level"));
                 }
                 if !fits(children.first().map(|child| child.first.as_str())) {
-                    return Err(misplaced("its first name is another than announced"));
+                    return Err(misplaced("another first name was expected"));
                 }
                 let last = children.last().map(|child| child.first.as_bytes());
                 self.check_before_next(last).map_err(misplaced)?;

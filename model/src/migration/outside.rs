@@ -60,10 +60,10 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
     let mounts = dataset.spec.readable_mounts().into_iter();
     let above = mounts.filter_map(|(mount, uri)| Some((below(path, mount.tree_path())?.to_owned(), mount, uri)));
     let Some((rest, mount, uri)) = above.max_by_key(|(_, mount, _)| mount.tree_path().len()) else {
-        return Err(format!("no mount of the dataset has the path /{path}"));
+        return Err(format!("no mount of the dataset contains the path /{path}"));
     };
     if mount.read_only || uri.is_read_only() {
-        return Err(format!("{uri}, which has the path /{path} of the dataset, is only read"));
+        return Err(format!("{uri}, which contains the path /{path} of the dataset, is only readable"));
     }
     let parts = rest.split('/').filter(|part| !part.is_empty());
     let uri = parts.into_iter().try_fold(uri, |uri, part| uri.join(part)).map_err(|error| error.to_string())?;

@@ -122,9 +122,7 @@ impl Offered for DataMigrate {
 
     fn writes_to(&self) -> Result<Option<Target<'_>>, &'static str> {
         if self.spec.mode == MigrateMode::Move {
-            return Err(
-                "spec.mode: `move` takes away copies that the hub answers for: use `copy`, or migrate on the hub",
-            );
+            return Err("spec.mode: `move` takes away copies that the hub manages: use `copy`, or migrate on the hub");
         }
         let is_outside = self.spec.to.external_storage.is_some() || self.spec.to.dataset.is_some();
         let outside = is_outside.then_some(Target::Outside);

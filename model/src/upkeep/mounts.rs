@@ -63,8 +63,8 @@ pub(super) fn plan(facts: &Facts<'_>, next: &mut Next) {
                     tell(facts, next, mount, work, &mut status)
                 }
             },
-            (_, None, _) => waits("waits until the dataset's sources were listed".to_owned()),
-            (_, _, None) => fails("the cluster reaches neither a home nor the mounts of the dataset".to_owned()),
+            (_, None, _) => waits("waiting until the dataset's sources are listed".to_owned()),
+            (_, _, None) => fails("the cluster cannot reach a home or the mounts of the dataset".to_owned()),
             (_, Some(root), Some(source)) => {
                 let work = Work::Mount(MountWork {
                     dataset: key(&dataset),

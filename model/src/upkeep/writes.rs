@@ -71,7 +71,7 @@ pub(super) fn homes(facts: &Facts<'_>, status: &DatasetStatus, mount: &DatasetMo
             ));
         }
         let Some(owner) = &status.source_cluster else {
-            return Err(Refusal::Waits("waits until the dataset's sources were listed".to_owned()));
+            return Err(Refusal::Waits("waiting until the dataset's sources are listed".to_owned()));
         };
         if !sees(facts, &mount.spec.cluster, owner) {
             return fails(format!(
@@ -115,7 +115,8 @@ fn sources(facts: &Facts<'_>, status: &DatasetStatus) -> Result<Homes, String> {
         let within = |uri: &str| Uri::parse(uri).is_ok_and(|home| home.contains(&endpoint.uri));
         if let Some(home) = status.homes.iter().find(|home| within(&home.uri)) {
             return Err(format!(
-                "{} lies in a home in Storage \"{}\", and homes are never written; mount the dataset with --read-only",
+                "{} is inside a home in Storage \"{}\", and homes are never written; mount the dataset with \
+                 --read-only",
                 endpoint.uri, home.storage
             ));
         }

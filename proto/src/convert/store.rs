@@ -19,7 +19,7 @@ pub struct MissingField {
 
 impl fmt::Display for MissingField {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} lacks its field {}", self.message, self.field)
+        write!(f, "{} lacks required field {}", self.message, self.field)
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
     for mount in mounts.iter_mut().filter(|mount| mount.path.is_empty()) {
         let point = mount.mount_point.trim_end_matches('/');
         let last = point.rsplit('/').next().filter(|last| !last.is_empty() && !last.ends_with(':'));
-        let last = last.with_context(|| format!("--mount {point}: say where it appears: {point}=/PATH"))?;
+        let last = last.with_context(|| format!("--mount {point}: specify the path in the dataset: {point}=/PATH"))?;
         mount.path = format!("/{last}");
     }
     Ok(mounts)
@@ -72,7 +72,7 @@ pub(crate) fn location_uri(location: &str) -> Result<String> {
         return Ok(format!("file://{location}"));
     }
     let folder = Path::new(location).canonicalize();
-    let folder = folder.with_context(|| format!("\"{location}\" is no URI, and no folder here"))?;
+    let folder = folder.with_context(|| format!("\"{location}\" is not a URI, and no folder here has that name"))?;
     let folder = folder.to_str().context("the folder's path is not UTF-8")?;
     Ok(format!("file://{folder}"))
 }

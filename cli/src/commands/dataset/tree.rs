@@ -88,7 +88,7 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
             // Pin the version, in case the dataset changes between pages.
             version = version.or_else(|| page.get("root").and_then(Value::as_str).map(str::to_owned));
             let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
-                bail!("the hub's answer has no items");
+                bail!("the hub's response has no items");
             };
             let mut lines = String::new();
             for mut item in items {

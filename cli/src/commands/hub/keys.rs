@@ -18,7 +18,7 @@ use crate::output;
 /// Parses the name of a shared key.
 fn named() -> impl TypedValueParser<Value = SharedKey> {
     let names = PossibleValuesParser::new(SharedKey::ALL.map(SharedKey::as_str));
-    names.try_map(|name| SharedKey::named(&name).ok_or("hubs share no such key"))
+    names.try_map(|name| SharedKey::named(&name).ok_or("no such key is shared between hubs"))
 }
 
 #[derive(Debug, Args)]
@@ -93,8 +93,9 @@ pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
         (Until::Over, state) => format!("the {name} key in use is {}; the former is gone", in_use(&state)),
         (Until::Used, state) if is_over(&state) => format!("the {name} key in use is {}", in_use(&state)),
         (Until::Used, state) => format!(
-            "the {name} key in use is {}; the former is trusted until you say that no user needs it any more: make new \
-             kubeconfigs (`fluvial user kubeconfig NAME`), then `fluvial hub rotate {name} --finish`",
+            "the {name} key in use is {}; the former key is trusted until you confirm that no user needs it any \
+             more: create new kubeconfigs (`fluvial user kubeconfig NAME`), then run `fluvial hub rotate {name} \
+             --finish`",
             in_use(&state)
         ),
     })
@@ -115,7 +116,7 @@ async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -
     loop {
         // A hub whose certificate changes may not answer at once.
         if let Ok(keys) = state(client).await {
-            last = keys.get(key.as_str()).cloned().context("the hub's answer lacks the key")?;
+            last = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
             let used = last.get("settlesAt").is_some_and(|at| !at.is_null());
             if is_over(&last) || (until == Until::Used && used) {
                 return Ok(last);
@@ -125,9 +126,10 @@ async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -
             let reasons = last.get("waitingFor").and_then(Value::as_array).into_iter().flatten();
             let reasons: Vec<_> = reasons.map(output::cell).collect();
             bail!(
-                "after {within:?} the rotation of the {} key waits: {}; it goes on by itself (`fluvial hub keys`)",
+                "after {within:?}, rotation of the {} key is still waiting: {}; it will continue by itself (see \
+                 `fluvial hub keys`)",
                 key.as_str(),
-                if reasons.is_empty() { "no hub answers".to_owned() } else { reasons.join("; ") }
+                if reasons.is_empty() { "no hub is responding".to_owned() } else { reasons.join("; ") }
             );
         }
         tokio::time::sleep(LOOK_EVERY).await;

@@ -103,7 +103,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let client = client::connect(kubeconfig).await?;
             let answer = client::write(&client, Method::DELETE, &format!("{HUBS}/recovery"), None).await?;
             let ended = answer.get("ended").and_then(Value::as_bool) == Some(true);
-            output::print(if ended { "the recovery is over" } else { "no recovery was under way" })
+            output::print(if ended { "the recovery is over" } else { "no recovery was in progress" })
         }
     }
 }
@@ -137,7 +137,9 @@ async fn save(client: &Client, file: &Path, password: SecretString) -> Result<Co
     loop {
         let frame = tokio::time::timeout(client::ANSWER_WITHIN, body.frame()).await.map_err(|_| Failure::Silent)?;
         let Some(frame) = frame else { break };
-        let frame = frame.map_err(|error| anyhow!(error).context("the hub broke off: the snapshot is not whole"))?;
+        let frame = frame.map_err(|error| {
+            anyhow!(error).context("the hub's response ended before the whole snapshot was received")
+        })?;
         if let Ok(data) = frame.into_data() {
             part.write_all(&data).with_context(shown)?;
         }
@@ -153,7 +155,7 @@ fn summary(contents: &Contents) -> String {
     let blocks = output::count(contents.footer.blocks, "block", "blocks");
     let missing = match contents.footer.missing_blocks {
         0 => String::new(),
-        missing => format!(" ({missing} more are on no hub)"),
+        missing => format!(" ({missing} more not found on any hub)"),
     };
     let objects = output::count(contents.footer.objects, "object", "objects");
     format!("{objects} and {blocks}{missing} of revision {}", contents.header.revision)

@@ -45,7 +45,7 @@ impl Options {
 
 /// The fully qualified image name, with registry and tag.
 fn full_name(name: &str) -> Result<String> {
-    let wrong = || format!("--image {name} is no name of an image: write REGISTRY/NAME:VERSION");
+    let wrong = || format!("--image {name} is not a valid name of an image: write REGISTRY/NAME:VERSION");
     ensure!(!name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '@'), wrong());
     let (registry, path) = match name.split_once('/') {
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest.to_owned()),
@@ -65,7 +65,10 @@ fn layer(program: &Path) -> Result<Vec<u8>> {
     let libraries: Vec<(String, Vec<u8>)> = libraries.collect::<Result<_>>()?;
     let trusted = rustls_native_certs::load_native_certs();
     if trusted.certs.is_empty() {
-        bail!("this machine trusts no authority, which no store could be reached with: install ca-certificates");
+        bail!(
+            "this machine has no trusted certificate authority, so no store could be reached: install \
+             ca-certificates"
+        );
     }
     let authorities: Vec<_> = trusted.certs.iter().map(|one| pem::Pem::new("CERTIFICATE", one.as_ref())).collect();
 
@@ -87,7 +90,7 @@ fn layer(program: &Path) -> Result<Vec<u8>> {
 fn libraries(program: &Path) -> Result<Vec<String>> {
     let output = match Command::new("ldd").env("LC_ALL", "C").arg(program).output() {
         Ok(output) => output,
-        Err(error) if error.kind() == ErrorKind::NotFound => bail!("`ldd` is missing, which comes with the C library"),
+        Err(error) if error.kind() == ErrorKind::NotFound => bail!("`ldd` is missing (it ships with the C library)"),
         Err(error) => return Err(error).context("running `ldd`"),
     };
     let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

@@ -41,7 +41,7 @@ async fn client(kubeconfig: Option<PathBuf>) -> Result<Client> {
             Ok(config)
         }
     };
-    fluvial_operator::client(config.context("finding the cluster")?).context("preparing to reach the cluster")
+    fluvial_operator::client(config.context("finding the cluster")?).context("creating a client for the cluster")
 }
 
 /// kubectl's current context may be any cluster. A person confirms it; a script must have set `$KUBECONFIG`.
@@ -72,14 +72,14 @@ pub(super) async fn join(
     let client = client(kubeconfig).await?;
     let secrets = Api::<Secret>::namespaced(client.clone(), &options.namespace);
     if let Some(known) = joined(&secrets).await? {
-        bail!("this cluster is a member already, as \"{known}\": `fluvial cluster remove {known}` first");
+        bail!("this cluster is a member already, as \"{known}\": run `fluvial cluster remove {known}` first");
     }
     if !options.adopt
         && let Some(namespace) = fluid(&client).await?
     {
         bail!(
-            "Fluid runs in this cluster (namespace {namespace}), and two cannot serve the same Datasets: with --adopt Fluid goes on \
-             and the hub is told of them; or remove Fluid first"
+            "Fluid runs in this cluster (namespace {namespace}), and only one system can serve the same Datasets: \
+             pass --adopt (Fluid keeps running and the hub is told about its Datasets), or remove Fluid first"
         );
     }
     apply(&client, &options.render()?).await?;
@@ -91,7 +91,7 @@ pub(super) async fn join(
         }
         let state = state(&client, &options.namespace).await?;
         if Instant::now() > deadline {
-            bail!("the agent has not joined within {timeout:?}: {state}; what was applied goes on trying");
+            bail!("the agent did not join within {timeout:?}: {state}; what was applied will keep retrying");
         }
         if state != told {
             eprintln!("{state}");
@@ -100,7 +100,10 @@ pub(super) async fn join(
         tokio::time::sleep(LOOK_EVERY).await;
     };
     if let Some(asked) = cluster.filter(|asked| *asked != name) {
-        bail!("the token is for cluster \"{name}\", not for \"{asked}\": that is what this cluster is now");
+        bail!(
+            "the token is for cluster \"{name}\", not \"{asked}\": the name in the token is now what this cluster \
+             is called"
+        );
     }
     crate::output::print(&format!("cluster \"{name}\" has joined"))
 }
@@ -132,7 +135,7 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
     if let Some(waiting) = container.and_then(|container| container.state?.waiting) {
         let (reason, message) = (waiting.reason.unwrap_or_default(), waiting.message.unwrap_or_default());
         let ended = ended.map(|ended| format!("; it ended with {}", ended.exit_code)).unwrap_or_default();
-        return Ok(format!("the agent waits: {reason} {message}{ended}").trim_end().to_owned());
+        return Ok(format!("the agent is waiting: {reason} {message}{ended}").trim_end().to_owned());
     }
     let unscheduled = status.conditions.unwrap_or_default().into_iter().find(|condition| condition.status == "False");
     let why = unscheduled.and_then(|condition| condition.message).map(|why| format!(": {why}")).unwrap_or_default();

@@ -77,7 +77,7 @@ pub(super) async fn reconcile<O: Handler>(
     {
         // Keep the old status so that the run stays due.
         next.status = before.cloned().unwrap_or_default();
-        next.status.message = format!("the next run cannot begin: {why}");
+        next.status.message = format!("the next run cannot start: {why}");
     }
     if before != Some(&next.status) {
         *operation.operation_status_mut() = next.status;

@@ -275,7 +275,7 @@ impl Progress {
         let partial = self.without_room.first().map(|(path, _)| {
             let bytes: u64 = self.without_room.iter().map(|(_, bytes)| bytes).sum();
             let files = self.without_room.len();
-            format!("no room in the cache for {files} files of {bytes} bytes, {path:?} the first of them")
+            format!("no room in the cache for {files} files of {bytes} bytes, the first of them being {path:?}")
         });
         if let Some(message) = partial.clone() {
             with_index(shared, "load", move |inner| {

@@ -457,7 +457,7 @@ impl Index {
                 by_tier,
             }))
         };
-        read().map_err(failed("sum up dataset"))
+        read().map_err(failed("compute dataset totals"))
     }
 }
 

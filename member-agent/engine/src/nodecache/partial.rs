@@ -326,7 +326,7 @@ impl Partial {
                 }
             };
             if data.len() as u64 != end - start {
-                return Err(self.origin.differs("it is shorter"));
+                return Err(self.origin.differs("it is shorter than expected"));
             }
             let written = data.clone();
             let write = move || match claim.partial.file.write_all_at(&written, start) {
@@ -372,7 +372,7 @@ impl Partial {
         if given.data.len() as u64 == length {
             return Some((given, turn));
         }
-        tracing::warn!(node = given.node, path = self.origin.file.path, "a node gave too few bytes");
+        tracing::warn!(node = given.node, path = self.origin.file.path, "a node returned too few bytes");
         peers.distrust(&given.node);
         None
     }
@@ -428,7 +428,11 @@ impl Partial {
                 let givers = std::mem::take(&mut parts.from.givers);
                 retried = !givers.is_empty() || std::mem::take(&mut parts.from.earlier);
                 for node in givers {
-                    tracing::warn!(node, path = self.origin.file.path, "bytes of other nodes were not the version's");
+                    tracing::warn!(
+                        node,
+                        path = self.origin.file.path,
+                        "bytes from other nodes did not match the version"
+                    );
                     shared.peers.iter().for_each(|peers| peers.distrust(&node));
                 }
                 parts.from.source_only |= retried;

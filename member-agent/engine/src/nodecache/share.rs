@@ -130,7 +130,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
         && asked != known
     {
         let (dataset, path) = (uid, path.to_string());
-        return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes know two versions of it" });
+        return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have two different versions of it" });
     }
     let length = length.min(size.saturating_sub(offset));
     if offset + length < size && !length.is_multiple_of(PART_BYTES) {

@@ -101,7 +101,7 @@ impl Store {
         loop {
             match Self::open_now(index, tiers.clone()) {
                 Err(error) if error.is_full() && make_way(&tiers) => {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "cached files make way on a full disk");
+                    tracing::warn!(error = &error as &dyn std::error::Error, "disk is full; evicting cached files");
                 }
                 opened => return opened,
             }

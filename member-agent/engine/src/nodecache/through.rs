@@ -61,7 +61,7 @@ impl Inner {
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let _turn = self.shared.turn(length).await?;
         let data = self.origin.read(offset, length).await?;
-        if data.len() as u64 == length { Ok(data) } else { Err(self.origin.differs("it is shorter")) }
+        if data.len() as u64 == length { Ok(data) } else { Err(self.origin.differs("it is shorter than expected")) }
     }
 
     fn length(&self, piece: &Piece) -> u64 {
@@ -109,7 +109,7 @@ impl Direct {
             tokio::spawn(async move {
                 // A failed readahead is harmless: a real read retries and gets the error.
                 if let Err(error) = inner.piece(&piece).await {
-                    tracing::debug!(error = &error as &dyn std::error::Error, "not read ahead");
+                    tracing::debug!(error = &error as &dyn std::error::Error, "readahead failed");
                 }
             });
         }

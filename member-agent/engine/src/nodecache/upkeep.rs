@@ -48,7 +48,7 @@ pub(super) async fn end(shared: &Shared) {
     if let Some(task) = task
         && let Err(error) = task.await
     {
-        tracing::warn!(%error, "the cache's upkeep broke down");
+        tracing::warn!(%error, "the cache maintenance task failed");
     }
 }
 

@@ -150,7 +150,7 @@ pub(super) async fn warm(
     done.without_room = without_room.first().map(|(path, _)| {
         let bytes: u64 = without_room.iter().map(|(_, bytes)| bytes).sum();
         let files = without_room.len();
-        format!("no room in the cache for {files} files of {bytes} bytes, {path:?} the first of them")
+        format!("no room in the cache for {files} files of {bytes} bytes, the first of them being {path:?}")
     });
     done.page_cache_room = run.budget.as_ref().map_or(0, Budget::room);
     progress.send_replace(done.clone());

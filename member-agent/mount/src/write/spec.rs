@@ -81,7 +81,7 @@ pub enum OpenError {
         uri: String,
     },
     /// The path is invalid.
-    #[error("open home {uri}: its path in the dataset: {why}")]
+    #[error("open home {uri}: invalid path in the dataset: {why}")]
     Path {
         /// The home.
         uri: String,
@@ -136,7 +136,7 @@ pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinish
                 for upload in unfinished.iter().filter(|upload| upload.home == index) {
                     // Best effort: the store's lifecycle rules are the fallback for orphaned uploads.
                     if let Err(error) = home.abort(upload).await {
-                        tracing::warn!(error = %chain(&error), path = upload.path, "an unfinished upload is left");
+                        tracing::warn!(error = %chain(&error), path = upload.path, "failed to abort an unfinished upload");
                     }
                 }
                 Arc::new(home)

@@ -17,7 +17,7 @@ const SKEW: Duration = Duration::from_secs(3600);
 /// Why a certificate could not be created or used.
 #[derive(Debug, Error)]
 pub(super) enum Error {
-    #[error("make a certificate for the webhook")]
+    #[error("create a certificate for the webhook")]
     Make(#[from] rcgen::Error),
     #[error("show the webhook's certificate")]
     Show(#[from] rustls::Error),

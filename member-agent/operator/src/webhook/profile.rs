@@ -37,11 +37,11 @@ impl Default for Profile {
 /// Why a profile is invalid.
 #[derive(Debug, Error)]
 pub enum Error {
-    #[error("pluginsProfile is no YAML of the form that it has")]
+    #[error("pluginsProfile is not valid YAML, or it has the wrong structure")]
     Yaml(#[source] serde_yaml_ng::Error),
-    #[error("pluginConfig {PLUGIN}: args is no YAML of the form that it has")]
+    #[error("pluginConfig {PLUGIN}: args is not valid YAML, or it has the wrong structure")]
     Args(#[source] serde_yaml_ng::Error),
-    #[error("pluginConfig {PLUGIN}: preferred \"{name}\" has weight {weight}: write one from 1 to 100")]
+    #[error("pluginConfig {PLUGIN}: preferred \"{name}\" has weight {weight}: write a weight from 1 to 100")]
     Weight { name: String, weight: i32 },
 }
 

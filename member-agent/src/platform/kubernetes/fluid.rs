@@ -96,7 +96,7 @@ fn report(work: &LoadWork, dataset: &Adopted, status: &Value) -> LoadReport {
         _ => LoadPhase::Loading,
     };
     let failed = || {
-        let why = if said.is_empty() { "it does not say why" } else { said };
+        let why = if said.is_empty() { "no reason given" } else { said };
         problem("FluidFailed", format!("Fluid has not loaded it: {why}"), false)
     };
     let only_cached = work.page_cache && phase == LoadPhase::Done;

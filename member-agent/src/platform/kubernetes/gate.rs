@@ -51,26 +51,26 @@ impl Gate {
         let reviews = Api::<TokenReview>::all(self.client.clone());
         let reviewed = reviews.create(&PostParams::default(), &review).await;
         let reviewed = reviewed.map_err(|error| {
-            Status::unavailable(format!("the API server does not say whose token it is: {}", chain(&error)))
+            Status::unavailable(format!("the API server could not review the token: {}", chain(&error)))
         })?;
         let status = reviewed.status.unwrap_or_default();
         let is_ours = status.audiences.is_some_and(|audiences| audiences.iter().any(|audience| audience == AUDIENCE));
         match status.user {
             Some(user) if status.authenticated == Some(true) && is_ours => Ok(user),
-            _ => Err(Status::unauthenticated("the API server does not know the token")),
+            _ => Err(Status::unauthenticated("the API server does not recognize the token")),
         }
     }
 
     async fn admit(&self, request: v1::AdmitNodeRequest) -> Result<v1::JoinResponse, Status> {
         let call = async |mut client: blocks::Client| client.admit_node(request).await;
-        Ok(self.link.call("let a pod in", call).await?.into_inner())
+        Ok(self.link.call("admit a pod", call).await?.into_inner())
     }
 
     /// Resolves a PVC to its dataset.
     async fn dataset_of(&self, namespace: &str, claim: &str) -> Result<DatasetKey, Status> {
         let away = |error: kube::Error| Status::unavailable(format!("ask the API server: {}", chain(&error)));
         // Retryable: the PVC may be bound soon.
-        let not_yet = || Status::unavailable(format!("claim {namespace}/{claim} is not of a dataset (yet)"));
+        let not_yet = || Status::unavailable(format!("claim {namespace}/{claim} is not (yet) the claim of a dataset"));
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), namespace);
         // The name comes from the pod and becomes part of a URL path, so verify the returned object.
         let is_it = |found: &PersistentVolumeClaim| {
@@ -113,11 +113,12 @@ fn machine(user: &UserInfo, account: &str) -> Result<String, Status> {
 #[tonic::async_trait]
 impl JoinService for Gate {
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-        let busy = |_| Status::unavailable("too many pods join at once: try again");
+        let busy = |_| Status::unavailable("too many pods are joining at once: try again");
         let _turn = self.turns.try_acquire().map_err(busy)?;
         let v1::JoinRequest { token, csr, node, claim, gives_claims, .. } = request.into_inner();
         let user = self.user(token).await?;
-        let namespace = || namespace(&user).ok_or_else(|| Status::permission_denied("the token is no pod's"));
+        let namespace =
+            || namespace(&user).ok_or_else(|| Status::permission_denied("the token does not belong to a pod"));
         if gives_claims {
             let namespace = namespace()?.to_owned();
             let rest = v1::AdmitNodeRequest { csr, namespace: namespace.clone(), ..v1::AdmitNodeRequest::default() };

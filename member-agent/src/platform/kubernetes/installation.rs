@@ -51,9 +51,9 @@ pub enum Error {
     },
     #[error("Secret {MEMBER} has no \"{key}\": apply what `fluvial member manifest` prints")]
     Incomplete { key: &'static str },
-    #[error("use the identity of the Secret")]
+    #[error("use the identity stored in the Secret")]
     File(#[source] files::Error),
-    #[error("use the identity of the Secret")]
+    #[error("use the identity stored in the Secret")]
     Identity(#[source] identity::Error),
     #[error(transparent)]
     Join(#[from] join::Error),
@@ -113,7 +113,7 @@ impl Installation {
     async fn note(&self, values: &Value) -> Result<(), Error> {
         let patch = Patch::Merge(json!({ "stringData": values }));
         let noted = self.secrets().patch(MEMBER, &PatchParams::default(), &patch).await;
-        noted.map(drop).map_err(api("keep the identity in the Secret of the agent"))
+        noted.map(drop).map_err(api("store the identity in the Secret of the agent"))
     }
 
     /// Join settings for pods, by file name. `None` until the agent has joined.
@@ -176,7 +176,7 @@ impl Installation {
                     Ok(()) => owned = true,
                     Err(error) => {
                         let error = &error as &dyn std::error::Error;
-                        tracing::warn!(error, "what was installed does not go with its namespace yet");
+                        tracing::warn!(error, "what was installed is not yet owned by its namespace");
                     }
                 }
             }
@@ -187,7 +187,7 @@ impl Installation {
     /// Makes the namespace own the cluster-scoped objects, so that they are deleted with it.
     async fn own(&self) -> Result<(), Error> {
         let namespaces = Api::<Namespace>::all(self.client.clone());
-        let namespace = namespaces.get(&self.namespace).await.map_err(api("look at the agent's namespace"))?;
+        let namespace = namespaces.get(&self.namespace).await.map_err(api("look up the agent's namespace"))?;
         let owner = json!({
             "apiVersion": "v1", "kind": "Namespace", "name": self.namespace, "uid": namespace.uid().unwrap_or_default(),
         });
@@ -212,7 +212,7 @@ impl Installation {
             };
             let objects = Api::<DynamicObject>::all_with(self.client.clone(), &kind);
             let owned = objects.patch(name, &PatchParams::default(), &patch).await;
-            owned.map_err(api("have an object belong to the agent's namespace"))?;
+            owned.map_err(api("set the agent's namespace as the owner of an object"))?;
         }
         Ok(())
     }
@@ -223,7 +223,7 @@ impl Installation {
         for kind in kinds {
             let info = &kind.info;
             let name = format!("{}.{}", info.plural, info.group);
-            let found = definitions.get_opt(&name).await.map_err(api("look for a definition"))?;
+            let found = definitions.get_opt(&name).await.map_err(api("look up a custom resource definition"))?;
             let is_ours = |there: &CustomResourceDefinition| {
                 there.labels().get(PART_OF.0).is_some_and(|value| value == PART_OF.1)
             };
@@ -237,7 +237,11 @@ impl Installation {
                 gone(definitions.delete(&name, &DeleteParams::default()).await, "delete a definition")?;
             } else {
                 let scope = if info.scope == Scope::Namespaced { "in some namespace" } else { "in the cluster" };
-                tracing::warn!(kind = info.kind, scope, "the definition stays: there are objects of it");
+                tracing::warn!(
+                    kind = info.kind,
+                    scope,
+                    "the custom resource definition stays installed: there are still objects of its kind"
+                );
             }
         }
         Ok(())

@@ -38,7 +38,7 @@ impl Kubernetes {
             return Err(problem("NameTaken", message, false));
         }
         if there.is_none() && has_begun {
-            let message = format!("somebody has deleted DataProcess {name} in the cluster while it ran");
+            let message = format!("someone deleted DataProcess {name} in the cluster while it was running");
             return Err(problem("Deleted", message, false));
         }
         let is_told = |there: &DynamicObject| {

@@ -97,7 +97,7 @@ impl Works {
                 Ok(forgotten) => written.forgotten = forgotten as u64,
                 Err(Trouble::Cancelled) => return Err(Trouble::Cancelled),
                 Err(Trouble::Problem(problem)) => {
-                    written.remark = format!("retention is not applied: {}: {}", problem.reason, problem.message);
+                    written.remark = format!("retention was not applied: {}: {}", problem.reason, problem.message);
                 }
             }
         }

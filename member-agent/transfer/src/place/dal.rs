@@ -55,7 +55,10 @@ impl HttpTransport for Finishing {
         let (inner, limit) = (self.inner.clone(), body_limit(request.body().len() as u64).max(COMPLETE_LIMIT));
         let answer = self.calls.finish(async move { tokio::time::timeout(limit, inner.fetch(request)).await }).await;
         let none = |why| Err(opendal::Error::new(ErrorKind::Unexpected, why).set_temporary());
-        answer.map_or_else(|| none("the program ends"), |answer| answer.unwrap_or_else(|_| none("no answer in time")))
+        answer.map_or_else(
+            || none("the program is shutting down"),
+            |answer| answer.unwrap_or_else(|_| none("no answer in time")),
+        )
     }
 }
 

@@ -346,7 +346,7 @@ impl Place for Objects {
         };
         let data = self.dal.request("read", path.as_str(), body_limit(end - offset), read).await?.to_bytes();
         if data.len() as u64 != end - offset {
-            let why = format!("{} bytes came of {}", data.len(), end - offset);
+            let why = format!("received {} of {} bytes", data.len(), end - offset);
             return Err(TransferError::Unreachable { op: "read", place: self.dal.name.clone(), why });
         }
         Ok(data)
@@ -401,7 +401,8 @@ impl Place for Objects {
         let length = data.len() as u64;
         let taken = upload.taken.ok_or_else(|| self.not_there("write", path))?;
         if offset != taken {
-            let what = format!("part {number} of {path} came at byte {offset}; the next one begins at byte {taken}");
+            let what =
+                format!("part {number} of {path} arrived at byte {offset}; the next part must start at byte {taken}");
             return Err(TransferError::BadJob { what });
         }
         upload.taken = None;

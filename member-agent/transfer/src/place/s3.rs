@@ -133,7 +133,7 @@ impl S3Place {
                 // Blame the checksum only if the same request succeeds without it.
                 let done = request(Vec::new()).await?;
                 self.without_sums.store(true, Ordering::Relaxed);
-                tracing::info!(place = self.name, "the store takes no checksums: what is written is read back");
+                tracing::info!(place = self.name, "the store does not accept checksums: reading back what is written");
                 Ok(done)
             }
             done => done,

@@ -228,7 +228,7 @@ impl Source for Store {
             return Err(self.dal.changed(path));
         }
         if data.len() as u64 != end.saturating_sub(offset) {
-            let why = format!("{} bytes came of {}", data.len(), end.saturating_sub(offset));
+            let why = format!("received {} of {} bytes", data.len(), end.saturating_sub(offset));
             return Err(TransferError::Unreachable { op: "read", place: self.dal.name.clone(), why });
         }
         Ok(data)

@@ -78,7 +78,7 @@ impl Web {
         let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
         let mut url = Url::parse(&location.uri).map_err(|error| bad(error.to_string()))?;
         if !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.fragment().is_some() {
-            return Err(bad("user, password, query and fragment do not belong into it".to_owned()));
+            return Err(bad("it must not contain a user, password, query or fragment".to_owned()));
         }
         let single = if url.path().ends_with('/') {
             None
@@ -90,8 +90,8 @@ impl Web {
         let path: Vec<_> = url.path().split('/').skip(1).map(decoded).collect();
         url.path_segments_mut().map_err(|()| bad("it must be `https://HOST/…`".to_owned()))?.clear().extend(path);
         let given = |text: String| {
-            let mut value =
-                header::HeaderValue::from_str(&text).map_err(|_| bad("a secret is no header".to_owned()))?;
+            let mut value = header::HeaderValue::from_str(&text)
+                .map_err(|_| bad("a secret is not a valid header value".to_owned()))?;
             value.set_sensitive(true);
             Ok(value)
         };
@@ -421,7 +421,11 @@ impl Source for Web {
             if body.len() as u64 == length.min(size.saturating_sub(offset)) {
                 return Ok(body);
             }
-            Err(TransferError::Unreachable { op, place: self.name.clone(), why: "the answer was cut off".to_owned() })
+            Err(TransferError::Unreachable {
+                op,
+                place: self.name.clone(),
+                why: "the response was truncated".to_owned(),
+            })
         })
         .await
     }

@@ -38,7 +38,7 @@ impl Index {
         let values = std::iter::once(Value::Text(uid.to_owned())).chain(values);
         let read =
             self.connection.query_row(&sql, params_from_iter(values), |row| Ok((number(row, 0)?, number(row, 1)?)));
-        read.map_err(failed("sum up files"))
+        read.map_err(failed("compute totals for files"))
     }
 
     /// Files below the paths, in order, after the path `after`, each with the tier that has it, if one does.

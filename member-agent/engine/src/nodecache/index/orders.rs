@@ -12,7 +12,7 @@ impl Index {
     /// A dataset's stored access order.
     pub(in super::super) fn order(&self, uid: &str) -> Result<Option<String>, EngineError> {
         let found = self.connection.query_row("SELECT body FROM orders WHERE uid = ?1", [uid], |row| row.get(0));
-        found.optional().map_err(failed("look up order"))
+        found.optional().map_err(failed("look up access pattern"))
     }
 
     /// Whether a version has a file at a path.

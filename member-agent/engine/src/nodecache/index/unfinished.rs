@@ -84,7 +84,7 @@ impl Index {
     pub(in super::super) fn forget_unfinished(&self, object: &str, file: &str) -> Result<(), EngineError> {
         let forgotten =
             self.connection.execute("DELETE FROM unfinished WHERE object = ?1 AND file = ?2", params![object, file]);
-        forgotten.map(drop).map_err(failed("forget unfinished file"))
+        forgotten.map(drop).map_err(failed("remove unfinished file record"))
     }
 
     /// Durably deletes the checkpoint of a corrupt file.
@@ -92,7 +92,7 @@ impl Index {
         let disown = |connection: &mut rusqlite::Connection| {
             connection.execute("DELETE FROM unfinished WHERE object = ?1", [object]).map(drop)
         };
-        self.for_good(disown).map_err(failed("forget wrong contents"))
+        self.for_good(disown).map_err(failed("discard wrong contents"))
     }
 
     /// Whether any dataset has the object in its version.

@@ -161,7 +161,7 @@ impl Store {
         match fs::File::options().read(true).write(true).open(room.path()) {
             Ok(open) => Some((room, open, (file, from))),
             Err(error) => {
-                tracing::warn!(object, %error, "a file that was begun cannot be opened; it is fetched anew");
+                tracing::warn!(object, %error, "cannot open a file whose download had begun; fetching it anew");
                 None
             }
         }

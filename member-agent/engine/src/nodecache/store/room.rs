@@ -210,7 +210,7 @@ impl Room {
             file.set_len(self.bytes)?;
             Ok(file)
         };
-        create().map_err(|error| self.troubled("make cached file", &error))
+        create().map_err(|error| self.troubled("create cached file", &error))
     }
 
     /// Marks the tier as failed after an error on this file.
@@ -234,7 +234,7 @@ impl Room {
         };
         if let Err(error) = write() {
             drop(inner);
-            return Err(self.troubled("keep cached file", &error));
+            return Err(self.troubled("store cached file", &error));
         }
         let object = Object { id: id.clone(), tier: key(tier), bytes: self.bytes };
         if inner.index.add(&object, digest, now())? {

@@ -23,7 +23,7 @@ fn check_ancestors(root: &Path, full: &Path) -> io::Result<()> {
     for component in below.parent().into_iter().flat_map(Path::components) {
         at.push(component);
         if fs::symlink_metadata(&at)?.is_symlink() {
-            return Err(io::Error::other("a directory on the way is a symbolic link"));
+            return Err(io::Error::other("a parent directory is a symbolic link"));
         }
     }
     Ok(())

@@ -39,7 +39,9 @@ pub(super) fn split<'a>(location: &Location, rest: &'a str, example: &str) -> Re
 /// Refuses options that the store does not have.
 pub(super) fn known_options(location: &Location, known: &[&str]) -> Result<(), TransferError> {
     match location.option_keys().find(|key| !known.contains(key)) {
-        Some(unknown) => Err(bad(location, format!("option `{unknown}` is not known; known are {}", known.join(", ")))),
+        Some(unknown) => {
+            Err(bad(location, format!("option `{unknown}` is unknown; valid options are {}", known.join(", "))))
+        }
         None => Ok(()),
     }
 }
@@ -61,7 +63,7 @@ pub(super) fn endpoint_of(location: &Location, otherwise: Option<String>) -> Res
 /// breaks. Allows for a directory's trailing slash.
 pub(super) fn refuses(key: &str) -> Option<&'static str> {
     if key.len() >= LONGEST_KEY {
-        return Some("with its prefix it is longer than the 1,022 bytes that this kind of store has for a name");
+        return Some("with its prefix it is longer than the 1,022 bytes that this kind of store allows for a name");
     }
     if key.contains(char::is_control) {
         return Some("this kind of store keeps no name that has a control character in it");

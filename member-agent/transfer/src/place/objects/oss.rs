@@ -123,7 +123,7 @@ impl HttpTransport for Transport {
         }
         if let Some(signer) = &self.signer {
             let signed = signer.sign(&mut parts, None).await;
-            signed.map_err(|_| Error::new(ErrorKind::ConfigInvalid, "no request can be signed with these keys"))?;
+            signed.map_err(|_| Error::new(ErrorKind::ConfigInvalid, "requests cannot be signed with these keys"))?;
         }
         self.inner.fetch(Request::from_parts(parts, body)).await
     }

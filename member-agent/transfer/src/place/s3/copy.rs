@@ -41,7 +41,7 @@ impl S3Place {
                 tracing::info!(
                     place = self.name,
                     error = &error as &dyn std::error::Error,
-                    "the store does not copy by itself"
+                    "the store cannot perform the copy itself (server-side)"
                 );
                 self.without_copies.store(true, Ordering::Relaxed);
                 return Ok(None);
