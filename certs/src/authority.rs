@@ -2,7 +2,7 @@
 //!
 //! The CA sets every field of a leaf: identity, names, key usages, validity, serial. It takes only the public key from
 //! a CSR. Invariants: a leaf never outlives its CA; a leaf has exactly one SPIFFE URI; only hubs get DNS names or IP
-//! addresses, so a member's certificate cannot impersonate a server. During a rotation, [`Authority::vouch_for`]
+//! addresses, so a member's certificate cannot impersonate a server. During a rotation, [`Authority::cross_sign`]
 //! cross-signs the new CA, so that peers that trust only the old one accept its leaves.
 //!
 //! Deliberately absent: authorization of requests (tokens, renewal with an existing certificate) and key storage.
@@ -152,7 +152,7 @@ impl Authority {
     ///
     /// # Errors
     /// [`Error::OtherTrustDomain`], [`Error::OutsideValidity`], [`Error::Sign`] or [`Error::Time`].
-    pub fn vouch_for(&self, other: &Self, now: Timestamp) -> Result<String, Error> {
+    pub fn cross_sign(&self, other: &Self, now: Timestamp) -> Result<String, Error> {
         if other.trust_domain != self.trust_domain {
             return Err(Error::OtherTrustDomain);
         }

@@ -161,7 +161,7 @@ mod tests {
     fn chain_verifies_against_either_root_during_rotation() {
         let (old, new) = (Site::new(), Site::new());
         let key = KeyPair::generate().unwrap();
-        let vouched = old.authority.vouch_for(&new.authority, old.now).unwrap();
+        let vouched = old.authority.cross_sign(&new.authority, old.now).unwrap();
         let all = format!("{}{vouched}{}", new.authority.cert_pem(), old.authority.cert_pem());
         let parsed = parse_roots(&all).unwrap();
         let of_new = Bundle::new(&new.leaf(&key, &testing::hub(1)).cert_pem, &key, &all).unwrap();

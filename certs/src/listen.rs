@@ -1,7 +1,7 @@
 //! The TLS listener that hubs and agents share: handshake, authentication, revocation.
 //!
-//! A connection passes, in order: the limits on all and on unauthenticated connections ([`strangers`]), the TLS
-//! handshake ([`accept`]), and identity extraction. Its requests then go to a [`Front`], which authorizes and serves
+//! A connection passes, in order: the limits on all and on unauthenticated connections ([`unauthenticated`]), the TLS
+//! handshake ([`accept`]), and identity extraction. Its requests then go to a [`RequestHandler`], which authorizes and serves
 //! them.
 //!
 //! Invariants: a connection closes when its certificate expires, and within a second of its revocation; every task that
@@ -12,7 +12,7 @@
 pub mod accept;
 mod connection;
 pub mod reverse;
-mod strangers;
+mod unauthenticated;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -74,7 +74,7 @@ pub struct Limits {
 pub type Answer = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 /// The request handler: authorizes requests, denying by default, and passes them to the services.
-pub trait Front: Send + Sync + 'static {
+pub trait RequestHandler: Send + Sync + 'static {
     /// The limits for this peer's connection.
     fn limits(&self, peer: &Peer) -> Limits;
 

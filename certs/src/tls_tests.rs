@@ -288,7 +288,7 @@ fn an_authority_is_rotated_without_a_failed_handshake() {
 fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
     let (old, new, stranger) = (Site::new(), Site::new(), Site::new());
     let key = crate::KeyPair::generate().unwrap();
-    let word = old.authority.vouch_for(&new.authority, old.now).unwrap();
+    let word = old.authority.cross_sign(&new.authority, old.now).unwrap();
     let all = format!("{}{word}{}", new.authority.cert_pem(), old.authority.cert_pem());
     let hub_side = server(&Bundle::new(&new.leaf(&key, &hub(1)).cert_pem, &key, &all).unwrap());
     let agent = old.bundle(&cluster("a"));
@@ -303,7 +303,7 @@ fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
     let outcome = connect(client(Some(&agent), &stranger), hub_side, HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::UnknownIssuer);
     let foreign = crate::Authority::generate(TrustDomain::new("other.test").unwrap(), old.now).unwrap();
-    assert!(matches!(old.authority.vouch_for(&foreign, old.now), Err(crate::authority::Error::OtherTrustDomain)));
+    assert!(matches!(old.authority.cross_sign(&foreign, old.now), Err(crate::authority::Error::OtherTrustDomain)));
 }
 
 #[test]

@@ -47,7 +47,7 @@ impl UserSecret {
 
     /// Whether a bearer token has the user token prefix, even if it is malformed.
     #[must_use]
-    pub fn is_meant_by(text: &str) -> bool {
+    pub fn has_prefix(text: &str) -> bool {
         text.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with('.'))
     }
 
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!((read.id(), read.secret_hash()), (token.id(), token.secret_hash()));
         assert!(read.has_hash(&token.secret_hash()) && !read.has_hash("") && !read.has_hash(&"0".repeat(64)));
         assert!(!format!("{token:?}").contains(&text[27..]), "the secret is not shown");
-        assert!(UserSecret::is_meant_by(&text) && !UserSecret::is_meant_by("eyJhbGciOi.x.y"));
+        assert!(UserSecret::has_prefix(&text) && !UserSecret::has_prefix("eyJhbGciOi.x.y"));
         for wrong in ["", "fluvialu", &text[1..], &text[..text.len() - 1], &text.replace("fluvialu", "fluvialx")] {
             assert!(wrong.parse::<UserSecret>().is_err(), "{wrong}");
         }

@@ -21,9 +21,9 @@ use tower::BoxError;
 use tower::util::MapErrLayer;
 
 /// The response timeout: the hub's longest allowed query plus network time.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to retry while the hub is busy or has no leader: a few elections.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest pause between two attempts.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
@@ -42,7 +42,7 @@ pub(crate) enum Failure {
     Refused(Box<Status>),
     #[error("{what}: {why}; is it running? To use another hub: fluvial kubeconfig --set-server URL")]
     Unreachable { what: String, why: String },
-    #[error("the hub did not answer within {ANSWER_WITHIN:?}")]
+    #[error("the hub did not answer within {RESPONSE_TIMEOUT:?}")]
     Silent,
     #[error("the hub's response to {path} cannot be read")]
     Answer { path: String, source: BoxError },
@@ -176,7 +176,7 @@ fn failed(path: &str, error: kube::Error) -> Failure {
 /// Sends one request without retries. The response body is not read yet.
 async fn send(client: &Client, request: Request<Vec<u8>>) -> Result<Response<Body>, Failure> {
     let path = request.uri().path().to_owned();
-    let answer = tokio::time::timeout(ANSWER_WITHIN, client.send(request.map(Body::from))).await;
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, client.send(request.map(Body::from))).await;
     let answer = answer.map_err(|_| Failure::Silent)?.map_err(|error| failed(&path, error))?;
     if answer.status().is_success() {
         return Ok(answer);
@@ -195,7 +195,7 @@ fn read_status(code: StatusCode, text: &[u8]) -> Status {
 }
 
 async fn collect(path: &str, answer: Response<Body>) -> Result<Vec<u8>, Failure> {
-    let body = tokio::time::timeout(ANSWER_WITHIN, answer.into_body().collect_bytes()).await;
+    let body = tokio::time::timeout(RESPONSE_TIMEOUT, answer.into_body().collect_bytes()).await;
     let body = body.map_err(|_| Failure::Silent)?;
     body.map(Into::into).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
@@ -235,7 +235,7 @@ impl Call<'_> {
 /// # Errors
 /// See [`Failure`].
 pub(crate) async fn open(client: &Client, call: Call<'_>) -> Result<Response<Body>, Failure> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     let mut attempt = 0;
     loop {
         let failure = match send(client, call.request()?).await {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use fluvial_certs::TrustDomain;
 use fluvial_hub::run::Failure;
-use fluvial_hub::run::home::Home;
+use fluvial_hub::run::data_dir::Home;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState};
 use fluvial_model::kinds::{Cluster, ClusterState};
@@ -44,7 +44,7 @@ const TOKEN_SECONDS: u64 = 60;
 
 /// The requested federation. Unset fields keep what the data directory has.
 #[derive(Debug, Default)]
-pub(crate) struct Wish {
+pub(crate) struct FederationConfig {
     pub data_dir: PathBuf,
     pub hubs: Option<usize>,
     pub members: Option<Vec<String>>,
@@ -64,8 +64,8 @@ impl Federation {
     ///
     /// # Errors
     /// If a component fails to start; the others are then stopped.
-    pub(crate) async fn start(wish: Wish) -> Result<Self> {
-        let Wish { data_dir, hubs, members, listen } = wish;
+    pub(crate) async fn start(wish: FederationConfig) -> Result<Self> {
+        let FederationConfig { data_dir, hubs, members, listen } = wish;
         let names = members.unwrap_or_else(|| member_names(&data_dir));
         check_names(&names)?;
         let mut federation = Self::start_hubs(data_dir, hubs, listen).await?;
@@ -322,11 +322,11 @@ async fn ready(hubs: &[RunningHub]) -> Result<()> {
 
 /// Waits until every hub has a vote: only then does the fleet survive the loss of one.
 async fn voters(hubs: &[RunningHub]) -> Result<()> {
-    const LOOK_EVERY: Duration = Duration::from_millis(20);
+    const POLL_INTERVAL: Duration = Duration::from_millis(20);
     let Some(first) = hubs.first() else { return Ok(()) };
     let all = async {
         while first.voters() < hubs.len() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(VOTERS_READY, all)

@@ -172,7 +172,7 @@ const QUIET_DEMO: &str = "error,openraft=off,fluvial_member_agent::uplink=off";
 
 fn main() -> ExitCode {
     let arguments = parse(&command().get_matches()).unwrap_or_else(|error| error.exit());
-    fluvial_mount::bound_heaps();
+    fluvial_mount::limit_malloc_arenas();
     // The client library logs errors that it also returns, and a failure should print one line. Late heartbeats are not
     // actionable.
     let default = if matches!(arguments.command, Command::Demo(_)) {

@@ -12,7 +12,7 @@ use crate::client::{self, JSON};
 use crate::kinds::in_path;
 
 /// The poll interval while waiting for an object.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The API path of all objects of a kind in a namespace, or of one.
 pub(crate) fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
@@ -75,7 +75,7 @@ pub(crate) async fn until<R: Resource, T>(
                 R::INFO.singular
             );
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

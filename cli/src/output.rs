@@ -54,7 +54,7 @@ pub(crate) fn print(text: &str) -> Result<()> {
 
 /// The output option of commands that create an object.
 #[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct Made {
+pub(crate) struct CreateOutput {
     /// Print the object instead of a message.
     #[arg(short = 'o', long = "output", value_name = "FORM")]
     form: Option<ObjectForm>,
@@ -69,7 +69,7 @@ pub(crate) enum ObjectForm {
     Name,
 }
 
-impl Made {
+impl CreateOutput {
     /// Whether to print the object instead of status messages.
     pub(crate) const fn is_object(self) -> bool {
         self.form.is_some()

@@ -216,7 +216,7 @@ fn watch_resumes_after_its_hub_is_killed() {
 }
 
 /// Asserts that the secret appears in neither stdout nor stderr.
-fn says_nothing_of(secret: &str, output: &Output) {
+fn assert_not_printed(secret: &str, output: &Output) {
     for text in [&output.stdout, &output.stderr] {
         assert!(!String::from_utf8_lossy(text).contains(secret), "{}", String::from_utf8_lossy(text));
     }
@@ -249,7 +249,7 @@ fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
         &from_file,
     ];
     let output = bed.output(&create);
-    says_nothing_of("hunter", &output);
+    assert_not_printed("hunter", &output);
     assert_eq!(said(output).unwrap(), "storage.fluvial.io/s created\n");
     let storage = bed.json(&["get", "storage", "s", "-o", "json"]);
     let reference = |key: &str| json!({ "name": key, "valueFrom": { "secretKeyRef": { "name": "s-storage-options", "key": key, "namespace": "default" } } });
@@ -269,8 +269,8 @@ fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
     ] {
         let output = bed.output(arguments);
         assert!(output.status.success(), "{arguments:?}");
-        says_nothing_of("aHVudGVy", &output);
-        says_nothing_of("hunter", &output);
+        assert_not_printed("aHVudGVy", &output);
+        assert_not_printed("hunter", &output);
     }
     // Created again, it fails and leaves the Secret of the first one alone.
     assert!(bed.run(&create).unwrap_err().contains("already exists"));
@@ -278,12 +278,12 @@ fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
     // A failed command leaves no Secret behind and prints no secret value.
     let bad = ["dataset", "create", "d", "--mount", "s3://B", "--secret-option", "token=hunter2"];
     let output = bed.output(&bad);
-    says_nothing_of("hunter2", &output);
+    assert_not_printed("hunter2", &output);
     assert!(said(output).unwrap_err().contains("spec.mounts[0].mountPoint"));
     assert!(bed.run(&["get", "secret", "d-options"]).is_err());
     for bad in [&["--secret-option", "hunter2"], &["--option", "hunter2"]] {
         let output = bed.output(&[&["dataset", "create", "d", "--mount", "s3://bucket"][..], bad].concat());
-        says_nothing_of("hunter2", &output);
+        assert_not_printed("hunter2", &output);
         assert_eq!(output.status.code(), Some(2));
     }
     bed.run(&["delete", "storage", "s", "--wait"]).unwrap();
@@ -418,7 +418,7 @@ fn token_hub_and_kubeconfig_commands_work() {
     let line = bed.run(&["token", "create", "--cluster", "a", "--ttl", "5m"]).unwrap();
     let secret = line.split_whitespace().skip_while(|word| *word != "--token").nth(1).unwrap();
     let listed = bed.output(&["token", "list", "-o", "json"]);
-    says_nothing_of(secret, &listed);
+    assert_not_printed(secret, &listed);
     let listed: Value = serde_json::from_slice(&listed.stdout).unwrap();
     let name = listed["items"][0]["metadata"]["name"].as_str().unwrap();
     assert_eq!(bed.run(&["token", "revoke", name]).unwrap(), format!("token \"{name}\" is revoked\n"));

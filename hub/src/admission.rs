@@ -121,7 +121,7 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
 
 /// The additional write for a deletion, if any: deleting a user revokes their certificates.
 #[must_use]
-pub fn with_its_deletion(info: &KindInfo, name: &str, now: Timestamp) -> Option<Op> {
+pub fn deletion_side_effect(info: &KindInfo, name: &str, now: Timestamp) -> Option<Op> {
     is::<User>(info).then(|| {
         let (key, value) = user_revocation(name, now);
         Op::Put { key, value }
@@ -225,7 +225,7 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
         // Dependent and scheduled migrations are queued instead of rejected.
         let waits = migrate.spec.run_after.is_some()
             || migrate.repetition().is_some()
-            || other.waits_for_its_turn()
+            || other.is_blocked_by_predecessor()
             || other.repetition().is_some();
         if same && !waits && !other.phase().is_final() {
             let message = format!(

@@ -48,7 +48,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, any};
-use fluvial_model::access::On;
+use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::FLUVIAL_GROUP;
 use fluvial_model::names::printable;
 use http::header::CONTENT_TYPE;
@@ -63,8 +63,8 @@ use self::options::Options;
 use self::path::{Part, Target};
 use self::status::{ApiError, Subject, json_response};
 use self::watches::Watches;
-use crate::audit::{Act, Origin};
-use crate::catalog::{QueryEngine, Sight};
+use crate::audit::{AuditAction, Origin};
+use crate::catalog::{QueryEngine, RowFilter};
 use crate::clock::SharedClock;
 use crate::objects::Objects;
 use crate::rights::Rights;
@@ -84,7 +84,7 @@ impl ApiState {
     fn recorded(&self, extensions: &Extensions, verb: Verb, target: &Target) -> Self {
         let origin = Origin::of(extensions);
         let part = if target.part == Part::Status { "/status" } else { "" };
-        let act = Act {
+        let act = AuditAction {
             verb: verb.as_str().to_owned(),
             api_group: target.kind.info.group.to_owned(),
             resource: format!("{}{part}", target.kind.info.plural),
@@ -124,7 +124,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
 
 /// Handles unmatched paths.
 pub async fn not_found(request: Request) -> Response {
-    if let Err(error) = allowed(request.extensions(), Verb::Get, On::Path(request.uri().path()), None) {
+    if let Err(error) = allowed(request.extensions(), Verb::Get, ActionTarget::Path(request.uri().path()), None) {
         return error.into_response();
     }
     ApiError::NoSuchPath { path: printable(request.uri().path()) }.into_response()
@@ -157,7 +157,7 @@ pub(crate) fn caller(extensions: &Extensions) -> (Caller, Rights) {
 pub(crate) fn allowed(
     extensions: &Extensions,
     verb: Verb,
-    on: On<'_>,
+    on: ActionTarget<'_>,
     subject: Option<Subject>,
 ) -> Result<(), ApiError> {
     let stranger = Caller::default();
@@ -173,8 +173,8 @@ pub(crate) fn allowed(
 }
 
 /// The RBAC resource for catalog queries. Callers see only the rows that they may list.
-const QUESTIONS: On<'_> =
-    On::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
+const QUERY_RESOURCE: ActionTarget<'_> =
+    ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
 
 fn wrong_method(method: &Method, resource: &str) -> ApiError {
     let message = format!("the server does not allow {method} on {}", printable(resource));
@@ -183,20 +183,20 @@ fn wrong_method(method: &Method, resource: &str) -> ApiError {
 
 async fn query(State(state): State<ApiState>, request: Request) -> Response {
     let answer = async {
-        allowed(request.extensions(), Verb::Query, QUESTIONS, None)?;
+        allowed(request.extensions(), Verb::Query, QUERY_RESOURCE, None)?;
         if request.method() != Method::POST {
             return Err(wrong_method(request.method(), "query: send it with POST"));
         }
         let (parts, body) = request.into_parts();
         let bytes = body::read(body).await?;
         let (caller, rights) = caller(&parts.extensions);
-        special::query(&state, &parts.headers, &bytes, &Sight::of(&rights, &caller)).await
+        special::query(&state, &parts.headers, &bytes, &RowFilter::of(&rights, &caller)).await
     };
     answer.await.unwrap_or_else(ApiError::into_response)
 }
 
 async fn query_schema(State(state): State<ApiState>, request: Request) -> Response {
-    match allowed(request.extensions(), Verb::Query, QUESTIONS, None) {
+    match allowed(request.extensions(), Verb::Query, QUERY_RESOURCE, None) {
         Ok(()) => special::schema(&state),
         Err(error) => error.into_response(),
     }
@@ -213,7 +213,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     if parts.extensions.get::<Caller>().is_none_or(|caller| caller.0.is_none()) {
         return Err(ApiError::Unauthorized);
     }
-    let may_discover = || allowed(&parts.extensions, Verb::Get, On::Path(&path), None);
+    let may_discover = || allowed(&parts.extensions, Verb::Get, ActionTarget::Path(&path), None);
     let segments = path::segments(&path)?;
     let texts: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (group, version, skip) = match texts.as_slice() {

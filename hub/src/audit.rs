@@ -83,9 +83,9 @@ impl Origin {
 
     /// Builds the audit entry for `act`.
     #[must_use]
-    pub fn entry(&self, act: &Act, code: u32, time: Timestamp) -> Entry {
+    pub fn entry(&self, act: &AuditAction, code: u32, time: Timestamp) -> Entry {
         let Self { user, groups, acting, address, request } = self.clone();
-        let Act { verb, api_group, resource, namespace, name } = act.clone();
+        let AuditAction { verb, api_group, resource, namespace, name } = act.clone();
         Entry {
             time,
             user,
@@ -111,7 +111,7 @@ fn fresh_request() -> String {
 
 /// An audited verb and its target, in Kubernetes terms.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Act {
+pub struct AuditAction {
     pub verb: String,
     pub api_group: String,
     /// With `/SUBRESOURCE` if there is one.
@@ -120,7 +120,7 @@ pub struct Act {
     pub name: String,
 }
 
-impl Act {
+impl AuditAction {
     /// An action on a Fluvial resource that is not an API object.
     #[must_use]
     pub fn of_fleet(verb: &str, resource: &str, name: &str) -> Self {
@@ -138,22 +138,22 @@ impl Objects {
     /// Returns a handle whose writes are audited as `act` by `origin`. If a write touches an object, the entry names
     /// that object instead of the target of `act`.
     #[must_use]
-    pub fn recorded(&self, origin: &Origin, act: Act, code: u32, clock: &SharedClock) -> Self {
+    pub fn recorded(&self, origin: &Origin, act: AuditAction, code: u32, clock: &SharedClock) -> Self {
         let (inner, origin, clock) = (self.store.clone(), origin.clone(), clock.clone());
-        Self { store: Arc::new(Recorded { inner, origin, act, code, clock }), vault: self.vault.clone() }
+        Self { store: Arc::new(AuditedStore { inner, origin, act, code, clock }), vault: self.vault.clone() }
     }
 }
 
 /// A store wrapper that adds an audit entry to every writing transaction.
-struct Recorded {
+struct AuditedStore {
     inner: Arc<dyn Store>,
     origin: Origin,
-    act: Act,
+    act: AuditAction,
     code: u32,
     clock: SharedClock,
 }
 
-impl Recorded {
+impl AuditedStore {
     /// The audit entry for a transaction, naming its first object if any.
     fn entry(&self, txn: &Txn) -> Entry {
         let mut act = self.act.clone();
@@ -171,7 +171,7 @@ impl Recorded {
 }
 
 #[async_trait]
-impl Store for Recorded {
+impl Store for AuditedStore {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         self.inner.get(key, consistency).await
     }

@@ -80,12 +80,12 @@ struct Inner {
     directory: PathBuf,
     /// Set once the hub knows the others.
     peers: OnceLock<Arc<Peers>>,
-    whole: Mutex<Whole>,
+    whole: Mutex<CompleteSubtrees>,
 }
 
 /// Cache of blocks whose entire subtree is local and was touched after `since`.
 #[derive(Debug)]
-struct Whole {
+struct CompleteSubtrees {
     since: Instant,
     blocks: HashSet<BlockHash>,
 }
@@ -106,7 +106,7 @@ impl Blocks {
             inner: Arc::new(Inner {
                 directory: directory.to_owned(),
                 peers: OnceLock::new(),
-                whole: Mutex::new(Whole { since: Instant::now(), blocks: HashSet::new() }),
+                whole: Mutex::new(CompleteSubtrees { since: Instant::now(), blocks: HashSet::new() }),
             }),
         })
     }
@@ -259,7 +259,7 @@ impl Inner {
         }
     }
 
-    fn whole(&self) -> MutexGuard<'_, Whole> {
+    fn whole(&self) -> MutexGuard<'_, CompleteSubtrees> {
         self.whole.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -268,7 +268,7 @@ impl Inner {
         {
             let mut whole = self.whole();
             if whole.since.elapsed() > WHOLE_FOR || whole.blocks.len() > WHOLE_BLOCKS {
-                *whole = Whole { since: Instant::now(), blocks: HashSet::new() };
+                *whole = CompleteSubtrees { since: Instant::now(), blocks: HashSet::new() };
             }
         }
         let mut seen = HashSet::from([hash]);

@@ -3,7 +3,7 @@
 //! Reading order: [`guard`] opens a connection restricted to the public tables, with SQLite's limits set; this file
 //! pools connections and limits time, rows and bytes; [`output`] encodes the result.
 //!
-//! Invariants: a statement reads only public columns of rows that its caller may list ([`sight`]) and ends by its
+//! Invariants: a statement reads only public columns of rows that its caller may list ([`row_filter`]) and ends by its
 //! deadline; at most [`Limits::connections`] run at once and none queues longer than [`Limits::wait`]; sorts and
 //! intermediate results spill to temporary files, so memory is bounded by a few megabytes plus the result.
 //!
@@ -11,7 +11,7 @@
 
 mod guard;
 mod output;
-pub mod sight;
+pub mod row_filter;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::sync::Semaphore;
 
-use self::guard::Guarded;
-pub use self::sight::Sight;
+use self::guard::GuardedConnection;
+pub use self::row_filter::RowFilter;
 
 /// Which file the catalog is in. An installed snapshot replaces the file, and then the generation changes.
 pub trait CatalogSource: Send + Sync + 'static {
@@ -115,7 +115,7 @@ pub struct Answer {
 }
 
 struct Pooled {
-    connection: Guarded,
+    connection: GuardedConnection,
     generation: u64,
 }
 
@@ -157,11 +157,11 @@ impl QueryEngine {
         json!({ "tables": tables })
     }
 
-    /// Runs one statement on this replica's applied state, with rows filtered by `sight`.
+    /// Runs one statement on this replica's applied state, with rows filtered by `row_filter`.
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn query(&self, sql: &str, format: Format, sight: &Sight) -> Result<Answer, QueryError> {
+    pub async fn query(&self, sql: &str, format: Format, sight: &RowFilter) -> Result<Answer, QueryError> {
         let turn = tokio::time::timeout(self.limits.wait, Arc::clone(&self.turns).acquire_owned()).await;
         let busy = QueryError::Busy { running: self.limits.connections, waited: self.limits.wait };
         let Ok(Ok(turn)) = turn else { return Err(busy) };
@@ -170,16 +170,16 @@ impl QueryEngine {
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
         let task = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            if let Sight::Some(tables) = &sight {
+            if let RowFilter::Some(tables) = &sight {
                 // Filtered connections are specific to the caller and never pooled.
-                let mut connection = Guarded::open_for(&source.path(), &limits, tables)?;
+                let mut connection = GuardedConnection::open_for(&source.path(), &limits, tables)?;
                 return run(&mut connection, &sql, format, &limits);
             }
             let generation = source.generation();
             let kept = lock(&idle).pop().filter(|pooled| pooled.generation == generation);
             let mut pooled = match kept {
                 Some(pooled) => pooled,
-                None => Pooled { connection: Guarded::open(&source.path(), &limits)?, generation },
+                None => Pooled { connection: GuardedConnection::open(&source.path(), &limits)?, generation },
             };
             let result = run(&mut pooled.connection, &sql, format, &limits);
             // A connection whose file may be gone or broken is not used again.
@@ -199,7 +199,7 @@ fn lock(idle: &Mutex<Vec<Pooled>>) -> std::sync::MutexGuard<'_, Vec<Pooled>> {
     idle.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn run(connection: &mut Guarded, sql: &str, format: Format, limits: &Limits) -> Result<Answer, QueryError> {
+fn run(connection: &mut GuardedConnection, sql: &str, format: Format, limits: &Limits) -> Result<Answer, QueryError> {
     connection.begin(Instant::now() + limits.time);
     let result = collect(connection, sql, format, limits);
     result.map_err(|error| match error {
@@ -219,7 +219,7 @@ impl From<rusqlite::Error> for Failure {
     }
 }
 
-fn collect(connection: &Guarded, sql: &str, format: Format, limits: &Limits) -> Result<Answer, Failure> {
+fn collect(connection: &GuardedConnection, sql: &str, format: Format, limits: &Limits) -> Result<Answer, Failure> {
     let over = |limit: String| Failure::Query(QueryError::Limit { limit });
     let mut statement = connection.prepare(sql)?;
     if statement.column_count() == 0 {

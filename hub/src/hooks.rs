@@ -22,19 +22,19 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::post;
 use fluvial_model::causes::chain;
+use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::sourcehook::MIN_TOKEN_BYTES;
 use fluvial_model::kinds::{Dataset, SourceHook};
 use fluvial_model::names::printable;
 use fluvial_model::notification::{ChangedObject, changed_objects, concerns};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
-use fluvial_model::upkeep::rescan;
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::api::body::BODY_WITHIN;
+use crate::api::body::BODY_TIMEOUT;
 use crate::api::status::{ApiError, json_response};
 use crate::clock::SharedClock;
 use crate::objects::{ObjectError, Objects, Stored};
@@ -48,7 +48,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// Page size for listing datasets.
 const PAGE: usize = 500;
 /// Maximum attempts for a write that conflicts.
-const ROUNDS: usize = 16;
+const MAX_ATTEMPTS: usize = 16;
 
 /// The route of notifications.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/notifications";
@@ -113,8 +113,8 @@ async fn notified(
 }
 
 async fn read(body: Body) -> Result<Bytes, ApiError> {
-    let read = tokio::time::timeout(BODY_WITHIN, axum::body::to_bytes(body, MAX_BODY)).await;
-    let read = read.map_err(|_| ApiError::TooSlow { seconds: BODY_WITHIN.as_secs() })?;
+    let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY)).await;
+    let read = read.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })?;
     read.map_err(|_| ApiError::TooLarge { limit: MAX_BODY })
 }
 
@@ -244,7 +244,7 @@ async fn count(
 /// Counts a change for one dataset.
 async fn notice(objects: &Objects, mut dataset: Stored<Dataset>) -> Result<(), ObjectError> {
     let (namespace, name) = (dataset.object.metadata.namespace.clone(), dataset.object.metadata.name.clone());
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_ATTEMPTS {
         // A dataset without a status will be scanned anyway.
         let Some(status) = &mut dataset.object.status else { return Ok(()) };
         if !rescan::notice(status) {
@@ -260,6 +260,7 @@ async fn notice(objects: &Objects, mut dataset: Stored<Dataset>) -> Result<(), O
             None => return Ok(()),
         }
     }
-    let source = StoreError::unavailable(format!("the dataset changed {ROUNDS} times while a change was counted"));
+    let source =
+        StoreError::unavailable(format!("the dataset changed {MAX_ATTEMPTS} times while a change was counted"));
     Err(ObjectError::Store { key: dataset.object.key(), source })
 }

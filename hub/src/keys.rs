@@ -25,10 +25,10 @@ use tokio::sync::{Mutex, watch};
 use zeroize::Zeroizing;
 
 use crate::api::status::ApiError;
-use crate::audit::Act;
+use crate::audit::AuditAction;
 use crate::clock::SharedClock;
 use crate::objects::Objects;
-use crate::run::home::{Home, HomeError, data_key_text, read_data_key};
+use crate::run::data_dir::{DataDirError, Home, data_key_text, read_data_key};
 use crate::vault::{DataKey, KEY_BYTES, Vault, key_id};
 
 /// Store prefix of all key rotation state.
@@ -52,7 +52,7 @@ pub fn holding_key(hub: u64) -> String {
 #[derive(Debug, Error)]
 pub enum KeyError {
     #[error("cannot use the hub's data directory")]
-    Home(#[from] HomeError),
+    Home(#[from] DataDirError),
     #[error("reading or writing the store")]
     Store(#[from] StoreError),
     #[error("the authority cannot be used")]
@@ -92,7 +92,7 @@ impl Keys {
     ///
     /// # Errors
     /// If a key is missing or corrupt.
-    pub fn open(home: Home) -> Result<Self, HomeError> {
+    pub fn open(home: Home) -> Result<Self, DataDirError> {
         let issuing = Arc::new(home.authority()?);
         let trust_domain = issuing.trust_domain().clone();
         let trust = Trust { issuing, certificates: home.certificates()?.into() };
@@ -128,12 +128,12 @@ impl Keys {
     ///
     /// # Errors
     /// If it cannot be read.
-    pub fn data_key(&self) -> Result<DataKey, HomeError> {
+    pub fn data_key(&self) -> Result<DataKey, DataDirError> {
         self.home.data_key()
     }
 
     /// The id of the key in use.
-    pub(crate) fn in_use(&self, key: SharedKey) -> Result<String, HomeError> {
+    pub(crate) fn in_use(&self, key: SharedKey) -> Result<String, DataDirError> {
         Ok(match key {
             SharedKey::Authority => self.trust.borrow().issuing.spki_pin().to_hex(),
             SharedKey::Secrets => key_id(&self.home.data_key()?),
@@ -144,7 +144,7 @@ impl Keys {
     ///
     /// # Errors
     /// If it cannot be read.
-    pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, HomeError> {
+    pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
         if self.in_use(key)? != id {
             return self.home.kept_key(key, id);
         }
@@ -170,7 +170,7 @@ impl Keys {
             SharedKey::Authority => {
                 let issuing = self.trust().issuing;
                 let next = Authority::generate(self.trust_domain.clone(), now).map_err(internal)?;
-                let word = issuing.vouch_for(&next, now).map_err(internal)?;
+                let word = issuing.cross_sign(&next, now).map_err(internal)?;
                 let certificates = format!("{}{word}{}", next.cert_pem(), issuing.cert_pem());
                 (next.spki_pin().to_hex(), next.key_pem(), certificates)
             }
@@ -192,8 +192,8 @@ impl Keys {
 }
 
 /// The audit action for a key operation.
-pub(crate) fn act(verb: &str, key: SharedKey) -> Act {
-    Act::of_fleet(verb, "keys", key.as_str())
+pub(crate) fn act(verb: &str, key: SharedKey) -> AuditAction {
+    AuditAction::of_fleet(verb, "keys", key.as_str())
 }
 
 fn internal(error: impl std::error::Error + 'static) -> ApiError {

@@ -3,7 +3,7 @@
 //! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset it
 //! did not register, whatever its name; replicas of record survive deregistration.
 //!
-//! Deliberately absent: caching decisions (`model::upkeep`).
+//! Deliberately absent: caching decisions (`model::dataset_controller`).
 
 mod operation;
 
@@ -21,7 +21,7 @@ use fluvial_raft::Consistency;
 use crate::api::defaults;
 use crate::api::delete::{How, Preconditions, delete_object};
 use crate::api::status::{ApiError, Subject};
-use crate::api::write::ROUNDS;
+use crate::api::write::MAX_ATTEMPTS;
 use crate::clock::{SharedClock, begin};
 use crate::objects::{Objects, Stored, visit_all};
 use crate::quota;
@@ -53,7 +53,7 @@ impl Offers<'_> {
         dataset.metadata.labels = offer.labels(self.cluster);
         offer.annotate(&mut dataset.metadata.annotations);
         valid(&dataset, None)?;
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ATTEMPTS {
             let taken = match self.taken(offer).await? {
                 (record, Some(there)) => self.change(record, there, offer, &dataset).await?,
                 (record, None) => self.make(record, offer, dataset.clone()).await?,
@@ -62,7 +62,7 @@ impl Offers<'_> {
                 return Ok(taken);
             }
         }
-        let message = format!("the object changed {ROUNDS} times during this update; try again");
+        let message = format!("the object changed {MAX_ATTEMPTS} times during this update; try again");
         Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, &offer.name), message })
     }
 
@@ -205,7 +205,7 @@ impl Offers<'_> {
     /// Deletes a registered Dataset, or detaches it from its cluster if it has homes.
     async fn let_go(&self, namespace: &str, taken: &Taken) -> Result<(), ApiError> {
         let Taken { name, uid } = taken;
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ATTEMPTS {
             let Some(Stored { object: mut dataset, revision }) = self.made::<Dataset>(namespace, taken).await? else {
                 return Ok(());
             };
@@ -232,7 +232,7 @@ impl Offers<'_> {
                 return Ok(());
             }
         }
-        let message = format!("the object changed {ROUNDS} times while being unregistered; try again");
+        let message = format!("the object changed {MAX_ATTEMPTS} times while being unregistered; try again");
         Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, name), message })
     }
 }

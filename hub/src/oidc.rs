@@ -70,7 +70,7 @@ pub enum Problem {
 
 /// The identity proven by a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Known {
+pub struct OidcIdentity {
     pub identity: Identity,
     pub until: Timestamp,
     /// The provider's uid. Deleting the provider invalidates the token.
@@ -109,7 +109,7 @@ impl Providers {
     ///
     /// # Errors
     /// See [`Problem`].
-    pub async fn authenticate(&self, rights: &Rights, token: &str, now: Timestamp) -> Result<Known, Problem> {
+    pub async fn authenticate(&self, rights: &Rights, token: &str, now: Timestamp) -> Result<OidcIdentity, Problem> {
         if token.len() > MAX_TOKEN {
             return Err(Problem::Unknown);
         }
@@ -129,7 +129,7 @@ impl Providers {
         let claims = jsonwebtoken::decode::<Value>(token, &key, &validation).map_err(|_| Problem::Signature)?.claims;
         let vouched = provider.user(&claims, now)?;
         let identity = Identity::User { name: vouched.user, groups: vouched.groups };
-        Ok(Known { identity, until: vouched.until, provider: provider.metadata.uid })
+        Ok(OidcIdentity { identity, until: vouched.until, provider: provider.metadata.uid })
     }
 
     /// The key that a token says it is signed with.

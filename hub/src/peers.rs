@@ -286,7 +286,7 @@ impl Peers {
     ///
     /// # Errors
     /// If the leader does not answer.
-    pub async fn tell_leader(&self, beats: Vec<v1::Beat>) -> Result<(), Status> {
+    pub async fn send_beats_to_leader(&self, beats: Vec<v1::Beat>) -> Result<(), Status> {
         let Some(leader) = self.others().into_iter().find(|hub| hub.leader) else { return Ok(()) };
         let mut client = self.client(&leader).map_err(|error| Status::unavailable(error.to_string()))?;
         let told = tokio::time::timeout(SHORT, client.beats(v1::BeatsRequest { beats })).await;

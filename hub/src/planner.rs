@@ -1,6 +1,6 @@
 //! ③⑧ The planner: turns desired state and agent reports into assignments and status.
 //!
-//! Every hub runs this task, but only the leader's is active. It keeps an informer cache ([`mirror`]) and reconciles
+//! Every hub runs this task, but only the leader's is active. It keeps an informer cache ([`informer`]) and reconciles
 //! what changed: it gathers inputs from the cache and the catalog, decides with `fluvial-model`, and commits one
 //! transaction conditional on the revisions read. After a conflict, the conflicting write's watch event triggers a new
 //! plan.
@@ -13,7 +13,7 @@ mod cluster;
 mod context;
 mod dataset;
 mod gather;
-mod mirror;
+mod informer;
 mod operations;
 mod parts;
 mod placement;
@@ -30,7 +30,7 @@ use tracing::{info, warn};
 
 use crate::objects::ObjectError;
 pub use context::PlannerContext;
-use mirror::Mirror;
+use informer::InformerCache;
 
 /// Interval for liveness checks, deadlines and retries.
 const TICK: Duration = Duration::from_secs(1);
@@ -39,13 +39,13 @@ const BATCHES: usize = 32;
 /// How long to wait for the next batch.
 const CATCH_UP: Duration = Duration::from_millis(200);
 /// Maximum debounce delay after a slow round.
-const LONGEST_REST: Duration = Duration::from_millis(500);
+const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
 /// Minimum interval between garbage collection passes.
-const TIDY_EVERY: Duration = Duration::from_secs(10);
+const GC_INTERVAL: Duration = Duration::from_secs(10);
 /// Datasets read per batch.
 const DATASETS: usize = 256;
 /// Time slice for reconciling datasets before checking for new events.
-const TURN: Duration = Duration::from_millis(100);
+const TIME_SLICE: Duration = Duration::from_millis(100);
 /// Delay before restarting after a store error.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -86,44 +86,45 @@ async fn lost(mut leadership: tokio::sync::watch::Receiver<fluvial_raft::Leaders
 
 /// Fills the informer cache and reconciles until the store fails.
 async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
-    let (mut mirror, mut watch) = Mirror::follow(&context.objects, operations::decoders(operations::KINDS)).await?;
+    let (mut informer, mut watch) =
+        InformerCache::follow(&context.objects, operations::decoders(operations::KINDS)).await?;
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    mirror.mark_all();
+    informer.enqueue_all();
     let leading = Instant::now();
-    let mut all_new = mirror.dirty.in_turns();
+    let mut all_new = informer.work_queue.backlog_len();
     info!(datasets = all_new, "informer cache synced with the store");
     loop {
         let began = Instant::now();
-        reconcile(context, &mut mirror).await?;
-        if all_new > 0 && mirror.dirty.in_turns() == 0 {
+        reconcile(context, &mut informer).await?;
+        if all_new > 0 && informer.work_queue.backlog_len() == 0 {
             info!(datasets = std::mem::take(&mut all_new), took = ?leading.elapsed(), "all datasets were looked at");
         }
         // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
         // make obsolete.
-        let rested = tokio::time::Instant::now() + began.elapsed().min(LONGEST_REST);
+        let rested = tokio::time::Instant::now() + began.elapsed().min(MAX_DEBOUNCE);
         tokio::select! {
             biased;
             // Ticks come first, so that a constant event stream cannot starve liveness checks.
             _ = tick.tick() => {
                 // When rounds take over a second, a tick is always due. Apply events here too, or every plan would be
                 // stale and conflict forever.
-                catch_up(context, &mut mirror, &mut watch, rested).await?;
-                cluster::judge(context, &mirror, leading.elapsed()).await?;
-                mirror.mark_unfinished();
-                mirror.mark_due(context.clock.now());
-                operations::expire(context, &mirror).await?;
+                catch_up(context, &mut informer, &mut watch, rested).await?;
+                cluster::judge(context, &informer, leading.elapsed()).await?;
+                informer.enqueue_unfinished();
+                informer.enqueue_due(context.clock.now());
+                operations::expire(context, &informer).await?;
                 // Count the interval from the end of this tick, so that slow ticks cannot starve events.
                 tick.reset();
             }
             events = watch.next() => {
                 for event in &events.map_err(watching)? {
-                    mirror.apply(&context.objects, event);
+                    informer.apply(&context.objects, event);
                 }
-                catch_up(context, &mut mirror, &mut watch, rested).await?;
+                catch_up(context, &mut informer, &mut watch, rested).await?;
             }
             // Work left in the queue.
-            () = std::future::ready(()), if mirror.dirty.waits() => {}
+            () = std::future::ready(()), if informer.work_queue.waits() => {}
         }
     }
 }
@@ -138,7 +139,7 @@ fn watching(source: StoreError) -> ObjectError {
 /// conflict with the previous plan's writes.
 async fn catch_up(
     context: &PlannerContext,
-    mirror: &mut Mirror,
+    informer: &mut InformerCache,
     watch: &mut Watch,
     rested: tokio::time::Instant,
 ) -> Result<(), ObjectError> {
@@ -147,37 +148,37 @@ async fn catch_up(
         let until = if all { rested } else { tokio::time::Instant::now() + CATCH_UP };
         let Ok(events) = tokio::time::timeout_at(until, watch.next()).await else { break };
         for event in &events.map_err(watching)? {
-            mirror.apply(&context.objects, event);
+            informer.apply(&context.objects, event);
         }
     }
     Ok(())
 }
 
 /// Processes the work queue in dependency order.
-async fn reconcile(context: &PlannerContext, mirror: &mut Mirror) -> Result<(), ObjectError> {
-    for key in mirror.dirty.take_placements() {
-        placement::reconcile(context, mirror, &key).await?;
+async fn reconcile(context: &PlannerContext, informer: &mut InformerCache) -> Result<(), ObjectError> {
+    for key in informer.work_queue.take_placements() {
+        placement::reconcile(context, informer, &key).await?;
     }
-    operations::reconcile(context, mirror, operations::KINDS).await?;
-    for name in mirror.dirty.take_repositories() {
-        repository::reconcile(context, mirror, &name).await?;
+    operations::reconcile(context, informer, operations::KINDS).await?;
+    for name in informer.work_queue.take_repositories() {
+        repository::reconcile(context, informer, &name).await?;
     }
     let (began, mut untold) = (Instant::now(), Vec::new());
-    while began.elapsed() < TURN {
-        let names = mirror.dirty.take_datasets(DATASETS);
+    while began.elapsed() < TIME_SLICE {
+        let names = informer.work_queue.take_datasets(DATASETS);
         if names.is_empty() {
             break;
         }
-        untold.extend(dataset::reconcile(context, mirror, names).await?);
+        untold.extend(dataset::reconcile(context, informer, names).await?);
     }
     for name in untold {
-        mirror.dirty.dataset(name);
+        informer.work_queue.dataset(name);
     }
-    for name in mirror.dirty.take_storages() {
-        storage::reconcile(context, mirror, &name).await?;
+    for name in informer.work_queue.take_storages() {
+        storage::reconcile(context, informer, &name).await?;
     }
-    for name in mirror.dirty.take_clusters() {
-        cluster::reconcile(context, mirror, &name).await?;
+    for name in informer.work_queue.take_clusters() {
+        cluster::reconcile(context, informer, &name).await?;
     }
     Ok(())
 }
@@ -185,7 +186,7 @@ async fn reconcile(context: &PlannerContext, mirror: &mut Mirror) -> Result<(), 
 /// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
 /// millions of objects.
 async fn tidy(context: &PlannerContext) -> Infallible {
-    let mut pause = TIDY_EVERY;
+    let mut pause = GC_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
         let started = Instant::now();
@@ -196,6 +197,6 @@ async fn tidy(context: &PlannerContext) -> Infallible {
             warn!(error = %chain(&error), "failed to recount what is used under quotas");
         }
         // Spend at most 1% of the time scanning.
-        pause = TIDY_EVERY.max(started.elapsed() * 100);
+        pause = GC_INTERVAL.max(started.elapsed() * 100);
     }
 }

@@ -23,7 +23,7 @@ use crate::objects::Objects;
 /// Store key of the recovery state, as JSON of [`Recovery`].
 pub const RECOVERY_KEY: &str = "/system/recovery";
 /// Poll interval for the end of the recovery.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A recovery in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,7 +98,7 @@ pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sen
             }
             Err(error) => tracing::debug!(%error, "failed to look up whether the recovery is over"),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -39,7 +39,7 @@ pub enum TokenProblem {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct AuthCache {
     policy: Policy,
     /// By name: uid and groups.
     users: HashMap<String, (String, Vec<String>)>,
@@ -49,7 +49,7 @@ struct Known {
     providers: HashMap<String, IdentityProvider>,
 }
 
-impl Known {
+impl AuthCache {
     /// Applies the current value of `key`.
     fn follow(&mut self, key: &str, value: Option<&[u8]>) {
         rbac::follow(&mut self.policy, key, value);
@@ -75,7 +75,7 @@ impl Known {
 /// The authorization cache, shared between clones.
 #[derive(Debug, Clone)]
 pub struct Rights {
-    known: Arc<RwLock<Known>>,
+    known: Arc<RwLock<AuthCache>>,
     changed: watch::Sender<u64>,
 }
 
@@ -88,7 +88,7 @@ impl Default for Rights {
 impl Rights {
     /// The RBAC policy. Hold the guard briefly: it blocks updates.
     pub fn policy(&self) -> impl std::ops::Deref<Target = Policy> + '_ {
-        struct Guard<'a>(RwLockReadGuard<'a, Known>);
+        struct Guard<'a>(RwLockReadGuard<'a, AuthCache>);
         impl std::ops::Deref for Guard<'_> {
             type Target = Policy;
             fn deref(&self) -> &Policy {
@@ -152,7 +152,7 @@ impl Rights {
     }
 
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let mut known = Known::default();
+        let mut known = AuthCache::default();
         let roles = rbac::prefix();
         let (items, mut of_roles) = follow(store, &roles).await?;
         items.iter().for_each(|kv| known.follow(&kv.key, Some(&kv.value)));
@@ -176,7 +176,7 @@ impl Rights {
         }
     }
 
-    fn change(&self, make: impl FnOnce(&mut Known)) {
+    fn change(&self, make: impl FnOnce(&mut AuthCache)) {
         make(&mut self.known.write().unwrap_or_else(PoisonError::into_inner));
         self.changed.send_modify(|n| *n += 1);
     }

@@ -1,6 +1,6 @@
 //! Sets up, starts and stops a hub. All its components are wired together here.
 //!
-//! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory ([`home`]), which
+//! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory ([`data_dir`]), which
 //! [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`] restarts a hub whose disk has
 //! recovered; [`renewal`] renews the hub's certificate.
 //!
@@ -8,7 +8,7 @@
 //! [`RunningHub::shutdown`] stops everything in dependency order.
 
 mod contact;
-pub mod home;
+pub mod data_dir;
 mod kubeconfig;
 mod members;
 mod renewal;
@@ -46,8 +46,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 pub use contact::{JoinOptions, join};
+pub use data_dir::{DataDirError, HubRecord};
 pub use fluvial_raft::Failure;
-pub use home::{HomeError, HubRecord};
 pub use kubeconfig::{admin_kubeconfig, by_certificate, kubeconfig};
 pub use setup::{InitOptions, InitReport, init};
 pub use store::{EtcdOptions, HubStore};
@@ -79,11 +79,11 @@ use crate::planner::{self, PlannerContext};
 use crate::recovery;
 use crate::rights::Rights;
 use crate::server::{self, Guard, RunningServer, Services};
-use crate::sessions::hubs::{HubCalls, tell_beats};
+use crate::sessions::hubs::{HubCalls, forward_heartbeats};
 use crate::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
 use crate::snapshot::save::Saver;
 use crate::views::{self, MetricSources, ViewsState};
-use home::Home;
+use data_dir::Home;
 
 /// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ const HAND_OVER: Duration = Duration::from_secs(3);
 #[derive(Debug, Error)]
 pub enum RunError {
     #[error("using the data directory")]
-    Home(#[from] HomeError),
+    Home(#[from] DataDirError),
     #[error("listening on {address}")]
     Listen {
         address: String,
@@ -348,7 +348,7 @@ impl Hub {
             tasks.spawn(context.secrets.clone().run(shared));
             tasks.spawn(context.rates.clone().run(objects.clone(), clock.clone()));
             tasks.spawn(recovery::follow(objects.clone(), clock.clone(), now_recovering));
-            tasks.spawn(tell_beats(context.liveness.clone(), peers.clone()));
+            tasks.spawn(forward_heartbeats(context.liveness.clone(), peers.clone()));
             tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()));
             tasks.spawn(certificate.clone().keep_fresh());
             let follower = Follower { own: record.node_id, keys, objects: objects.clone(), peers, certificate };
@@ -356,7 +356,7 @@ impl Hub {
             tasks.spawn(lead(objects.clone(), clock.clone()));
             tasks.spawn(keep(kept, objects.clone()));
             if record.first {
-                tasks.spawn(setup::fill_store(objects.clone(), record.clone(), clock.clone()));
+                tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()));
             } else {
                 tasks.spawn(setup::keep_roles(objects.clone(), clock.clone()));
             }
@@ -468,10 +468,10 @@ impl RunningHub {
     /// Returns false after `limit`.
     pub fn ready(&self, limit: Duration) -> BoxFuture<'_, bool> {
         async move {
-            const LOOK_EVERY: Duration = Duration::from_millis(20);
+            const POLL_INTERVAL: Duration = Duration::from_millis(20);
             let ready = async {
-                while setup::is_filled(&self.objects).await != Some(true) || !self.rights.are_known() {
-                    tokio::time::sleep(LOOK_EVERY).await;
+                while setup::is_bootstrapped(&self.objects).await != Some(true) || !self.rights.are_known() {
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
             tokio::time::timeout(limit, ready).await.is_ok()

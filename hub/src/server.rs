@@ -1,6 +1,6 @@
 //! The hub's single port: gRPC for agents and hubs and REST for users, on one TLS listener ([`fluvial_certs::listen`]).
 //!
-//! The request handler ([`front`]) checks every request against the deny list and the access table ([`access`]).
+//! The request handler ([`handler`]) checks every request against the deny list and the access table ([`access`]).
 //!
 //! Invariants: a request without a rule is denied; a revoked certificate gets only a revocation error.
 //!
@@ -8,7 +8,7 @@
 
 pub mod access;
 mod expired;
-mod front;
+mod handler;
 
 use std::io;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub fn serve(
     clock: SharedClock,
     grace_period: Duration,
 ) -> io::Result<RunningServer> {
-    let front = front::Front {
+    let front = handler::RequestHandler {
         guard: guard.clone(),
         services: Arc::new(services),
         rights,

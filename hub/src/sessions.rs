@@ -44,7 +44,7 @@ pub use registry::{AskError, Registry};
 pub use secrets::SecretChanges;
 
 use crate::api::status::ApiError;
-use crate::audit::{Act, Origin};
+use crate::audit::{AuditAction, Origin};
 use crate::blocks::{BlockError, Blocks, block_hash};
 use crate::enrol::Issuer;
 use crate::liveness::Liveness;
@@ -108,7 +108,7 @@ impl Sessions {
 
     /// A store handle that audits writes as the calling agent's.
     fn recorded<T>(&self, request: &Request<T>, verb: &str) -> Objects {
-        let act = Act::of_fleet(verb, "offers", "");
+        let act = AuditAction::of_fleet(verb, "offers", "");
         self.context.objects.recorded(&origin(request), act, 200, &self.context.issuer.clock)
     }
 

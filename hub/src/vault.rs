@@ -49,7 +49,7 @@ pub enum VaultError {
     Encrypt { key: String },
 }
 
-struct Lock {
+struct KeyedCipher {
     id: String,
     cipher: XChaCha20Poly1305,
 }
@@ -69,7 +69,7 @@ fn written(sealed: &[u8], id: Option<&str>) -> String {
     .to_string()
 }
 
-impl Lock {
+impl KeyedCipher {
     fn new(key: &DataKey) -> Self {
         Self { id: key_id(key), cipher: XChaCha20Poly1305::new(&(**key).into()) }
     }
@@ -78,7 +78,7 @@ impl Lock {
 /// Encrypts and decrypts Secrets.
 pub struct Vault {
     /// The ciphers; the first one encrypts.
-    locks: RwLock<Arc<Vec<Lock>>>,
+    locks: RwLock<Arc<Vec<KeyedCipher>>>,
 }
 
 impl std::fmt::Debug for Vault {
@@ -90,16 +90,16 @@ impl std::fmt::Debug for Vault {
 impl Vault {
     #[must_use]
     pub fn new(key: &DataKey) -> Self {
-        Self { locks: RwLock::new(Arc::new(vec![Lock::new(key)])) }
+        Self { locks: RwLock::new(Arc::new(vec![KeyedCipher::new(key)])) }
     }
 
     /// Replaces the keys: `sealing` encrypts and decrypts, `others` only decrypt.
     pub fn replace<'a>(&self, sealing: &'a DataKey, others: impl IntoIterator<Item = &'a DataKey>) {
-        let locks = std::iter::once(sealing).chain(others).map(Lock::new).collect();
+        let locks = std::iter::once(sealing).chain(others).map(KeyedCipher::new).collect();
         *self.locks.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(locks);
     }
 
-    fn locks(&self) -> Arc<Vec<Lock>> {
+    fn locks(&self) -> Arc<Vec<KeyedCipher>> {
         self.locks.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -110,7 +110,7 @@ impl Vault {
     pub fn seal(&self, key: &str, plain: &[u8]) -> Result<Vec<u8>, VaultError> {
         let refused = || VaultError::Encrypt { key: key.to_owned() };
         let locks = self.locks();
-        let Lock { id, cipher } = locks.first().ok_or_else(refused)?;
+        let KeyedCipher { id, cipher } = locks.first().ok_or_else(refused)?;
         let mut sealed = rand::random::<[u8; NONCE_BYTES]>().to_vec();
         let nonce = XNonce::try_from(sealed.as_slice()).map_err(|_| refused())?;
         let text =
@@ -182,7 +182,7 @@ mod tests {
         // A legacy value without a key id.
         let nonce = [9; NONCE_BYTES];
         let payload = Payload { msg: b"hunter2", aad: key.as_bytes() };
-        let text = Lock::new(&former).cipher.encrypt(&nonce.into(), payload).unwrap();
+        let text = KeyedCipher::new(&former).cipher.encrypt(&nonce.into(), payload).unwrap();
         let nameless = written(&[&nonce[..], &text].concat(), None).into_bytes();
         vault.replace(&next, [&former]);
         for stored in [&before, &nameless] {

@@ -64,7 +64,7 @@ use crate::snapshot::save::Saver;
 /// Trees that are read at a time: each holds a thread of the blocking pool (512), and disks gain nothing from more.
 const MAX_TREES: usize = 16;
 /// How long a tree read waits for a permit.
-const TREE_TURN: Duration = Duration::from_secs(10);
+const TREE_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// State shared by these handlers.
 #[derive(Clone)]

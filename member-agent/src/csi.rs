@@ -83,7 +83,7 @@ impl Driver {
     pub fn open(sockets: &Sockets, node: &str, volumes: Volumes) -> Result<Self, Error> {
         let writable = sockets.endpoint.with_file_name(WRITABLE);
         let services = Server::builder()
-            .add_service(IdentityServer::new(About))
+            .add_service(IdentityServer::new(IdentityService))
             .add_service(ControllerServer::new(controller::Controller { volumes: volumes.clone() }))
             .add_service(NodeServer::new(node::Node { name: node.to_owned(), volumes, writable }));
         let listener = listen(&sockets.endpoint)?;
@@ -131,10 +131,10 @@ fn listen(socket: &Path) -> Result<UnixListener, Error> {
 }
 
 /// The CSI Identity service.
-struct About;
+struct IdentityService;
 
 #[tonic::async_trait]
-impl Identity for About {
+impl Identity for IdentityService {
     async fn get_plugin_info(
         &self,
         _: Request<csi::GetPluginInfoRequest>,

@@ -83,7 +83,7 @@ pub struct Joined {
 }
 
 /// An agent that is about to join, with its data directory.
-struct Newcomer {
+struct JoiningAgent {
     dir: DataDir,
     known: Option<AgentFile>,
     /// The expected cluster; `None` accepts any.
@@ -91,7 +91,7 @@ struct Newcomer {
     node: Option<String>,
 }
 
-impl Newcomer {
+impl JoiningAgent {
     /// Opens the directory, failing if it belongs to another cluster or node.
     fn new(data_dir: &Path, cluster: Option<String>, node: Option<String>) -> Result<Self, Error> {
         let dir = DataDir::open(data_dir).map_err(Error::Identity)?;
@@ -139,7 +139,7 @@ pub fn join(config: JoinConfig) -> BoxFuture<'static, Result<Joined, Error>> {
         let JoinConfig { hub, token, data_dir, cluster, node } = config;
         let token: JoinToken = token.expose_secret().parse().map_err(Error::Token)?;
         let address = connect::address(&hub).map_err(Error::Connect)?;
-        let newcomer = Newcomer::new(&data_dir, cluster, node)?;
+        let newcomer = JoiningAgent::new(&data_dir, cluster, node)?;
         let csr = newcomer.csr()?;
         let tls = pinned_client_config(token.pin(), &[ALPN_H2]).map_err(Error::Tls)?;
         let channel = connect::connect(&address, tls.into()).await.map_err(Error::Connect)?;
@@ -176,13 +176,13 @@ async fn ask(channel: Channel, request: JoinRequest) -> Result<JoinResponse, Err
 /// Validates and persists the join response. Its roots must include a CA with the key `pin`. `member` is the cluster
 /// agent's address, if known.
 fn settle(
-    newcomer: Newcomer,
+    newcomer: JoiningAgent,
     pin: Option<SpkiPin>,
     member: Option<String>,
     answer: JoinResponse,
 ) -> Result<Joined, Error> {
     newcomer.is_of(&answer.cluster)?;
-    let Newcomer { dir, known, cluster, node } = newcomer;
+    let JoiningAgent { dir, known, cluster, node } = newcomer;
     let wrong = |why: &str| Error::Answer { why: why.to_owned() };
     if cluster.is_some_and(|asked| asked != answer.cluster) {
         return Err(wrong("it is for another cluster, not the one asked for"));

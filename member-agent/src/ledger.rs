@@ -3,7 +3,7 @@
 //! One SQLite file, `ledger.db`, mode 0600 (it contains secret values), WAL with `synchronous=FULL`: a completed write
 //! survives power loss. A lock file excludes other agents from the directory while any clone of the ledger lives.
 //!
-//! The full state is also kept in memory ([`held`]), so reads never wait for disk and consumers can fetch just the
+//! The full state is also kept in memory ([`state`]), so reads never wait for disk and consumers can fetch just the
 //! changes ([`Ledger::changed_since`]).
 //!
 //! Invariants: a generation never decreases, except in a full sync with a different epoch (a hub restored from backup
@@ -12,8 +12,8 @@
 //! report. Deliberately absent: acting on assignments. [`Ledger::changes`] wakes the reconciler, [`Ledger::news`] the
 //! uplink.
 
-mod held;
 mod rows;
+mod state;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -30,8 +30,8 @@ use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use held::{Change, Held};
-pub use held::{Changed, Entry};
+use state::{Change, LedgerState};
+pub use state::{Changed, Entry};
 
 /// Why the ledger cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -120,7 +120,7 @@ struct Inner {
     /// Writers keep this locked for the whole disk write.
     connection: Mutex<Connection>,
     /// Locked only briefly, and modified only while `connection` is held.
-    held: Mutex<Held>,
+    held: Mutex<LedgerState>,
     changes: watch::Sender<()>,
     news: watch::Sender<()>,
     /// Kept open for its file lock.
@@ -200,7 +200,7 @@ impl Ledger {
         self.inner.news.subscribe()
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, LedgerState> {
         self.inner.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -208,7 +208,7 @@ impl Ledger {
     fn write<T, C: IntoIterator<Item = Change>>(
         &self,
         op: &'static str,
-        decide: impl FnOnce(&Held) -> (T, C),
+        decide: impl FnOnce(&LedgerState) -> (T, C),
     ) -> Result<T, Error> {
         // A panic in the middle of a transaction rolls it back: the connection stays good.
         let mut connection = self.inner.connection.lock().unwrap_or_else(PoisonError::into_inner);
@@ -293,7 +293,7 @@ impl Ledger {
             let known = held.get(id).map(|entry| &*entry.assignment);
             let known = known.filter(|known| known.generation <= generation);
             let is_news = |known: &&Assignment| !known.withdrawn || known.generation < generation;
-            let withdrawn = known.filter(is_news).map(|known| Assignment { generation, ..taken_back(known) });
+            let withdrawn = known.filter(is_news).map(|known| Assignment { generation, ..as_unassigned(known) });
             ((), withdrawn.map(Change::Assign))
         })
     }
@@ -307,7 +307,7 @@ impl Ledger {
             let held_now = held.all().map(|entry| &*entry.assignment);
             let gone = held_now
                 .filter(|known| !known.withdrawn && mentioned.is_some_and(|mentioned| !mentioned.contains(&known.id)));
-            let gone = gone.map(|known| Change::Assign(taken_back(known)));
+            let gone = gone.map(|known| Change::Assign(as_unassigned(known)));
             // Hubs repeat the position every few seconds; an idle agent should not write to disk.
             ((), gone.chain((held.position != position).then_some(Change::Position(position))).collect::<Vec<_>>())
         })
@@ -415,12 +415,12 @@ impl Ledger {
     ///
     /// # Errors
     /// If the database write fails.
-    pub fn say_again(&self) -> Result<(), Error> {
+    pub fn resend_reports(&self) -> Result<(), Error> {
         self.write("repeat reports", |_| ((), Some(Change::SayAgain)))
     }
 }
 
-fn taken_back(known: &Assignment) -> Assignment {
+fn as_unassigned(known: &Assignment) -> Assignment {
     Assignment { withdrawn: true, ..known.clone() }
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use fluvial_certs::listen::{self, Answer, Front, Guard, Limits, Peer, RunningServer};
+use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer, RequestHandler, RunningServer};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_proto::v1::agent_service_server::SERVICE_NAME as AGENT;
 use fluvial_proto::v1::join_service_server::SERVICE_NAME as JOIN;
@@ -29,7 +29,7 @@ use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
 use crate::denied::Denials;
-use crate::relay::Awaited;
+use crate::relay::ReverseConnections;
 
 /// Connection limit: each node of the cluster, twice while it reconnects, plus some peers.
 const MAX_CONNECTIONS: usize = 1024;
@@ -83,7 +83,7 @@ impl Port {
     ///
     /// # Errors
     /// If the local address cannot be read.
-    pub fn serve(self, front: AgentFront) -> std::io::Result<RunningServer> {
+    pub fn serve(self, front: AgentHandler) -> std::io::Result<RunningServer> {
         listen::serve(self.listener, front.guard.clone(), Arc::new(front), MAX_CONNECTIONS)
     }
 }
@@ -132,15 +132,15 @@ impl Rules {
 
 /// Authorizes and routes requests, for both accepted and reverse connections.
 #[derive(Clone)]
-pub struct AgentFront {
+pub struct AgentHandler {
     pub rules: Rules,
     pub guard: Guard,
     pub services: axum::Router,
     /// Reverse connections expected from other agents.
-    pub awaited: Awaited,
+    pub awaited: ReverseConnections,
 }
 
-impl AgentFront {
+impl AgentHandler {
     fn refusal(&self, peer: &Peer, path: &str) -> Option<tonic::Status> {
         let service = path.strip_prefix('/').and_then(|rest| rest.split('/').next()).unwrap_or_default();
         if service == JOIN && self.rules.admits {
@@ -158,7 +158,7 @@ impl AgentFront {
     }
 }
 
-impl Front for AgentFront {
+impl RequestHandler for AgentHandler {
     fn limits(&self, _: &Peer) -> Limits {
         Limits { streams: STREAMS, stream_window: STREAM_WINDOW, connection_window: CONNECTION_WINDOW }
     }

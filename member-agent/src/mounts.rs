@@ -5,7 +5,7 @@
 //! mount is removed and recreated.
 //!
 //! Invariants: at most one process serves a mount; a non-empty directory is never mounted over; a mount is gone when
-//! [`Mounts::take_away`] returns.
+//! [`Mounts::remove_mount`] returns.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use fluvial_engine::Engine;
 use fluvial_model::desired::DatasetKey;
-use fluvial_model::processing;
+use fluvial_model::job;
 use fluvial_mount::claim;
 use fluvial_mount::device::{self, FS_TYPE};
-use fluvial_mount::serve::{self, Shows, Slot, SlotState};
+use fluvial_mount::serve::{self, MountContent, Slot, SlotState};
 use fluvial_mount::write::spec::StagingSpec;
 use tokio::process::Command;
 use tokio::sync::watch;
@@ -40,9 +40,9 @@ const SOCKET: &str = "mounts.sock";
 /// arenas (`mallopt(3)`).
 const LARGE_BUFFERS: [(&str, &str); 2] = [("MALLOC_MMAP_THRESHOLD_", "2097152"), ("MALLOC_ARENA_MAX", "4")];
 /// How long a live process may take to reconnect to a restarted agent before a problem is reported.
-const RETURN: Duration = Duration::from_secs(2);
+const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 /// Interval between liveness checks.
-const LOOK: Duration = Duration::from_millis(50);
+const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for a process's hello message.
 const HELLO: Duration = Duration::from_secs(20);
 /// Initial restart backoff.
@@ -50,11 +50,11 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Maximum restart backoff.
 const PAUSE_LONGEST: Duration = Duration::from_secs(10);
 /// Unmount timeout.
-const TAKE_AWAY: Duration = Duration::from_secs(15);
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How to launch mount processes.
 #[derive(Debug, Clone)]
-pub struct Starter {
+pub struct MountLauncher {
     /// The program, with the arguments `serve-mount --data-dir DIR --mount ID`.
     pub program: PathBuf,
     /// The cgroup root, if the processes must outlive the agent's container.
@@ -63,7 +63,7 @@ pub struct Starter {
 
 /// The desired state of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MountWish {
+pub struct DesiredMount {
     /// The mount's stable id.
     pub id: String,
     /// The dataset's uid.
@@ -73,7 +73,7 @@ pub struct MountWish {
     /// The mount point.
     pub directory: PathBuf,
     /// What the mount exposes: a version, or the writable homes.
-    pub shows: Shows,
+    pub shows: MountContent,
 }
 
 /// A mount's status, for reports.
@@ -93,7 +93,7 @@ struct Entry {
 
 struct Shared {
     data_dir: PathBuf,
-    starter: Starter,
+    starter: MountLauncher,
     engine: Arc<dyn Engine>,
     staging_bytes: u64,
     entries: Mutex<HashMap<String, Entry>>,
@@ -149,7 +149,7 @@ impl Mounts {
     /// When the socket cannot be made.
     pub fn open(
         data_dir: &Path,
-        starter: Starter,
+        starter: MountLauncher,
         engine: Arc<dyn Engine>,
         staging_bytes: u64,
     ) -> Result<(Self, UnixSeqpacketListener), Error> {
@@ -207,7 +207,7 @@ impl Mounts {
         let slot = self.entries().get(&id).map(|entry| entry.slot.clone());
         let Some(slot) = slot else {
             // The assignment may be about to arrive. A serving process will reconnect.
-            tokio::time::sleep(RETURN).await;
+            tokio::time::sleep(RECONNECT_GRACE).await;
             if !self.entries().contains_key(&id) {
                 tracing::info!(mount = id, pid, "a mount that nobody wants is sent away");
                 let _ = serve::dismiss(&socket).await;
@@ -239,7 +239,7 @@ impl Mounts {
 
     /// Creates a mount or switches its version, and returns a watch on its status.
     #[must_use]
-    pub fn want(&self, wish: &MountWish) -> watch::Receiver<MountState> {
+    pub fn want(&self, wish: &DesiredMount) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
         if let Some(entry) = entries.get(&wish.id) {
             if entry.slot.show(&wish.shows) {
@@ -247,15 +247,15 @@ impl Mounts {
             }
             // Switching between read-only and writable needs a new mount at the same path.
             claim::give_up(&self.shared.data_dir, &wish.id);
-            entry.slot.take_away();
+            entry.slot.remove_mount();
             entry.cancel.cancel();
         }
         let blocks = self.shared.data_dir.join("blocks");
-        let MountWish { id, uid, source, directory, shows } = wish.clone();
+        let DesiredMount { id, uid, source, directory, shows } = wish.clone();
         let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, shows));
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();
-        let keeper = Keeper { shared: self.shared.clone(), slot: slot.clone(), state: sender };
+        let keeper = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };
         entries.insert(wish.id.clone(), Entry { slot, state: state.clone(), cancel: cancel.clone() });
         let mut tasks = self.tasks();
         // Reap the tasks of removed mounts.
@@ -273,14 +273,14 @@ impl Mounts {
     ///
     /// # Errors
     /// On timeout.
-    pub async fn take_away(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
+    pub async fn remove_mount(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
         let entry = self.entries().remove(id);
         if let Some(entry) = entry {
-            entry.slot.take_away();
+            entry.slot.remove_mount();
             entry.cancel.cancel();
         }
-        let deadline = tokio::time::Instant::now() + TAKE_AWAY;
-        let half = tokio::time::Instant::now() + TAKE_AWAY / 3;
+        let deadline = tokio::time::Instant::now() + UNMOUNT_TIMEOUT;
+        let half = tokio::time::Instant::now() + UNMOUNT_TIMEOUT / 3;
         while is_at(directory, source) {
             if tokio::time::Instant::now() > deadline {
                 return Err(Error::StillThere { directory: directory.display().to_string() });
@@ -300,10 +300,10 @@ impl Mounts {
     }
 
     /// Unmounts everything, for a shutdown with full cleanup.
-    pub async fn take_all_away(&self) {
+    pub async fn unmount_all(&self) {
         let all: Vec<Arc<Slot>> = self.entries().values().map(|entry| entry.slot.clone()).collect();
         for slot in all {
-            if let Err(error) = self.take_away(&slot.id, &slot.directory, &slot.source).await {
+            if let Err(error) = self.remove_mount(&slot.id, &slot.directory, &slot.source).await {
                 tracing::warn!(error = &error as &dyn std::error::Error, "failed to remove a mount");
             }
         }
@@ -320,17 +320,17 @@ pub fn source(dataset: &DatasetKey, mount: &str) -> String {
 ///
 /// # Errors
 /// If that root cannot be created or restricted.
-pub async fn is_of_process(directory: &str) -> Result<bool, Error> {
-    if !Path::new(directory).starts_with(processing::MOUNTS) {
+pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
+    if !Path::new(directory).starts_with(job::MOUNTS) {
         return Ok(false);
     }
     let close = || {
-        std::fs::create_dir_all(processing::MOUNTS)?;
-        std::fs::set_permissions(processing::MOUNTS, std::fs::Permissions::from_mode(0o700))
+        std::fs::create_dir_all(job::MOUNTS)?;
+        std::fs::set_permissions(job::MOUNTS, std::fs::Permissions::from_mode(0o700))
     };
     let closed = tokio::task::spawn_blocking(close).await;
     let closed = closed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
-    closed.map(|()| true).map_err(|source| Error::Directory { directory: processing::MOUNTS.to_owned(), source })
+    closed.map(|()| true).map_err(|source| Error::Directory { directory: job::MOUNTS.to_owned(), source })
 }
 
 /// Creates a mount point's parent directories and returns its canonical path.
@@ -373,18 +373,18 @@ fn is_at(directory: &Path, source: &str) -> bool {
 }
 
 /// Supervises one mount's process.
-struct Keeper {
+struct MountSupervisor {
     shared: Arc<Shared>,
     slot: Arc<Slot>,
     state: watch::Sender<MountState>,
 }
 
-impl Keeper {
+impl MountSupervisor {
     async fn keep(self) {
         let mut slot = self.slot.state();
         let mut pause = PAUSE_FIRST;
         loop {
-            self.come_back(&mut slot).await;
+            self.await_reconnect(&mut slot).await;
             let now = slot.borrow_and_update().clone();
             if now.process.is_some() {
                 pause = PAUSE_FIRST;
@@ -409,8 +409,8 @@ impl Keeper {
 
     /// Waits for a surviving process to reconnect after an agent restart or a broken connection, unless it is dead. A
     /// replacement would not know its open files.
-    async fn come_back(&self, slot: &mut watch::Receiver<SlotState>) {
-        let late = tokio::time::Instant::now() + RETURN;
+    async fn await_reconnect(&self, slot: &mut watch::Receiver<SlotState>) {
+        let late = tokio::time::Instant::now() + RECONNECT_GRACE;
         while slot.borrow().process.is_none() {
             let problem = match claim::is_served(&self.shared.data_dir, &self.slot.id) {
                 Ok(false) => return,
@@ -420,7 +420,7 @@ impl Keeper {
             if tokio::time::Instant::now() > late {
                 self.tell(slot.borrow().clone(), Some(problem));
             }
-            let _ = tokio::time::timeout(LOOK, slot.wait_for(|state| state.process.is_some())).await;
+            let _ = tokio::time::timeout(LIVENESS_POLL_INTERVAL, slot.wait_for(|state| state.process.is_some())).await;
         }
     }
 
@@ -440,7 +440,7 @@ impl Keeper {
             .await
             .map_err(|_| io::Error::other("the program is shutting down"))??;
         self.slot.begin();
-        let Starter { program, control_groups } = &self.shared.starter;
+        let MountLauncher { program, control_groups } = &self.shared.starter;
         let mut command = Command::new(program);
         if self.slot.is_writable() {
             command.envs(LARGE_BUFFERS);

@@ -32,12 +32,12 @@ use crate::platform::kubernetes::Kubernetes;
 use crate::workers::Workers;
 
 /// Time after startup within which all previous sessions have reconnected: maximum backoff plus session setup.
-const CALL_AGAIN: Duration = Duration::from_secs(25);
+const RECONNECT_WINDOW: Duration = Duration::from_secs(25);
 /// The phase of a cache that is not complete yet.
 pub(crate) const FILLING: &str = "Filling";
 
 /// The state of a connected node.
-struct Known {
+struct NodeState {
     session: u64,
     report: AgentReport,
     /// By assignment.
@@ -86,7 +86,7 @@ struct Shared {
 #[derive(Default)]
 struct Table {
     sessions: u64,
-    nodes: BTreeMap<String, Known>,
+    nodes: BTreeMap<String, NodeState>,
     /// PVC exporter pods, by session.
     givers: BTreeMap<u64, Node>,
     /// The dataset uid of each reader pod, by session.
@@ -166,10 +166,10 @@ impl Nodes {
     }
 
     /// Waits until the dataset has no reader pods.
-    pub async fn until_unread(&self, uid: &str) {
+    pub async fn until_no_readers(&self, uid: &str) {
         if !self.shared.caches {
             // Readers may not have reconnected yet.
-            tokio::time::sleep_until(self.shared.began + CALL_AGAIN).await;
+            tokio::time::sleep_until(self.shared.began + RECONNECT_WINDOW).await;
         }
         let mut changed = self.changed();
         while self.table().readers.values().any(|read| read == uid) {
@@ -194,7 +194,7 @@ impl Nodes {
         }
         let _turn = self.turn();
         self.table().own.insert(id.to_owned(), (generation, own));
-        self.tell_merged(ledger, id)
+        self.write_merged_report(ledger, id)
     }
 
     /// Serializes merges, so that an older one cannot overwrite a newer one.
@@ -203,7 +203,7 @@ impl Nodes {
     }
 
     /// Merges all reports for an assignment and writes the result to the ledger.
-    fn tell_merged(&self, ledger: &Ledger, id: &str) -> Result<(), ledger::Error> {
+    fn write_merged_report(&self, ledger: &Ledger, id: &str) -> Result<(), ledger::Error> {
         let Some((generation, own)) = self.table().own.get(id).cloned() else { return Ok(()) };
         let merged = match own {
             Report::Cache(own) => Report::Cache(self.table().merge_caches(id, own, self.shared.caches)),
@@ -228,7 +228,7 @@ impl Nodes {
             let now = written.borrow_and_update().clone();
             let before = std::mem::replace(&mut self.table().written, now.clone());
             let news = now.into_iter().filter(|(id, text)| before.get(id) != Some(text)).map(|(id, _)| id).collect();
-            if let Err(error) = self.retell(news).await {
+            if let Err(error) = self.remerge_reports(news).await {
                 tracing::error!(error = &error as &dyn std::error::Error, "failed to note writes by pods");
             }
         }
@@ -265,20 +265,20 @@ impl Nodes {
     }
 
     /// Re-merges these assignments' reports after a node reported or disconnected.
-    async fn retell(&self, ids: Vec<String>) -> Result<(), ledger::Error> {
+    async fn remerge_reports(&self, ids: Vec<String>) -> Result<(), ledger::Error> {
         self.shared.changed.send_modify(|changes| *changes += 1);
         let nodes = self.clone();
-        let retell = move |ledger: &Ledger| {
+        let remerge_reports = move |ledger: &Ledger| {
             let _turn = nodes.turn();
-            ids.iter().try_for_each(|id| nodes.tell_merged(ledger, id))
+            ids.iter().try_for_each(|id| nodes.write_merged_report(ledger, id))
         };
-        self.shared.ledger.call(retell).await
+        self.shared.ledger.call(remerge_reports).await
     }
 
     /// Publishes the peer list if it changed.
     fn share(&self) {
         let own = self.shared.own.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let node = |(name, known): (&String, &Known)| {
+        let node = |(name, known): (&String, &NodeState)| {
             let media = known.report.nodes.iter().flat_map(|node| &node.media);
             let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);
             Node { name: name.clone(), address: known.report.address.clone(), capacity_bytes, ..Node::default() }
@@ -343,7 +343,7 @@ mod tests {
         let mut hear = |node: &str, load: &LoadReport| {
             let stored = StoredReport { generation: 2, sequence: 0, report: Report::Load(load.clone()) };
             let reports = HashMap::from([("load/1".to_owned(), stored)]);
-            table.nodes.insert(node.to_owned(), Known { session: 1, report: AgentReport::default(), reports });
+            table.nodes.insert(node.to_owned(), NodeState { session: 1, report: AgentReport::default(), reports });
         };
         hear("a", &done);
         hear("b", &idle);

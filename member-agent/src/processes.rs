@@ -1,13 +1,13 @@
 //! ⑤ Runs jobs and scripts over datasets on this machine, each under a supervisor ([`mod@supervise`]) that outlives the
 //! agent.
 //!
-//! The agent writes the job spec ([`orders`]), starts the supervisor, and reads the status from the job's directory, so
+//! The agent writes the job spec ([`job_spec`]), starts the supervisor, and reads the status from the job's directory, so
 //! a restarted agent finds both running and finished jobs. Output goes to the job's [`log`].
 //!
 //! Invariants: a started job is rerun only if it has retries left; a job is gone when [`Processes::remove`] returns.
 
+mod job_spec;
 pub mod log;
-mod orders;
 mod supervise;
 
 use std::fs::{self, File};
@@ -24,7 +24,7 @@ use fluvial_model::report::{Problem, ProcessPhase, ProcessReport};
 use fluvial_mount::claim::is_locked;
 use nix::unistd::User;
 
-use self::orders::Orders;
+use self::job_spec::JobSpec;
 pub use self::supervise::supervise;
 use self::supervise::{ALIVE, ENDED, GROUPS, LOG, ORDERS, PAUSE, STOP, Stop, group, runs, write};
 use crate::control_group;
@@ -34,7 +34,7 @@ const FOLDER: &str = "processes";
 /// Supervisor stop timeout: the job's grace period plus a margin.
 const STOP_WITHIN: Duration = Duration::from_secs(15);
 /// Poll interval while waiting for a supervisor.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The agent's jobs. Clones share state.
 #[derive(Debug, Clone)]
@@ -87,7 +87,7 @@ impl Processes {
         };
         let folder = self.of(&work.operation);
         if !folder.join(ORDERS).exists() {
-            let orders = Orders::of(work, self.user)?;
+            let orders = JobSpec::of(work, self.user)?;
             let orders = serde_json::to_string(&orders).map_err(|error| failed(error.into()))?;
             fs::create_dir_all(&folder).and_then(|()| write(&folder, ORDERS, &orders)).map_err(failed)?;
         }
@@ -124,7 +124,7 @@ impl Processes {
         // Wait until the supervisor takes the lock or exits, so that the next reconcile does not start another.
         let late = Instant::now() + STOP_WITHIN;
         while !lives(folder)? && child.try_wait()?.is_none() && Instant::now() < late {
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         // Reap the child.
         std::thread::spawn(move || child.wait());
@@ -155,7 +155,7 @@ impl Processes {
         for directory in std::iter::once(&work.directory).chain(work.others.iter().map(|other| &other.directory)) {
             let _ = fs::remove_dir(directory);
         }
-        if let Ok(orders) = Orders::of(work, None) {
+        if let Ok(orders) = JobSpec::of(work, None) {
             control_group::remove(Path::new(GROUPS), &group(&folder));
             // The mount point of the job's home directory.
             let _ = fs::remove_dir(orders.own);
@@ -204,7 +204,7 @@ fn stop(folder: &Path, why: Stop) -> io::Result<()> {
                 format!("timed out waiting for {} to exit", folder.display()),
             ));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! ⑤ Link rate allocations for this agent's transfers: leases from the hub, kept in memory.
 //!
 //! An expired lease drops to a tenth of its rate (`model::bandwidth::lapsed`), because the rest may have been
-//! reallocated. An operation without a lease waits for [`FIRST_WORD`] and then runs uncapped, since work must not
+//! reallocated. An operation without a lease waits for [`FIRST_LEASE_TIMEOUT`] and then runs uncapped, since work must not
 //! depend on a hub. A running operation that the hub no longer lists keeps its last lease, which then expires.
 
 use std::collections::HashMap;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How long an operation waits for its first allocation, which normally arrives within milliseconds of the assignment.
-const FIRST_WORD: Duration = Duration::from_secs(2);
+const FIRST_LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One operation's rate allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,18 +24,18 @@ struct Lease {
     until: Instant,
 }
 
-type Told = Arc<watch::Sender<Option<Lease>>>;
+type LeaseSender = Arc<watch::Sender<Option<Lease>>>;
 
 /// Leases by operation; clones share state. Entries that are neither listed by the hub nor in use are dropped, which
 /// bounds the map.
 #[derive(Debug, Clone, Default)]
 pub struct Rates {
-    told: Arc<Mutex<HashMap<String, Told>>>,
+    told: Arc<Mutex<HashMap<String, LeaseSender>>>,
 }
 
 /// One operation's live rate limit.
 #[derive(Debug, Clone)]
-pub(crate) struct OperationRate(Told);
+pub(crate) struct OperationRate(LeaseSender);
 
 impl Rates {
     /// Applies a rate update from the hub.
@@ -59,7 +59,7 @@ impl Rates {
             told.entry(operation.to_owned()).or_default().clone()
         };
         let mut word = known.subscribe();
-        if tokio::time::timeout(FIRST_WORD, word.wait_for(Option::is_some)).await.is_err() {
+        if tokio::time::timeout(FIRST_LEASE_TIMEOUT, word.wait_for(Option::is_some)).await.is_err() {
             tracing::debug!(operation, "no hub has told a share of the links: none is kept to");
         }
         OperationRate(known)
@@ -112,7 +112,7 @@ mod tests {
         let rates = Rates::default();
         let start = Instant::now();
         assert_eq!(rates.of("m").await.now(), None);
-        assert_eq!(start.elapsed(), FIRST_WORD);
+        assert_eq!(start.elapsed(), FIRST_LEASE_TIMEOUT);
         let word = async {
             tokio::time::sleep(Duration::from_millis(300)).await;
             rates.hear(said(30_000, &[("n", Some(5))]));

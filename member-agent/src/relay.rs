@@ -4,14 +4,14 @@
 //! them as a storage backend ([`place`]), so copy, resume and verification work as usual. If only the target agent
 //! listens, the source agent dials it and serves over that connection ([`reverse`]).
 //!
-//! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`given`]): PVCs through an exporter
+//! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an exporter
 //! pod, and host directories through a node.
 //!
 //! Invariants: only the assigned cluster can read, only the assigned sources, and only while the assignment lasts; data
 //! exported without an assignment is served only within the cluster; a read returns exactly the file version that was
 //! listed.
 
-pub mod given;
+pub mod exported;
 pub mod place;
 pub mod reverse;
 pub mod serve;
@@ -20,9 +20,9 @@ use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_proto::v1;
 use fluvial_transfer::place::{Found, Tag};
 
-pub use given::GivenPlace;
-pub use place::RelayPlace;
-pub use reverse::Awaited;
+pub use exported::ExportedBackend;
+pub use place::RelayBackend;
+pub use reverse::ReverseConnections;
 pub use serve::{Claims, Given, Relays};
 
 fn to_wire(found: Found) -> v1::RelayEntry {

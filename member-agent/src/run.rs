@@ -38,10 +38,10 @@ use crate::dial::Dialler;
 use crate::identity::{self, AgentFile, DataDir};
 use crate::join::PodConfig;
 use crate::ledger::{self, Ledger};
-use crate::listener::{self, AgentFront, Port, Rules};
+use crate::listener::{self, AgentHandler, Port, Rules};
 use crate::memory::MemoryLimit;
 use crate::metrics::{self, endpoint};
-use crate::mounts::{self, Mounts, Starter};
+use crate::mounts::{self, MountLauncher, Mounts};
 use crate::nodes::Nodes;
 use crate::platform::host::{self, TierConfig};
 use crate::platform::kubernetes::{self, Kubernetes, Platform};
@@ -49,9 +49,9 @@ use crate::processes::Processes;
 use crate::rates::Rates;
 use crate::reconciler;
 use crate::reconciler::apply::Runner;
-use crate::reconciler::work::{self, Works};
-use crate::relay::{Awaited, Claims, Given, Relays};
-use crate::share::{Shares, Sharing};
+use crate::reconciler::work::{self, WorkContext};
+use crate::relay::{Claims, Given, Relays, ReverseConnections};
+use crate::share::{RangeServer, Sharing};
 use crate::uplink::{Logs, Uplink, UplinkState};
 use crate::volumes::{self, Volumes};
 use crate::workers::Workers;
@@ -228,7 +228,7 @@ impl Agent {
             let engine: Arc<dyn Engine> = cache.clone();
             let program = program.map_or_else(std::env::current_exe, Ok).map_err(StartError::Program)?;
             let processes = Processes::new(&data_dir, program.clone(), process_user);
-            let starter = Starter { program, control_groups };
+            let starter = MountLauncher { program, control_groups };
             let (mounts, listener) =
                 Mounts::open(&data_dir, starter, engine.clone(), staging_bytes).map_err(StartError::Mounts)?;
             let cancel = CancellationToken::new();
@@ -272,17 +272,17 @@ impl Agent {
             let admits = gate.is_some();
             let services = Routes::new(RelayServiceServer::new(relays.clone()))
                 .add_service(AgentServiceServer::new(nodes.clone()))
-                .add_service(ShareServiceServer::new(Shares::new(cache, memory.served())));
+                .add_service(ShareServiceServer::new(RangeServer::new(cache, memory.served())));
             let services = match gate {
                 Some(gate) => services.add_service(JoinServiceServer::new(gate)),
                 None => services,
             };
             let services = services.prepare().into_axum_router();
-            let front = AgentFront {
+            let front = AgentHandler {
                 rules: Rules { cluster: agent.cluster.clone(), leads, admits, gives_claims: gives.is_some() },
                 guard: listener::guard(credentials.clone(), trust_domain, &denied),
                 services,
-                awaited: Awaited::new(port.is_some()),
+                awaited: ReverseConnections::new(port.is_some()),
             };
             let peers = work::Peers {
                 dialler: dialler.clone(),
@@ -346,7 +346,7 @@ impl Agent {
                 logs: Logs { processes: processes.clone(), kubernetes: kubernetes.clone() },
                 cancel: cancel.clone(),
             };
-            let works = Works::new(
+            let works = WorkContext::new(
                 ledger.clone(),
                 blocks,
                 journal,
@@ -517,7 +517,7 @@ impl RunningAgent {
             if self.mounts_end {
                 let processes = self.processes.clone();
                 let _ = tokio::task::spawn_blocking(move || processes.interrupt()).await;
-                self.mounts.take_all_away().await;
+                self.mounts.unmount_all().await;
             }
             self.cancel.cancel();
             self.volumes.ended().await;

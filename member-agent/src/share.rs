@@ -6,7 +6,7 @@
 //!
 //! Invariants: by certificate identity, only this cluster's nodes take part, plus reader pods for their own dataset;
 //! every wait has a deadline, after which the reader falls back to the source. Readers without a source use
-//! [`NodesPlace`].
+//! [`NodesBackend`].
 
 mod place;
 
@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-pub use self::place::NodesPlace;
+pub use self::place::NodesBackend;
 
 use crate::dial::Dialler;
 use crate::workers::Workers;
@@ -48,8 +48,8 @@ pub(crate) const SILENT_FOR: Duration = Duration::from_secs(10);
 /// How long a node that returned corrupt data is excluded.
 const DISTRUSTED_FOR: Duration = Duration::from_secs(600);
 /// How long to wait for a version, which this node may be assigned slightly later than the requester.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The client for reading from peer nodes.
 pub struct Sharing {
@@ -58,11 +58,11 @@ pub struct Sharing {
     own: String,
     dialler: Dialler,
     workers: Arc<Workers>,
-    known: Mutex<Known>,
+    known: Mutex<PeerConnections>,
 }
 
 #[derive(Default)]
-struct Known {
+struct PeerConnections {
     /// Address and channel, by node name.
     channels: HashMap<String, (String, Channel)>,
     /// Excluded nodes, with expiry times.
@@ -77,12 +77,12 @@ impl Sharing {
         Self { cluster, own, dialler, workers, known: Mutex::default() }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, PeerConnections> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Excludes a node for `time`, never shortening an existing exclusion.
-    pub(crate) fn leave_out(&self, node: &str, time: Duration) {
+    pub(crate) fn exclude_node(&self, node: &str, time: Duration) {
         let until = Instant::now() + time;
         let mut known = self.known();
         let left_out = known.left_out.entry(node.to_owned()).or_insert(until);
@@ -151,7 +151,7 @@ impl Sharing {
             tracing::debug!(node = node.name, why = status.message(), "a node failed to serve what it owns");
             let silent = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
             if silent.contains(&status.code()) {
-                self.leave_out(&node.name, SILENT_FOR);
+                self.exclude_node(&node.name, SILENT_FOR);
             }
         }
         Some((node.name, given))
@@ -196,18 +196,18 @@ impl Peers for Sharing {
     }
 
     fn distrust(&self, node: &str) {
-        self.leave_out(node, DISTRUSTED_FOR);
+        self.exclude_node(node, DISTRUSTED_FOR);
     }
 }
 
 /// Serves cached ranges to peers. Clones share state.
 #[derive(Clone)]
-pub struct Shares {
+pub struct RangeServer {
     cache: Arc<NodeCache>,
     turns: Arc<Semaphore>,
 }
 
-impl Shares {
+impl RangeServer {
     /// Buffers at most `ranges` ranges. The listener's keepalive pings free those held by stalled peers.
     #[must_use]
     pub fn new(cache: Arc<NodeCache>, ranges: usize) -> Self {
@@ -216,11 +216,11 @@ impl Shares {
 
     /// Serves a range, waiting briefly if its version has not been assigned yet.
     async fn serve(&self, range: SharedRange) -> Result<Bytes, EngineError> {
-        let deadline = Instant::now() + TOLD_WITHIN;
+        let deadline = Instant::now() + ASSIGNMENT_TIMEOUT;
         loop {
             match self.cache.serve(range.clone()).await {
                 Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. }) if Instant::now() < deadline => {
-                    tokio::time::sleep(LOOK_AGAIN).await;
+                    tokio::time::sleep(RECHECK_INTERVAL).await;
                 }
                 served => return served,
             }
@@ -239,7 +239,7 @@ fn status(error: &EngineError) -> Status {
 }
 
 #[tonic::async_trait]
-impl ShareService for Shares {
+impl ShareService for RangeServer {
     type ReadSharedStream = Pin<Box<dyn Stream<Item = Result<v1::SharedChunk, Status>> + Send>>;
 
     async fn read_shared(

@@ -1,15 +1,15 @@
 //! ④ ⑦ The uplink: maintains one session with a hub for the agent's lifetime.
 //!
 //! It dials out and rotates through the hubs on failure, with exponential backoff and full jitter to avoid a thundering
-//! herd. [`session`] runs one session, [`ask`] answers hub queries, [`renew`] renews the certificate, and [`pause`]
+//! herd. [`session`] runs one session, [`ask`] answers hub queries, [`renew`] renews the certificate, and [`backoff`]
 //! computes the backoff.
 //!
 //! Invariants: an assignment is acknowledged only once it is in the ledger; a report is resent until it is stored; a
 //! rejected certificate slows reconnects but stops no work. Deliberately absent: acting on assignments.
 
 mod ask;
+pub mod backoff;
 mod home;
-pub mod pause;
 mod rejoin;
 mod renew;
 mod session;
@@ -71,7 +71,7 @@ pub enum UplinkState {
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Lost {
+pub(crate) enum SessionError {
     #[error("reach hub")]
     Connect(#[source] connect::Error),
     #[error("hold session: the hub refuses or is gone")]
@@ -161,7 +161,7 @@ impl Uplink {
     }
 
     /// One session, preceded by a renewal if the certificate has expired.
-    async fn attempt(&mut self, hub: &str) -> Result<Ended, Lost> {
+    async fn attempt(&mut self, hub: &str) -> Result<Ended, SessionError> {
         if renew::has_expired(self) {
             match self.cancel.run_until_cancelled(Box::pin(self.renew_expired(hub))).await {
                 Some(renewed) => renewed?,
@@ -174,19 +174,19 @@ impl Uplink {
         }
     }
 
-    async fn renew_expired(&self, hub: &str) -> Result<(), Lost> {
+    async fn renew_expired(&self, hub: &str) -> Result<(), SessionError> {
         let channel = match self.agent.node {
-            None => Some(connect::connect(hub, self.credentials.client_config()).await.map_err(Lost::Connect)?),
+            None => Some(connect::connect(hub, self.credentials.client_config()).await.map_err(SessionError::Connect)?),
             Some(_) => None,
         };
         renew::renew(self, channel).await.map_err(|error| match error {
-            renew::Error::Hub(status) => Lost::Refused(status),
-            other => Lost::Renewal(other),
+            renew::Error::Hub(status) => SessionError::Refused(status),
+            other => SessionError::Renewal(other),
         })
     }
 
     /// A session with the agent of the cluster.
-    async fn hold_as_node(&mut self) -> Result<Ended, Lost> {
+    async fn hold_as_node(&mut self) -> Result<Ended, SessionError> {
         // Renew here if due, since no session is running to do it.
         if matches!(renew::schedule(self, 0.5), Ok((Duration::ZERO, _))) && renew::renew(self, None).await.is_ok() {
             return Ok(Ended::Renewed);
@@ -200,9 +200,9 @@ impl Uplink {
     }
 
     /// Notes why a session was lost; returns how long to wait.
-    fn after(&self, lost: &Lost, address: &str, failures: u32) -> Duration {
+    fn after(&self, lost: &SessionError, address: &str, failures: u32) -> Duration {
         let error = lost as &dyn std::error::Error;
-        let status = if let Lost::Refused(status) = lost { Some(status) } else { None };
+        let status = if let SessionError::Refused(status) = lost { Some(status) } else { None };
         match status.map(|status| (status.code(), status.message().to_owned())) {
             Some((Code::Unauthenticated | Code::PermissionDenied, message)) => {
                 tracing::error!(
@@ -213,7 +213,7 @@ impl Uplink {
                     rejoin::instructions(self)
                 );
                 self.state.send_replace(UplinkState::Revoked { message });
-                pause::spread(REVOKED_PAUSE, rand::random())
+                backoff::spread(REVOKED_PAUSE, rand::random())
             }
             Some((Code::AlreadyExists | Code::FailedPrecondition, message)) => {
                 tracing::error!(
@@ -226,9 +226,9 @@ impl Uplink {
                 self.state.send_replace(UplinkState::Conflict { message });
                 // The other agent may be shutting down, so retry quickly at first.
                 if failures < PATIENT_AFTER {
-                    pause::after(failures, rand::random())
+                    backoff::after(failures, rand::random())
                 } else {
-                    pause::spread(CONFLICT_PAUSE, rand::random())
+                    backoff::spread(CONFLICT_PAUSE, rand::random())
                 }
             }
             _ => {
@@ -242,7 +242,7 @@ impl Uplink {
                     );
                 }
                 self.state.send_replace(UplinkState::Connecting);
-                pause::after(failures, rand::random())
+                backoff::after(failures, rand::random())
             }
         }
     }

@@ -7,7 +7,7 @@
 //! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
 //! already assigned to the cluster.
 
-mod first;
+mod preload;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +19,7 @@ use fluvial_certs::files;
 use fluvial_engine::Engine;
 use fluvial_model::causes::chain;
 use fluvial_model::desired::{CacheWork, DatasetKey, Work};
-use fluvial_mount::serve::Shows;
+use fluvial_mount::serve::MountContent;
 use fluvial_transfer::BlockStore;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -29,15 +29,15 @@ use tokio_util::task::TaskTracker;
 
 use crate::blocks::{self, HubLink};
 use crate::ledger::{Assignment, Ledger, Secrets};
-use crate::mounts::{self, MountState, MountWish, Mounts};
+use crate::mounts::{self, DesiredMount, MountState, Mounts};
 use crate::reconciler::locate;
 
 /// The list of staged volumes, in the data directory.
 const FILE: &str = "volumes.json";
 /// Staging timeout, shorter than the kubelet's request timeout.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 /// Retry delay after a transient error.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Errors from staging or unstaging a volume.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +71,7 @@ pub enum Error {
 
 /// A volume's status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct VolumeStatus {
     /// Readers are served.
     pub mounted: bool,
     /// The current problem, or empty.
@@ -103,8 +103,8 @@ impl Volume {
 
 struct Staged {
     volume: Volume,
-    standing: watch::Receiver<Standing>,
-    /// Cancels the volume's `Follower` on drop.
+    standing: watch::Receiver<VolumeStatus>,
+    /// Cancels the volume's `VolumeReconciler` on drop.
     _following: DropGuard,
 }
 
@@ -126,7 +126,7 @@ struct Shared {
     blocks: BlockStore,
     mounts: Mounts,
     engine: Arc<dyn Engine>,
-    loads: Mutex<first::Loads>,
+    loads: Mutex<preload::Loads>,
     file: PathBuf,
     /// By directory.
     staged: Mutex<BTreeMap<PathBuf, Staged>>,
@@ -178,7 +178,7 @@ impl Volumes {
     /// # Errors
     /// If the dataset is not assigned to the cluster, or on timeout, after which mounting continues in the background.
     pub async fn stage(&self, dataset: (&str, &str), directory: &Path) -> Result<(), Error> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + WAIT_TIMEOUT;
         let dataset = self.mount(dataset, directory, false, until).await?;
         self.until_loaded(&dataset, until).await
     }
@@ -196,7 +196,7 @@ impl Volumes {
             return Ok(None);
         }
         let directory = folder.join(&key.uid);
-        self.mount(dataset, &directory, true, Instant::now() + PATIENCE).await?;
+        self.mount(dataset, &directory, true, Instant::now() + WAIT_TIMEOUT).await?;
         Ok(Some(directory))
     }
 
@@ -239,7 +239,7 @@ impl Volumes {
             Err(_) => {}
         }
         let problem = Some(standing.borrow().problem.clone()).filter(|problem| !problem.is_empty());
-        let problem = problem.unwrap_or_else(|| format!("it is not there after {} s", PATIENCE.as_secs()));
+        let problem = problem.unwrap_or_else(|| format!("it is not there after {} s", WAIT_TIMEOUT.as_secs()));
         Err(Error::NotMounted { dataset: shown, problem })
     }
 
@@ -258,7 +258,7 @@ impl Volumes {
         };
         if of_it.iter().all(|other| other.writable) {
             for writable in of_it {
-                self.take_away(&writable).await?;
+                self.remove_mount(&writable).await?;
                 // Remove the mount point and its parent, unless another dataset still uses the parent.
                 for made in writable.directory.ancestors().take(2) {
                     let _ = std::fs::remove_dir(made);
@@ -269,12 +269,12 @@ impl Volumes {
                 });
             }
         }
-        self.take_away(&volume).await?;
+        self.remove_mount(&volume).await?;
         self.note(None).await
     }
 
-    async fn take_away(&self, volume: &Volume) -> Result<(), Error> {
-        self.shared.mounts.take_away(&volume.mount, &volume.directory, &volume.source()).await?;
+    async fn remove_mount(&self, volume: &Volume) -> Result<(), Error> {
+        self.shared.mounts.remove_mount(&volume.mount, &volume.directory, &volume.source()).await?;
         self.staged().remove(&volume.directory);
         self.shared.gone.send_replace(());
         Ok(())
@@ -288,7 +288,7 @@ impl Volumes {
 
     /// The status of the volume with this mount source, or `None` if it does not belong to the dataset.
     #[must_use]
-    pub fn standing(&self, dataset: (&str, &str), source: &str) -> Option<Standing> {
+    pub fn standing(&self, dataset: (&str, &str), source: &str) -> Option<VolumeStatus> {
         let staged = self.staged();
         let ours = staged.values().find(|staged| staged.volume.source() == source)?;
         let same = ours.volume.dataset() == format!("{}/{}", dataset.0, dataset.1);
@@ -323,10 +323,10 @@ impl Volumes {
     }
 
     /// Spawns a task that keeps the volume at the cache's assigned version.
-    fn follow(&self, volume: Volume) -> watch::Receiver<Standing> {
-        let (sender, standing) = watch::channel(Standing::default());
+    fn follow(&self, volume: Volume) -> watch::Receiver<VolumeStatus> {
+        let (sender, standing) = watch::channel(VolumeStatus::default());
         let cancel = self.shared.cancel.child_token();
-        let follower = Follower { shared: self.shared.clone(), volume: volume.clone(), standing: sender };
+        let follower = VolumeReconciler { shared: self.shared.clone(), volume: volume.clone(), standing: sender };
         let ended = cancel.clone();
         self.shared.tasks.spawn(async move { ended.run_until_cancelled(follower.run()).await });
         let staged = Staged { volume, standing: standing.clone(), _following: cancel.drop_guard() };
@@ -352,16 +352,16 @@ impl Shared {
 }
 
 /// Reconciles one volume.
-struct Follower {
+struct VolumeReconciler {
     shared: Arc<Shared>,
     volume: Volume,
-    standing: watch::Sender<Standing>,
+    standing: watch::Sender<VolumeStatus>,
 }
 
 /// A mount's content and status.
-type Shown = Option<(Shows, watch::Receiver<MountState>)>;
+type Shown = Option<(MountContent, watch::Receiver<MountState>)>;
 
-impl Follower {
+impl VolumeReconciler {
     async fn run(self) {
         let mut changes = self.shared.ledger.changes();
         let mut shown = None;
@@ -372,7 +372,7 @@ impl Follower {
                 Err(problem) => {
                     tracing::warn!(dataset = self.volume.dataset(), "a volume is waiting: {problem}");
                     self.standing.send_modify(|standing| standing.problem = problem);
-                    Some(AGAIN)
+                    Some(RETRY_DELAY)
                 }
             };
             loop {
@@ -392,17 +392,17 @@ impl Follower {
         let shows = if self.volume.writable && !work.homes.is_empty() {
             let homes = locate::homes(&work.homes, &work.read_only_paths, &secrets).map_err(|error| chain(&error))?;
             // Write access is controlled by which pods can use the PVC.
-            Shows::Homes { homes, staging: self.shared.mounts.staging(mount), for_all: true }
+            MountContent::Homes { homes, staging: self.shared.mounts.staging(mount), for_all: true }
         } else {
-            Shows::Version(work.root.parse().map_err(|error| chain(&error))?)
+            MountContent::Version(work.root.parse().map_err(|error| chain(&error))?)
         };
         if shown.as_ref().is_some_and(|(now, _)| *now == shows) {
             return Ok(());
         }
-        if let Shows::Version(root) = shows {
+        if let MountContent::Version(root) = shows {
             blocks::pull(&self.shared.link, &self.shared.blocks, root).await.map_err(|error| chain(&error))?;
         }
-        let mut state = self.shared.mounts.want(&MountWish {
+        let mut state = self.shared.mounts.want(&DesiredMount {
             id: mount.clone(),
             uid: dataset.uid.clone(),
             source: self.volume.source(),
@@ -421,7 +421,7 @@ impl Follower {
                 all.insert(self.volume.dataset.cache_id(), written.clone()).as_ref() != Some(&written)
             });
         }
-        let now = Standing { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
+        let now = VolumeStatus { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
         self.standing.send_if_modified(|standing| {
             let changed = *standing != now;
             *standing = now;

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use fluvial_model::desired::CacheWork;
-use fluvial_model::share::{self, Node, Wish};
+use fluvial_model::share::{self, Node, WorkerRequirements};
 use tokio::sync::watch;
 
 /// The dataset placement rules that each node fails, by node.
@@ -22,7 +22,7 @@ pub struct Workers {
     own: String,
     nodes: watch::Receiver<Vec<Node>>,
     /// Non-default placement constraints, by dataset uid.
-    wishes: watch::Sender<BTreeMap<String, Wish>>,
+    wishes: watch::Sender<BTreeMap<String, WorkerRequirements>>,
     /// Maintained by the cluster agent, which distributes it to the nodes.
     unmet: watch::Sender<Unmet>,
 }
@@ -36,21 +36,21 @@ impl Workers {
 
     /// Records a dataset's placement constraints.
     pub fn want(&self, cache: &CacheWork) {
-        self.wish(&cache.dataset.uid, Wish::of(cache));
+        self.wish(&cache.dataset.uid, WorkerRequirements::of(cache));
     }
 
     /// Forgets the dataset with this uid.
     pub fn forget(&self, uid: &str) {
-        self.wish(uid, Wish::default());
+        self.wish(uid, WorkerRequirements::default());
     }
 
-    fn wish(&self, uid: &str, wish: Wish) {
+    fn wish(&self, uid: &str, wish: WorkerRequirements) {
         let exclusive = wish.exclusive || self.wish_of(uid).exclusive;
         self.wishes.send_if_modified(|known| {
-            if known.get(uid).unwrap_or(&Wish::default()) == &wish {
+            if known.get(uid).unwrap_or(&WorkerRequirements::default()) == &wish {
                 return false;
             }
-            if wish == Wish::default() {
+            if wish == WorkerRequirements::default() {
                 known.remove(uid);
             } else {
                 known.insert(uid.to_owned(), wish);
@@ -84,10 +84,10 @@ impl Workers {
         for node in nodes.iter_mut() {
             node.unmet = unmet.get(&node.name).cloned().unwrap_or_default();
         }
-        share::set_apart(nodes, &self.nodes.borrow(), &self.wishes.borrow());
+        share::assign_exclusive_nodes(nodes, &self.nodes.borrow(), &self.wishes.borrow());
     }
 
-    fn wish_of(&self, uid: &str) -> Wish {
+    fn wish_of(&self, uid: &str) -> WorkerRequirements {
         self.wishes.borrow().get(uid).cloned().unwrap_or_default()
     }
 
@@ -107,7 +107,7 @@ impl Workers {
 
     /// Whether this node is a worker for the dataset.
     #[must_use]
-    pub fn keep_here(&self, uid: &str) -> bool {
+    pub fn is_local_worker(&self, uid: &str) -> bool {
         let (nodes, wish) = (self.nodes.borrow(), self.wish_of(uid));
         let is_own = |node: &Node| node.name == self.own;
         // A partial list is safe: a node that ranks among the first overall also does in any subset.
@@ -121,7 +121,7 @@ impl Workers {
         loop {
             nodes.borrow_and_update();
             wishes.borrow_and_update();
-            if self.keep_here(uid) == kept {
+            if self.is_local_worker(uid) == kept {
                 return;
             }
             tokio::select! {
@@ -175,8 +175,8 @@ mod tests {
         Node { name: name.into(), capacity_bytes: 1, ..Node::default() }
     }
 
-    fn some(replicas: usize) -> Wish {
-        Wish { replicas: Some(replicas), ..Wish::default() }
+    fn some(replicas: usize) -> WorkerRequirements {
+        WorkerRequirements { replicas: Some(replicas), ..WorkerRequirements::default() }
     }
 
     #[test]
@@ -186,17 +186,17 @@ mod tests {
         for own in &all {
             let nodes = watch::Sender::default();
             let workers = Workers::new(&own.name, nodes.subscribe());
-            assert!(workers.keep_here("set"), "there is no limit");
+            assert!(workers.is_local_worker("set"), "there is no limit");
             workers.wish("set", some(1));
-            assert!(workers.keep_here("set"), "nobody else is known");
+            assert!(workers.is_local_worker("set"), "nobody else is known");
             nodes.send_replace(all.clone());
-            assert_eq!(workers.keep_here("set"), own.name == worker);
+            assert_eq!(workers.is_local_worker("set"), own.name == worker);
             assert_eq!(workers.of("set").iter().map(|node| &node.name).collect::<Vec<_>>(), [&worker]);
             workers.wish("set", some(0));
-            assert!(!workers.keep_here("set"));
+            assert!(!workers.is_local_worker("set"));
             workers.forget("set");
-            assert!(workers.keep_here("set") && workers.of("set").len() == 3);
-            for wish in [Wish::default(), some(0), some(2), some(9)] {
+            assert!(workers.is_local_worker("set") && workers.of("set").len() == 3);
+            for wish in [WorkerRequirements::default(), some(0), some(2), some(9)] {
                 workers.wish("set", wish);
                 assert_eq!(workers.count("set"), workers.of("set").len());
             }
@@ -206,13 +206,13 @@ mod tests {
     #[test]
     fn node_list_carries_placement_constraints() {
         let workers = Workers::new("a", watch::Sender::default().subscribe());
-        workers.wish("set", Wish { rule: Some("gpu".into()), ..some(2) });
-        workers.wish("alone", Wish { exclusive: true, ..some(1) });
+        workers.wish("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
+        workers.wish("alone", WorkerRequirements { exclusive: true, ..some(1) });
         workers.note(HashMap::from([("a".to_owned(), BTreeSet::from(["gpu".to_owned()]))]));
         let mut all = ["a", "b", "c"].map(node);
         workers.mark(&mut all);
         let other = Workers::new("b", watch::Sender::new(all.to_vec()).subscribe());
-        other.wish("set", Wish { rule: Some("gpu".into()), ..some(2) });
+        other.wish("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
         let alone = all.iter().position(|node| node.only.as_deref() == Some("alone")).unwrap();
         assert_eq!(other.count("set"), if alone == 0 { 2 } else { 1 });
         assert!(other.of("set").iter().all(|node| node.name != "a" && node.name != all[alone].name));

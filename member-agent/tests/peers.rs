@@ -14,9 +14,9 @@ use fluvial_engine::contract::Bed;
 use fluvial_engine::{Contents, Engine, EngineError, InFlight, Marks, NodeCache, NodeCacheConfig, Peers, Tier};
 use fluvial_member_agent::denied::Denials;
 use fluvial_member_agent::dial::Dialler;
-use fluvial_member_agent::listener::{self, AgentFront, Port, Rules};
-use fluvial_member_agent::relay::Awaited;
-use fluvial_member_agent::share::{Shares, Sharing};
+use fluvial_member_agent::listener::{self, AgentHandler, Port, Rules};
+use fluvial_member_agent::relay::ReverseConnections;
+use fluvial_member_agent::share::{RangeServer, Sharing};
 use fluvial_member_agent::workers::Workers;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::manifest::RelativePath;
@@ -99,7 +99,8 @@ impl Machine {
         let services = Routes::new(ShareServiceServer::new(service)).prepare().into_axum_router();
         let rules = Rules { cluster: "a".to_owned(), leads: false, admits: false, gives_claims: false };
         let guard = listener::guard(self.credentials.clone(), domain(), &self.denied);
-        let server = port.serve(AgentFront { rules, guard, services, awaited: Awaited::default() }).unwrap();
+        let server =
+            port.serve(AgentHandler { rules, guard, services, awaited: ReverseConnections::default() }).unwrap();
         (server, Node { name: self.name.clone(), address, capacity_bytes: 1, ..Node::default() })
     }
 
@@ -153,7 +154,7 @@ async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     let owner = machine(&authority, &node("a", "owner"));
     let cache = owner.cache(None);
     owner.prepare(&cache, true).await;
-    let (server, at) = owner.serve(Shares::new(cache, 8)).await;
+    let (server, at) = owner.serve(RangeServer::new(cache, 8)).await;
 
     let friend = machine(&authority, &node("a", "friend"));
     let friends = friend.cache(Some(friend.asking(&at)));
@@ -183,7 +184,7 @@ async fn files_without_digest_are_shared_only_if_versions_match() {
     let owner = machine(&authority, &node("a", "owner"));
     let cache = owner.cache(None);
     let theirs = owner.prepare(&cache, false).await;
-    let (server, at) = owner.serve(Shares::new(cache.clone(), 8)).await;
+    let (server, at) = owner.serve(RangeServer::new(cache.clone(), 8)).await;
     // Keep the incomplete file open, so that the owner knows its source version.
     let path = RelativePath::parse(FILE).unwrap();
     let _open = cache.open(&theirs.dataset.uid, theirs.root, &path).await.unwrap();
@@ -217,7 +218,7 @@ async fn corrupted_cache_file_is_not_served_to_peers() {
         let theirs = owner.prepare(&cache, digested).await;
         assert!(read(&cache, &theirs).await.unwrap() == contents());
         flip(&owner.object(), 12_000_000);
-        let (server, at) = owner.serve(Shares::new(cache, 8)).await;
+        let (server, at) = owner.serve(RangeServer::new(cache, 8)).await;
         let asker = machine(&authority, &node("a", "asker"));
         let askers = asker.cache(Some(asker.asking(&at)));
         let request = asker.prepare(&askers, digested).await;

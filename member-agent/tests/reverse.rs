@@ -10,9 +10,9 @@ use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair, Reloadable, TrustDomain};
 use fluvial_member_agent::denied::Denials;
 use fluvial_member_agent::dial::Dialler;
-use fluvial_member_agent::listener::{self, AgentFront, Port, Rules};
+use fluvial_member_agent::listener::{self, AgentHandler, Port, Rules};
 use fluvial_member_agent::relay::reverse::keep_dialling;
-use fluvial_member_agent::relay::{Awaited, RelayPlace, Relays};
+use fluvial_member_agent::relay::{RelayBackend, Relays, ReverseConnections};
 use fluvial_model::manifest::RelativePath;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
@@ -38,7 +38,7 @@ struct Agent {
     denied: Denials,
     dialler: Dialler,
     relays: Relays,
-    front: AgentFront,
+    front: AgentHandler,
     disk: TempDir,
 }
 
@@ -53,11 +53,11 @@ impl Agent {
         let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).unwrap());
         let denied = Denials::open(disk.path()).unwrap();
         let relays = Relays::default();
-        let front = AgentFront {
+        let front = AgentHandler {
             rules: Rules { cluster: cluster.to_owned(), leads: true, admits: false, gives_claims: false },
             guard: listener::guard(credentials.clone(), domain(), &denied),
             services: Routes::new(RelayServiceServer::new(relays.clone())).prepare().into_axum_router(),
-            awaited: Awaited::default(),
+            awaited: ReverseConnections::default(),
         };
         let dialler = Dialler::new(credentials, domain(), denied.clone());
         Self { cluster: cluster.to_owned(), denied, dialler, relays, front, disk }
@@ -99,7 +99,7 @@ impl Agent {
 }
 
 async fn read(channel: &Channel, operation: &str) -> Result<String, TransferError> {
-    let place = RelayPlace::new(channel.clone(), "the source".to_owned(), operation, 0);
+    let place = RelayBackend::new(channel.clone(), "the source".to_owned(), operation, 0);
     let (_, data) = place.fetch(&RelativePath::parse("file").unwrap(), 4).await?;
     Ok(String::from_utf8(data.to_vec()).unwrap())
 }

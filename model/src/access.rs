@@ -76,12 +76,12 @@ pub struct RoleRef {
 
 /// The identity of a caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Who<'a> {
+pub struct UserInfo<'a> {
     pub user: &'a str,
     pub groups: &'a [String],
 }
 
-impl Who<'_> {
+impl UserInfo<'_> {
     /// Whether the caller bypasses all roles.
     #[must_use]
     pub fn is_master(&self) -> bool {
@@ -102,12 +102,12 @@ impl Who<'_> {
 pub struct Action<'a> {
     /// The Kubernetes verb, in lower case.
     pub verb: &'a str,
-    pub on: On<'a>,
+    pub on: ActionTarget<'a>,
 }
 
 /// The target of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum On<'a> {
+pub enum ActionTarget<'a> {
     Resource {
         group: &'a str,
         /// The plural name.
@@ -127,8 +127,8 @@ impl fmt::Display for Action<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verb = printable(self.verb);
         match self.on {
-            On::Path(path) => write!(f, "{verb} path \"{}\"", printable(path)),
-            On::Resource { group, resource, subresource, namespace, .. } => {
+            ActionTarget::Path(path) => write!(f, "{verb} path \"{}\"", printable(path)),
+            ActionTarget::Resource { group, resource, subresource, namespace, .. } => {
                 let slash = if subresource.is_empty() { "" } else { "/" };
                 let (resource, subresource) = (printable(resource), printable(subresource));
                 write!(f, "{verb} resource \"{resource}{slash}{subresource}\" in API group \"{}\" ", printable(group))?;
@@ -151,7 +151,7 @@ pub struct Refusal {
 
 /// The namespaces in which an action is allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reach {
+pub enum AllowedNamespaces {
     /// In all namespaces, and at the cluster's scope.
     Everywhere,
     /// In these namespaces alone.
@@ -224,29 +224,29 @@ impl Policy {
 
     /// The namespaces in which `who` may apply `verb` to all objects of a resource.
     #[must_use]
-    pub fn reach(&self, who: Who<'_>, verb: &str, group: &str, resource: &str) -> Reach {
+    pub fn reach(&self, who: UserInfo<'_>, verb: &str, group: &str, resource: &str) -> AllowedNamespaces {
         let may = |namespace: &str| {
-            let on = On::Resource { group, resource, subresource: "", namespace, name: "" };
+            let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
             self.decide(who, Action { verb, on }).is_ok()
         };
         if may("") {
-            return Reach::Everywhere;
+            return AllowedNamespaces::Everywhere;
         }
         let places = self.bindings.keys().filter(|place| !place.is_empty() && may(place));
-        Reach::Namespaces(places.cloned().collect())
+        AllowedNamespaces::Namespaces(places.cloned().collect())
     }
 
     /// Authorizes an action and returns why it is allowed.
     ///
     /// # Errors
     /// If no rule allows it.
-    pub fn decide(&self, who: Who<'_>, action: Action<'_>) -> Result<Allowed, Refusal> {
+    pub fn decide(&self, who: UserInfo<'_>, action: Action<'_>) -> Result<Allowed, Refusal> {
         if who.is_master() {
             return Ok(Allowed::Master);
         }
         let inside = match action.on {
-            On::Resource { namespace, .. } => namespace,
-            On::Path(_) => "",
+            ActionTarget::Resource { namespace, .. } => namespace,
+            ActionTarget::Path(_) => "",
         };
         let allowing = self.given(who, inside).find(|(_, _, rules)| rules.iter().any(|rule| rule.allows(action)));
         match allowing {
@@ -258,14 +258,14 @@ impl Policy {
     }
 
     /// All rules that apply to `who` in a namespace, or at cluster scope if the namespace is empty.
-    pub fn rules<'a>(&'a self, who: Who<'a>, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
+    pub fn rules<'a>(&'a self, who: UserInfo<'a>, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
         self.given(who, namespace).flat_map(|(_, _, rules)| rules)
     }
 
     /// The bindings that apply to `who` in a namespace: ClusterRoleBindings first, then RoleBindings.
     fn given<'a>(
         &'a self,
-        who: Who<'a>,
+        who: UserInfo<'a>,
         namespace: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Binding, &'a [PolicyRule])> {
         let own = (!namespace.is_empty()).then_some(namespace);
@@ -295,8 +295,8 @@ impl PolicyRule {
     pub fn allows(&self, action: Action<'_>) -> bool {
         has(&self.verbs, action.verb)
             && match action.on {
-                On::Path(path) => self.non_resource_urls.iter().any(|known| path_matches(known, path)),
-                On::Resource { group, resource, subresource, name, .. } => {
+                ActionTarget::Path(path) => self.non_resource_urls.iter().any(|known| path_matches(known, path)),
+                ActionTarget::Resource { group, resource, subresource, name, .. } => {
                     has(&self.api_groups, group)
                         && self.resources.iter().any(|known| resource_matches(known, resource, subresource))
                         && (self.resource_names.is_empty() || self.resource_names.iter().any(|known| known == name))

@@ -25,7 +25,7 @@ use crate::manifest::Digest;
 /// record's hash.
 pub const CHECKPOINT: &str = "checkpoint";
 /// The `resource` of checkpoint records.
-pub const TRAIL: &str = "audit";
+pub const AUDIT_RESOURCE: &str = "audit";
 
 /// Maximum bytes per string, so that caller input cannot fill the store. Names have at most 253.
 pub const MAX_TEXT: usize = 256;
@@ -158,7 +158,7 @@ impl Record {
             time,
             user: "system:audit".to_owned(),
             verb: CHECKPOINT.to_owned(),
-            resource: TRAIL.to_owned(),
+            resource: AUDIT_RESOURCE.to_owned(),
             name: last.sequence.to_string(),
             message: Digest::from_bytes(last.hash).to_string(),
             code: 200,
@@ -222,20 +222,20 @@ impl Record {
 
 /// A buffer of entries to append. Similar entries are aggregated, which bounds the cost of a flood of denials.
 ///
-/// Authenticated callers are keyed by the full request for up to [`KNOWN`] entries, then by user for as many again.
-/// Unauthenticated callers are keyed by address, up to twice [`STRANGERS`]. The rest is counted in one overflow entry.
+/// Authenticated callers are keyed by the full request for up to [`AUTHENTICATED_ENTRIES`] entries, then by user for as many again.
+/// Unauthenticated callers are keyed by address, up to twice [`UNAUTHENTICATED_ENTRIES`]. The rest is counted in one overflow entry.
 #[derive(Debug, Default)]
-pub struct Waiting {
+pub struct EntryBuffer {
     known: BTreeMap<String, Entry>,
     strangers: BTreeMap<String, Entry>,
 }
 
-/// Half the buffer capacity for authenticated callers. With [`STRANGERS`], and at most 3 KB per entry, 1.2 MB.
-pub const KNOWN: usize = 128;
+/// Half the buffer capacity for authenticated callers. With [`UNAUTHENTICATED_ENTRIES`], and at most 3 KB per entry, 1.2 MB.
+pub const AUTHENTICATED_ENTRIES: usize = 128;
 /// Half the buffer capacity for unauthenticated callers.
-pub const STRANGERS: usize = 64;
+pub const UNAUTHENTICATED_ENTRIES: usize = 64;
 
-impl Waiting {
+impl EntryBuffer {
     /// Buffers an entry, aggregating it if possible.
     pub fn put(&mut self, entry: Entry) {
         let entry = entry.bounded();
@@ -243,10 +243,10 @@ impl Waiting {
         let (waiting, most, exact, caller) = if user.is_empty() {
             let host = entry.address.rsplit_once(':').map_or(entry.address.as_str(), |(host, _)| host);
             let exact = format!("{host} {code} {verb}");
-            (&mut self.strangers, STRANGERS, exact.clone(), exact)
+            (&mut self.strangers, UNAUTHENTICATED_ENTRIES, exact.clone(), exact)
         } else {
             let exact = format!("{user} {code} {verb} {api_group} {resource} {namespace} {name}");
-            (&mut self.known, KNOWN, exact, format!("{user} {code}"))
+            (&mut self.known, AUTHENTICATED_ENTRIES, exact, format!("{user} {code}"))
         };
         let has_room = |key: &String, most: usize| waiting.contains_key(key) || waiting.len() < most;
         let (key, entry) = if has_room(&exact, most) {

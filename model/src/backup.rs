@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
+use crate::dependency::DependencyState;
 use crate::desired::{BackupWork, DatasetKey, Endpoint, REPOSITORY_PASSWORD};
-use crate::following::Turn;
 use crate::kinds::databackup::BackupInfos;
 use crate::kinds::{
     BackupRepository, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset, OperationPhase, Placement,
@@ -69,7 +69,7 @@ fn route(
 
 /// The inputs for reconciling a backup.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct Inputs<'a> {
     pub operation: &'a DataBackup,
     pub dataset: Option<&'a Dataset>,
     pub repository: Option<&'a BackupRepository>,
@@ -82,13 +82,13 @@ pub struct Facts<'a> {
     /// The assigned agent's report.
     pub report: Option<&'a BackupReport>,
     /// The state of the dependency, if the backup runs after another operation.
-    pub turn: Option<&'a Turn>,
+    pub turn: Option<&'a DependencyState>,
     pub now: Timestamp,
 }
 
 /// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Next {
+pub struct Plan {
     pub status: DataBackupStatus,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, BackupWork)>,
@@ -96,54 +96,60 @@ pub struct Next {
 
 /// Decides the next state of a backup.
 #[must_use]
-pub fn step(facts: &Facts<'_>) -> Next {
-    let mut status = facts.operation.status.clone().unwrap_or_default();
-    status.operation.observed_generation = facts.operation.metadata.generation;
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
     if status.operation.phase.is_final() {
-        return Next { status, assignment: None };
+        return Plan { status, assignment: None };
     }
-    if facts.operation.spec.cancel || facts.operation.metadata.deletion_timestamp.is_some() {
+    if inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some() {
         // Unassigning stops the work, and leaves no visible snapshot.
-        return finish(facts, status, OperationPhase::Cancelled, "Cancelled", "stopped: no snapshot was written");
+        return finish(inputs, status, OperationPhase::Cancelled, "Cancelled", "stopped: no snapshot was written");
     }
-    match facts.assigned {
-        Some((cluster, work)) => running(facts, status, cluster, work),
-        None => begin(facts, status),
+    match inputs.assigned {
+        Some((cluster, work)) => running(inputs, status, cluster, work),
+        None => begin(inputs, status),
     }
 }
 
-fn finish(facts: &Facts<'_>, mut status: DataBackupStatus, phase: OperationPhase, reason: &str, message: &str) -> Next {
-    status.operation.finish(phase, reason, message, facts.now);
-    Next { status, assignment: None }
+fn finish(
+    inputs: &Inputs<'_>,
+    mut status: DataBackupStatus,
+    phase: OperationPhase,
+    reason: &str,
+    message: &str,
+) -> Plan {
+    status.operation.finish(phase, reason, message, inputs.now);
+    Plan { status, assignment: None }
 }
 
-fn begin(facts: &Facts<'_>, mut status: DataBackupStatus) -> Next {
-    let spec = &facts.operation.spec;
-    let fail = |status, reason: &str, message: String| finish(facts, status, OperationPhase::Failed, reason, &message);
-    if !spec.dry_run && !status.operation.take_turn(facts.turn, facts.now) {
-        return Next { status, assignment: None };
+fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
+    let spec = &inputs.operation.spec;
+    let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
+    if !spec.dry_run && !status.operation.check_dependency(inputs.turn, inputs.now) {
+        return Plan { status, assignment: None };
     }
     if spec.repository.is_empty() {
         let message = format!("spec.backupPath {} is not a repository: name one in spec.repository", spec.backup_path);
         return fail(status, "PathNotSupported", message);
     }
-    let Some(dataset) = facts.dataset else {
+    let Some(dataset) = inputs.dataset else {
         return fail(status, "DatasetNotFound", format!("there is no dataset {}", spec.dataset));
     };
-    let Some((repository, place)) = facts.repository.and_then(|repository| Some((repository, place(repository)?)))
+    let Some((repository, place)) = inputs.repository.and_then(|repository| Some((repository, place(repository)?)))
     else {
         return fail(status, "RepositoryNotFound", format!("there is no BackupRepository {}", spec.repository));
     };
     let known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
         status.operation.wait("waiting until the dataset's sources are listed".to_owned());
-        return Next { status, assignment: None };
+        return Plan { status, assignment: None };
     }
-    let route = match route(&route::sources(dataset, facts.storages), repository, facts.clusters) {
+    let route = match route(&route::sources(dataset, inputs.storages), repository, inputs.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
             status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
-            return Next { status, assignment: None };
+            return Plan { status, assignment: None };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
@@ -152,9 +158,9 @@ fn begin(facts: &Facts<'_>, mut status: DataBackupStatus) -> Next {
     status.operation.progress =
         Progress { bytes_total: known.total_bytes, files_total: known.files, ..Progress::default() };
     let message = format!("{} by {}", route.source.what, route.executor);
-    status.operation.begin(&route.executor, message, facts.now);
+    status.operation.begin(&route.executor, message, inputs.now);
     if spec.dry_run {
-        return finish(facts, status, OperationPhase::Complete, "DryRun", "planned only: nothing was written");
+        return finish(inputs, status, OperationPhase::Complete, "DryRun", "planned only: nothing was written");
     }
     let work = BackupWork {
         dataset: DatasetKey {
@@ -162,15 +168,15 @@ fn begin(facts: &Facts<'_>, mut status: DataBackupStatus) -> Next {
             name: dataset.metadata.name.clone(),
             uid: dataset.metadata.uid.clone(),
         },
-        operation: facts.operation.metadata.uid.clone(),
+        operation: inputs.operation.metadata.uid.clone(),
         repository: place,
         root: route.source.root.clone(),
         sources: route.source.endpoints.clone(),
-        catalog: catalog(dataset, facts.placements),
+        catalog: catalog(dataset, inputs.placements),
         retention: repository.spec.retention.clone(),
         check: spec.check,
     };
-    Next { status, assignment: Some((route.executor, work)) }
+    Plan { status, assignment: Some((route.executor, work)) }
 }
 
 /// The metadata saved with the snapshot, as JSON: the dataset in a form that can be applied, and its Placements.
@@ -194,18 +200,18 @@ fn catalog(dataset: &Dataset, placements: &[&Placement]) -> String {
     .to_string()
 }
 
-fn running(facts: &Facts<'_>, mut status: DataBackupStatus, cluster: &str, work: &BackupWork) -> Next {
-    if !facts.clusters.contains_key(cluster) {
+fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, work: &BackupWork) -> Plan {
+    if !inputs.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
-        return finish(facts, status, OperationPhase::Failed, "ClusterRemoved", &message);
+        return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
-    let keep = |status| Next { status, assignment: Some((cluster.to_owned(), work.clone())) };
-    let Some(report) = facts.report else {
+    let keep = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())) };
+    let Some(report) = inputs.report else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status);
     };
     let problem = report.problem.as_ref();
-    status.operation.go_on("BackingUp", &report.progress, problem);
+    status.operation.record_progress("BackingUp", &report.progress, problem);
     if let Some(written) = &report.written {
         status.bytes_read = written.bytes_read;
         status.forgotten = written.forgotten;
@@ -219,13 +225,13 @@ fn running(facts: &Facts<'_>, mut status: DataBackupStatus, cluster: &str, work:
         return match &written.check_problems {
             Some(problems) if !problems.is_empty() => {
                 let message = format!("{message}; the check found: {}", problems.join("; "));
-                finish(facts, status, OperationPhase::Failed, "Damaged", &message)
+                finish(inputs, status, OperationPhase::Failed, "Damaged", &message)
             }
-            _ => finish(facts, status, OperationPhase::Complete, "BackedUp", &message),
+            _ => finish(inputs, status, OperationPhase::Complete, "BackedUp", &message),
         };
     }
     match problem.filter(|problem| !problem.retrying) {
-        Some(problem) => finish(facts, status, OperationPhase::Failed, &problem.reason, &problem.message),
+        Some(problem) => finish(inputs, status, OperationPhase::Failed, &problem.reason, &problem.message),
         None => keep(status),
     }
 }

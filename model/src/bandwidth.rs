@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use crate::kinds::link::{Carries, LinkEnd, MIN_BANDWIDTH};
+use crate::kinds::link::{LinkCapacity, LinkEnd, MIN_BANDWIDTH};
 use crate::kinds::{Cluster, DataMigrate, Link, OperationPhase};
 
 /// The floor for a rate allocation whose lease has expired, in bytes per second.
@@ -69,9 +69,9 @@ pub fn closed(
     now: Timestamp,
 ) -> Option<String> {
     on_way(links, clusters, from, to).find_map(|(name, link)| match link.spec.carries(now) {
-        Carries::Upto(_) => None,
-        Carries::NothingUntil(Some(then)) => Some(format!("link {name} carries nothing until {then}")),
-        Carries::NothingUntil(None) => Some(format!("link {name} carries nothing")),
+        LinkCapacity::Upto(_) => None,
+        LinkCapacity::NothingUntil(Some(then)) => Some(format!("link {name} carries nothing until {then}")),
+        LinkCapacity::NothingUntil(None) => Some(format!("link {name} carries nothing")),
     })
 }
 
@@ -84,9 +84,9 @@ pub fn shares(
     now: Timestamp,
 ) -> Vec<Option<u64>> {
     let cap = |link: &Link| match link.spec.carries(now) {
-        Carries::Upto(cap) => cap,
+        LinkCapacity::Upto(cap) => cap,
         // Transfers still on a closed Link are about to be paused.
-        Carries::NothingUntil(_) => Some(MIN_BANDWIDTH),
+        LinkCapacity::NothingUntil(_) => Some(MIN_BANDWIDTH),
     };
     let caps = |transfer: &Transfer| -> Vec<(String, u64)> {
         on_way(links, clusters, &transfer.from, &transfer.to)

@@ -336,7 +336,7 @@ pub struct ProcessWork {
     pub directory: String,
     /// Additional datasets mounted on that machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub others: Vec<ShownDataset>,
+    pub others: Vec<ProcessMount>,
     /// The path at which the process sees the dataset, or its `sub_path`.
     pub mount_path: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -353,7 +353,7 @@ pub struct ProcessWork {
 
 /// A mounted dataset: its mount point, and the path at which a process sees all or part of it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ShownDataset {
+pub struct ProcessMount {
     pub directory: String,
     pub mount_path: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]

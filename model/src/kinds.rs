@@ -61,7 +61,7 @@ pub use self::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec, 
 pub use self::efcruntime::EFCRuntime;
 pub use self::goosefsruntime::GooseFSRuntime;
 pub use self::identityprovider::{
-    ClaimProblem, IdentityProvider, IdentityProviderSpec, IdentityProviderStatus, Vouched,
+    ClaimProblem, IdentityProvider, IdentityProviderSpec, IdentityProviderStatus, OidcUser,
 };
 pub use self::jindoruntime::JindoRuntime;
 pub use self::jointoken::{JoinToken, JoinTokenSpec, JoinTokenStatus};
@@ -69,7 +69,7 @@ pub use self::juicefsruntime::JuiceFSRuntime;
 pub use self::link::{Link, LinkSpec, LinkStatus};
 pub use self::nodecacheruntime::NodeCacheRuntime;
 pub use self::operation::{
-    Operation, OperationKind, OperationPhase, OperationStatus, Progress, Repeated, RunAfter, RunsStatus, WaitingFor,
+    Operation, OperationKind, OperationPhase, OperationStatus, Progress, Recurring, RunAfter, RunsStatus, WaitingFor,
 };
 pub use self::placement::{ClusterChoice, DatasetChoice, Placement, PlacementSpec, PlacementStatus};
 pub use self::quota::{Quota, QuotaSpec, QuotaStatus};

@@ -1,8 +1,8 @@
 //! Fluvial's types and decision logic, as pure functions.
 //!
 //! Reading order follows a dataset's path: [`kinds`] (① API objects), [`access`] (① authorization), [`store`],
-//! [`catalog`] and [`audit`] (② storage), [`placement`], [`ranking`], [`route`], [`following`], [`repeating`],
-//! [`migration`], [`bandwidth`], [`backup`], [`loading`] and [`upkeep`] (③ decisions), [`desired`] (④ assignments),
+//! [`catalog`] and [`audit`] (② storage), [`placement`], [`ranking`], [`route`], [`dependency`], [`schedule`],
+//! [`migration`], [`bandwidth`], [`backup`], [`prefetch`] and [`dataset_controller`] (③ decisions), [`desired`] (④ assignments),
 //! [`manifest`] (⑤ dataset versions), [`report`] (⑦ agent reports) and [`liveness`] (⑧ cluster health).
 //!
 //! Deliberately absent: I/O of any kind, clocks, randomness, logging. Time and ids are arguments.
@@ -15,15 +15,16 @@ pub mod budget;
 pub mod catalog;
 pub mod causes;
 pub mod cloudevent;
+pub mod concurrency;
 pub mod copies;
+pub mod dataset_controller;
+pub mod dependency;
 pub mod desired;
 pub mod dialect;
 pub mod field;
-pub mod flowing;
-pub mod following;
+pub mod job;
 pub mod kinds;
 pub mod liveness;
-pub mod loading;
 pub mod manifest;
 pub mod meta;
 pub mod metrics;
@@ -32,18 +33,17 @@ pub mod names;
 pub mod notification;
 pub mod offer;
 pub mod placement;
-pub mod processing;
-pub mod queueing;
+pub mod prefetch;
 pub mod ranking;
-pub mod repeating;
 pub mod report;
 pub mod resource;
 pub mod rotation;
 pub mod route;
+pub mod schedule;
 pub mod schema;
 pub mod selector;
 pub mod share;
 pub mod store;
-pub mod upkeep;
 pub mod uri;
 mod value_deserializer;
+pub mod workflow;

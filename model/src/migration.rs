@@ -13,8 +13,9 @@ use jiff::Timestamp;
 
 use crate::bandwidth;
 use crate::budget::OVER_BUDGET;
+use crate::dataset_controller::human_bytes;
+use crate::dependency::DependencyState;
 use crate::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
-use crate::following::Turn;
 use crate::kinds::datamigrate::MigratePlan;
 use crate::kinds::{
     Cluster, DataMigrate, DataMigrateStatus, Dataset, Home, HomeState, Link, MigrateMode, OperationPhase, Progress,
@@ -22,7 +23,6 @@ use crate::kinds::{
 };
 use crate::report::{MigratePhase, MigrateReport, Problem, Version};
 use crate::route::{self, Route};
-use crate::upkeep::human_bytes;
 use crate::uri::Uri;
 
 pub mod outside;
@@ -32,7 +32,7 @@ pub const DEFAULT_STREAMS: u32 = 16;
 
 /// The inputs for reconciling a migration.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct Inputs<'a> {
     pub operation: &'a DataMigrate,
     pub dataset: Option<&'a Dataset>,
     pub storages: &'a BTreeMap<String, Storage>,
@@ -47,13 +47,13 @@ pub struct Facts<'a> {
     /// The problem reported by the relay agent, if it cannot serve the sources.
     pub not_served: Option<&'a Problem>,
     /// The state of the dependency, if the migration runs after another operation.
-    pub turn: Option<&'a Turn>,
+    pub turn: Option<&'a DependencyState>,
     pub now: Timestamp,
 }
 
 /// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Next {
+pub struct Plan {
     pub status: DataMigrateStatus,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, MigrateWork)>,
@@ -74,60 +74,60 @@ pub struct CutOver {
 
 /// Decides the next state.
 #[must_use]
-pub fn step(facts: &Facts<'_>) -> Next {
-    let mut status = facts.operation.status.clone().unwrap_or_default();
-    status.operation.observed_generation = facts.operation.metadata.generation;
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
     if status.operation.phase.is_final() {
         // An agent may still hold the work; unassigning makes it drop its state.
-        return Next { status, assignment: None, serving: None, cut_over: None, release: true };
+        return Plan { status, assignment: None, serving: None, cut_over: None, release: true };
     }
-    let stop = facts.operation.spec.cancel || facts.operation.metadata.deletion_timestamp.is_some();
-    match facts.assigned {
-        Some((cluster, work)) => running(facts, status, cluster, work, stop),
-        None if stop => finish(facts, status, OperationPhase::Cancelled, "Cancelled", "cancelled before it began"),
-        None => begin(facts, status),
+    let stop = inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some();
+    match inputs.assigned {
+        Some((cluster, work)) => running(inputs, status, cluster, work, stop),
+        None if stop => finish(inputs, status, OperationPhase::Cancelled, "Cancelled", "cancelled before it began"),
+        None => begin(inputs, status),
     }
 }
 
 fn finish(
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     mut status: DataMigrateStatus,
     phase: OperationPhase,
     reason: &str,
     message: &str,
-) -> Next {
-    status.operation.end(phase, reason, message, facts.now);
+) -> Plan {
+    status.operation.end(phase, reason, message, inputs.now);
     if phase == OperationPhase::Complete {
         status.operation.progress.eta_seconds = None;
-        status.operation.progress.bytes_per_second = status.operation.average_rate(facts.now);
+        status.operation.progress.bytes_per_second = status.operation.average_rate(inputs.now);
     }
-    Next { status, assignment: None, serving: None, cut_over: None, release: true }
+    Plan { status, assignment: None, serving: None, cut_over: None, release: true }
 }
 
-fn wait(mut status: DataMigrateStatus, message: String) -> Next {
+fn wait(mut status: DataMigrateStatus, message: String) -> Plan {
     status.operation.wait(message);
-    Next { status, assignment: None, serving: None, cut_over: None, release: false }
+    Plan { status, assignment: None, serving: None, cut_over: None, release: false }
 }
 
 /// Handles a migration that is not assigned yet.
-fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
-    let fail = |status, reason: &str, message: String| finish(facts, status, OperationPhase::Failed, reason, &message);
-    if !facts.operation.spec.dry_run && !status.operation.take_turn(facts.turn, facts.now) {
+fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
+    let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
+    if !inputs.operation.spec.dry_run && !status.operation.check_dependency(inputs.turn, inputs.now) {
         let release = status.operation.phase.is_final();
-        return Next { status, assignment: None, serving: None, cut_over: None, release };
+        return Plan { status, assignment: None, serving: None, cut_over: None, release };
     }
-    if let Some(earlier) = facts.earlier {
+    if let Some(earlier) = inputs.earlier {
         return wait(status, format!("waits for {earlier}, which migrates the same dataset"));
     }
-    let Some(dataset) = facts.dataset else {
+    let Some(dataset) = inputs.dataset else {
         return fail(status, "DatasetNotFound", "the dataset does not exist".to_owned());
     };
-    let target_name = facts.operation.target().unwrap_or_default();
-    let outside = match outside::place(facts.operation, dataset) {
+    let target_name = inputs.operation.target().unwrap_or_default();
+    let outside = match outside::place(inputs.operation, dataset) {
         Ok(outside) => outside,
         Err(why) => return fail(status, "NotWritable", why),
     };
-    let Some(target) = outside.as_ref().or_else(|| facts.storages.get(target_name)) else {
+    let Some(target) = outside.as_ref().or_else(|| inputs.storages.get(target_name)) else {
         return fail(status, "StorageNotFound", format!("there is no Storage {target_name}"));
     };
     let known = dataset.status.clone().unwrap_or_default();
@@ -141,17 +141,17 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
         .iter()
         .find(|home| home.is_in(target) && home.state == HomeState::Ready && Some(&home.root) == known.root.as_ref());
     if let Some(home) = there
-        && !facts.operation.spec.dry_run
+        && !inputs.operation.spec.dry_run
     {
-        return already_there(facts, status, &known.homes, home);
+        return already_there(inputs, status, &known.homes, home);
     }
-    let arrives = outside::source(facts.operation);
+    let arrives = outside::source(inputs.operation);
     // The size of an external source is unknown until it is read.
     let (bytes, files) = if arrives.is_some() { (0, 0) } else { (known.total_bytes, known.files) };
-    let sources = arrives.map_or_else(|| route::sources(dataset, facts.storages), |source| vec![source]);
+    let sources = arrives.map_or_else(|| route::sources(dataset, inputs.storages), |source| vec![source]);
     let route = match outside {
-        None => route::choose(&sources, target, facts.clusters),
-        Some(_) => outside::route(&sources, target, facts.clusters),
+        None => route::choose(&sources, target, inputs.clusters),
+        Some(_) => outside::route(&sources, target, inputs.clusters),
     };
     let route = match route {
         Ok(route) => route,
@@ -169,7 +169,7 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
             format!("Storage {target_name} has room for {room} bytes, but the dataset has {}", known.total_bytes);
         return fail(status, "NoSpace", message);
     }
-    let Some(target_uri) = home_uri(facts.operation, target) else {
+    let Some(target_uri) = home_uri(inputs.operation, target) else {
         return fail(status, "Invalid", format!("{} cannot hold this dataset", target.spec.uri));
     };
     let mut plan = plan(&route, target, &target_uri, bytes, files);
@@ -185,21 +185,21 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
         }
         None => {}
     }
-    let forecast = bandwidth::forecast(facts.links, facts.clusters, &plan.from_cluster, &plan.to_cluster, bytes);
+    let forecast = bandwidth::forecast(inputs.links, inputs.clusters, &plan.from_cluster, &plan.to_cluster, bytes);
     (plan.seconds, plan.cost) = (forecast.seconds, forecast.cost);
     plan.reasons.extend(forecast.reasons);
     status.plan = Some(plan);
     status.operation.progress = Progress { bytes_total: bytes, files_total: files, ..Progress::default() };
-    if facts.operation.spec.dry_run {
-        return finish(facts, status, OperationPhase::Complete, "DryRun", "planned only: nothing was copied");
+    if inputs.operation.spec.dry_run {
+        return finish(inputs, status, OperationPhase::Complete, "DryRun", "planned only: nothing was copied");
     }
     let cost = status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
-    if let Some(most) = facts.operation.spec.max_cost.filter(|most| cost > *most) {
+    if let Some(most) = inputs.operation.spec.max_cost.filter(|most| cost > *most) {
         return fail(status, OVER_BUDGET, format!("estimated cost {cost:.2} exceeds the limit of {most:.2}"));
     }
-    if let Some(why) = closed(facts, &status) {
-        status.operation.hold_back(why);
-        return Next { status, assignment: None, serving: None, cut_over: None, release: false };
+    if let Some(why) = closed(inputs, &status) {
+        status.operation.set_queued(why);
+        return Plan { status, assignment: None, serving: None, cut_over: None, release: false };
     }
     let work = MigrateWork {
         dataset: DatasetKey {
@@ -207,59 +207,59 @@ fn begin(facts: &Facts<'_>, mut status: DataMigrateStatus) -> Next {
             name: dataset.metadata.name.clone(),
             uid: dataset.metadata.uid.clone(),
         },
-        operation: facts.operation.metadata.uid.clone(),
+        operation: inputs.operation.metadata.uid.clone(),
         root: route.source.root.clone(),
         relay: route.relay.clone(),
         sources: route.source.endpoints.clone(),
         target: route::storage_endpoint(target, target_uri),
-        streams: facts.operation.spec.parallelism.unwrap_or(DEFAULT_STREAMS),
-        verify: facts.operation.spec.verify,
+        streams: inputs.operation.spec.parallelism.unwrap_or(DEFAULT_STREAMS),
+        verify: inputs.operation.spec.verify,
         cancel: false,
     };
     status.operation.phase = OperationPhase::Executing;
     "Planning".clone_into(&mut status.operation.reason);
     status.operation.message = format!("{} by {}", route.name, route.executor);
-    let serving = serving(facts, &work, &route.executor);
-    status.operation.started_time = Some(facts.now);
+    let serving = serving(inputs, &work, &route.executor);
+    status.operation.started_time = Some(inputs.now);
     "Unfinished".clone_into(&mut status.operation.duration);
-    Next { status, assignment: Some((route.executor, work)), serving, cut_over: None, release: false }
+    Plan { status, assignment: Some((route.executor, work)), serving, cut_over: None, release: false }
 }
 
 /// The reason why the planned transfer cannot run now, if a Link on its path is outside its windows.
-fn closed(facts: &Facts<'_>, status: &DataMigrateStatus) -> Option<String> {
+fn closed(inputs: &Inputs<'_>, status: &DataMigrateStatus) -> Option<String> {
     let plan = status.plan.as_ref()?;
-    bandwidth::closed(facts.links, facts.clusters, (&plan.from_cluster, &plan.to_cluster), facts.now)
+    bandwidth::closed(inputs.links, inputs.clusters, (&plan.from_cluster, &plan.to_cluster), inputs.now)
 }
 
 /// The relay's assignment for serving the sources of `work` to `executor`.
-fn serving(facts: &Facts<'_>, work: &MigrateWork, executor: &str) -> Option<(String, ServeWork)> {
+fn serving(inputs: &Inputs<'_>, work: &MigrateWork, executor: &str) -> Option<(String, ServeWork)> {
     let through = work.relay.as_ref().filter(|_| !work.cancel)?;
     let serve = ServeWork {
         dataset: work.dataset.clone(),
         operation: work.operation.clone(),
         peer: executor.to_owned(),
-        peer_address: route::address(executor, facts.clusters).to_owned(),
+        peer_address: route::address(executor, inputs.clusters).to_owned(),
         sources: work.sources.clone(),
     };
     Some((through.cluster.clone(), serve))
 }
 
 /// The relay with its current listen address.
-fn relay_now(facts: &Facts<'_>, known: &Relay) -> Relay {
-    Relay { cluster: known.cluster.clone(), address: route::address(&known.cluster, facts.clusters).to_owned() }
+fn relay_now(inputs: &Inputs<'_>, known: &Relay) -> Relay {
+    Relay { cluster: known.cluster.clone(), address: route::address(&known.cluster, inputs.clusters).to_owned() }
 }
 
 /// The target already has the version: a copy has nothing to do, and a move only retires the other homes.
-fn already_there(facts: &Facts<'_>, mut status: DataMigrateStatus, homes: &[Home], home: &Home) -> Next {
+fn already_there(inputs: &Inputs<'_>, mut status: DataMigrateStatus, homes: &[Home], home: &Home) -> Plan {
     status.root = Some(home.root.clone());
-    let version = facts.dataset.and_then(|d| d.status.as_ref()).map(|known| Version {
+    let version = inputs.dataset.and_then(|d| d.status.as_ref()).map(|known| Version {
         root: home.root.clone(),
         totals: crate::report::Totals { files: known.files, directories: known.directories, bytes: known.total_bytes },
         digested: known.digested,
     });
     let mut next =
-        finish(facts, status, OperationPhase::Complete, "AlreadyThere", "the version is at the target already");
-    if facts.operation.spec.mode == MigrateMode::Move {
+        finish(inputs, status, OperationPhase::Complete, "AlreadyThere", "the version is at the target already");
+    if inputs.operation.spec.mode == MigrateMode::Move {
         next.cut_over = version.map(|version| CutOver { homes: retire_others(homes, home), version });
     }
     next
@@ -296,26 +296,26 @@ fn plan(route: &Route, target: &Storage, to: &Uri, bytes: u64, files: u64) -> Mi
 }
 
 /// Handles a migration that is assigned.
-fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work: &MigrateWork, stop: bool) -> Next {
+fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, work: &MigrateWork, stop: bool) -> Plan {
     let keep = |status: DataMigrateStatus, cancel: bool| {
-        let relay = work.relay.as_ref().map(|known| relay_now(facts, known));
+        let relay = work.relay.as_ref().map(|known| relay_now(inputs, known));
         let work = MigrateWork { cancel, relay, ..work.clone() };
-        let serving = serving(facts, &work, cluster);
-        Next { status, assignment: Some((cluster.to_owned(), work)), serving, cut_over: None, release: false }
+        let serving = serving(inputs, &work, cluster);
+        Plan { status, assignment: Some((cluster.to_owned(), work)), serving, cut_over: None, release: false }
     };
     status.operation.phase = OperationPhase::Executing;
     // The cluster was removed, so no more reports will arrive.
-    if !facts.clusters.contains_key(cluster) {
+    if !inputs.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
-        return finish(facts, status, phase, "ClusterRemoved", &message);
+        return finish(inputs, status, phase, "ClusterRemoved", &message);
     }
-    if let Some(gone) = work.relay.as_ref().filter(|relay| !stop && !facts.clusters.contains_key(&relay.cluster)) {
+    if let Some(gone) = work.relay.as_ref().filter(|relay| !stop && !inputs.clusters.contains_key(&relay.cluster)) {
         // Unassigning unfinished work makes its agent remove what it wrote.
         let message = format!("cluster {}, through whose agent the sources were read, was removed", gone.cluster);
-        return finish(facts, status, OperationPhase::Failed, "ClusterRemoved", &message);
+        return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
-    let Some(report) = facts.report else {
+    let Some(report) = inputs.report else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);
     };
@@ -324,7 +324,7 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
     }
     let problem = report.problem.as_ref();
     match report.phase {
-        MigratePhase::Done if !stop && !work.cancel => match cut_over(facts, status.clone(), work, report) {
+        MigratePhase::Done if !stop && !work.cancel => match cut_over(inputs, status.clone(), work, report) {
             Ok(next) => next,
             Err((reason, message)) => {
                 // The copy is complete but must not enter the catalog. The agent removes it before the operation fails.
@@ -334,23 +334,23 @@ fn running(facts: &Facts<'_>, mut status: DataMigrateStatus, cluster: &str, work
             }
         },
         MigratePhase::Discarded if stop => {
-            finish(facts, status, OperationPhase::Cancelled, "Cancelled", "stopped, and what was written was removed")
+            finish(inputs, status, OperationPhase::Cancelled, "Cancelled", "stopped, and what was written was removed")
         }
         MigratePhase::Discarded => {
             let (reason, message) = (status.operation.reason.clone(), status.operation.message.clone());
-            finish(facts, status, OperationPhase::Failed, &reason, &message)
+            finish(inputs, status, OperationPhase::Failed, &reason, &message)
         }
         MigratePhase::Failed if !stop && !work.cancel => {
             // Unassigning unfinished work makes its agent remove what it wrote.
             let (reason, message) =
                 problem.map_or(("Internal", "the agent gave no reason"), |p| (p.reason.as_str(), p.message.as_str()));
-            finish(facts, status, OperationPhase::Failed, reason, message)
+            finish(inputs, status, OperationPhase::Failed, reason, message)
         }
         // Keep the failure reason until the copy is removed.
         _ if work.cancel && !stop => keep(status, true),
         phase => {
             doing(phase, stop).clone_into(&mut status.operation.reason);
-            let problem = facts.not_served.filter(|_| !stop).or(problem);
+            let problem = inputs.not_served.filter(|_| !stop).or(problem);
             status.operation.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
             keep(status, stop)
         }
@@ -370,13 +370,13 @@ pub(crate) const fn doing(phase: MigratePhase, stop: bool) -> &'static str {
 
 /// Completes the migration and adds the new home, or returns the reason and message why it cannot.
 fn cut_over(
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     mut status: DataMigrateStatus,
     work: &MigrateWork,
     report: &MigrateReport,
-) -> Result<Next, (&'static str, String)> {
+) -> Result<Plan, (&'static str, String)> {
     let version = report.version.clone().ok_or_else(|| ("Internal", "the agent named no version".to_owned()))?;
-    let dataset = facts
+    let dataset = inputs
         .dataset
         .filter(|d| d.metadata.uid == work.dataset.uid)
         .ok_or_else(|| ("DatasetNotFound", "the dataset was deleted meanwhile".to_owned()))?;
@@ -398,9 +398,9 @@ fn cut_over(
         let (unchanged, sent) = (report.unchanged_bytes, totals.bytes.saturating_sub(report.unchanged_bytes));
         message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
     }
-    let complete = |status, message: &str| finish(facts, status, OperationPhase::Complete, "Verified", message);
-    let Some(target) = facts.operation.target() else { return Ok(complete(status, &message)) };
-    let storage = facts
+    let complete = |status, message: &str| finish(inputs, status, OperationPhase::Complete, "Verified", message);
+    let Some(target) = inputs.operation.target() else { return Ok(complete(status, &message)) };
+    let storage = inputs
         .storages
         .get(target)
         .ok_or_else(|| ("StorageNotFound", format!("Storage {target} was deleted meanwhile")))?;
@@ -413,15 +413,15 @@ fn cut_over(
         bytes: version.totals.bytes,
         files: version.totals.files,
         state: HomeState::Ready,
-        verified_time: facts.now,
-        operation: facts.operation.metadata.uid.clone(),
+        verified_time: inputs.now,
+        operation: inputs.operation.metadata.uid.clone(),
     };
     let planned = status.plan.as_ref().map(|plan| &plan.to_cluster);
     if !home.is_in(storage) || planned.is_some_and(|cluster| *cluster != home.cluster) {
         return Err(("StorageNotFound", format!("Storage {target} was replaced meanwhile by one at another location")));
     }
     let present = dataset.status.as_ref().map(|s| s.homes.clone()).unwrap_or_default();
-    let mut homes = match facts.operation.spec.mode {
+    let mut homes = match inputs.operation.spec.mode {
         MigrateMode::Move => retire_others(&present, &home),
         // A Storage holds one version, so an older home there is retired in either mode.
         MigrateMode::Copy => {

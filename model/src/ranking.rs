@@ -17,7 +17,7 @@ use crate::{bandwidth, placement, route};
 
 /// The inputs for ranking.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct Inputs<'a> {
     pub dataset: &'a Dataset,
     /// The eligible clusters.
     pub choice: &'a ClusterChoice,
@@ -51,18 +51,18 @@ pub struct Candidate {
 
 /// All clusters, the best first.
 #[must_use]
-pub fn rank(facts: &Facts<'_>) -> Vec<Candidate> {
+pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
     // Select all eligible clusters: no count, and no previous selection.
-    let choice = ClusterChoice { count: None, ..facts.choice.clone() };
-    let chosen = placement::place(&choice, facts.clusters.values(), &[], None);
+    let choice = ClusterChoice { count: None, ..inputs.choice.clone() };
+    let chosen = placement::place(&choice, inputs.clusters.values(), &[], None);
     let refused = |name: &String| {
         let is_chosen = chosen.clusters.binary_search(name).is_ok();
         chosen.reasons.get(name).filter(|_| !is_chosen).map(|why| why.trim_start_matches("not chosen: ").to_owned())
     };
-    let sources = route::sources(facts.dataset, facts.storages);
-    let status = facts.dataset.status.as_ref();
+    let sources = route::sources(inputs.dataset, inputs.storages);
+    let status = inputs.dataset.status.as_ref();
     let (root, total_bytes) = status.map_or((None, 0), |status| (status.root.as_ref(), status.total_bytes));
-    let current = facts.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
+    let current = inputs.caches.iter().filter_map(|cache| Some((cache.spec.cluster.as_str(), cache.status.as_ref()?)));
     let current = current.filter(|(_, cache)| cache.root.as_ref() == root);
     let cached: BTreeMap<&str, u64> = current.map(|(cluster, cache)| (cluster, cache.cached_bytes)).collect();
     let candidate = |(name, cluster): (&String, &Cluster)| {
@@ -75,9 +75,9 @@ pub fn rank(facts: &Facts<'_>) -> Vec<Candidate> {
             room_bytes: cache.map_or(0, |cache| cache.capacity_bytes.saturating_sub(cache.used_bytes)),
             ..Candidate::default()
         };
-        judge(facts, &sources, refused(name), known)
+        judge(inputs, &sources, refused(name), known)
     };
-    let mut all: Vec<Candidate> = facts.clusters.iter().map(candidate).collect();
+    let mut all: Vec<Candidate> = inputs.clusters.iter().map(candidate).collect();
     all.sort_by(|a, b| {
         let key = |of: &Candidate| (!of.fits, of.room_bytes < of.missing_bytes);
         let figure = |of: Option<f64>| of.unwrap_or(0.0);
@@ -90,7 +90,7 @@ pub fn rank(facts: &Facts<'_>) -> Vec<Candidate> {
 }
 
 /// Evaluates whether and how a cluster can fetch the missing data.
-fn judge(facts: &Facts<'_>, sources: &[Source], refused: Option<String>, mut candidate: Candidate) -> Candidate {
+fn judge(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mut candidate: Candidate) -> Candidate {
     candidate.fits = refused.is_none();
     candidate.reasons.extend(refused);
     if candidate.missing_bytes == 0 {
@@ -111,7 +111,7 @@ fn judge(facts: &Facts<'_>, sources: &[Source], refused: Option<String>, mut can
         "" => format!("reads the rest from {}", source.what),
         from => format!("reads the rest from {} of {from}", source.what),
     });
-    let forecast = bandwidth::forecast(facts.links, facts.clusters, from, &name, candidate.missing_bytes);
+    let forecast = bandwidth::forecast(inputs.links, inputs.clusters, from, &name, candidate.missing_bytes);
     (candidate.seconds, candidate.cost) = (forecast.seconds, forecast.cost);
     candidate.reasons.extend(forecast.reasons);
     if candidate.room_bytes < candidate.missing_bytes {
@@ -173,7 +173,7 @@ mod tests {
             [link("a", "cheap", 0.01), link("b", "dear", 0.09), link("c", "warm", 0.02), link("d", "stale", 0.02)]
                 .into();
         let caches = [cache("warm", "new", 9 * GB), cache("stale", "old", 10 * GB), cache("away", "new", 10 * GB)];
-        let all = rank(&Facts {
+        let all = rank(&Inputs {
             dataset: &dataset,
             choice: &ClusterChoice::default(),
             clusters: &clusters,

@@ -118,14 +118,14 @@ pub struct ProcessReport {
     pub phase: ProcessPhase,
     /// What it waits for, or how it ended.
     pub message: String,
-    /// The process's output for later steps; at most [`MOST_RESULT`] bytes.
+    /// The process's output for later steps; at most [`MAX_RESULT_BYTES`] bytes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub result: String,
     pub problem: Option<Problem>,
 }
 
 /// The limit of a container's termination message in Kubernetes.
-pub const MOST_RESULT: u64 = 4096;
+pub const MAX_RESULT_BYTES: u64 = 4096;
 
 /// What the cache holds of a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

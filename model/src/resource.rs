@@ -15,7 +15,7 @@ use crate::catalog::Row;
 use crate::field::FieldErrors;
 use crate::meta::{ObjectMeta, OwnerReference};
 use crate::names::NameRule;
-use crate::value_deserializer::{Findings, Place, ValueDeserializer};
+use crate::value_deserializer::{Diagnostics, JsonPosition, ValueDeserializer};
 
 /// Whether objects of a kind live in a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -184,8 +184,8 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
 
 /// Decodes a value and returns the paths of unknown fields.
 fn read<R: DeserializeOwned>(value: &Value) -> Result<(R, Vec<String>), DecodeError> {
-    let findings = Findings::default();
-    let read = ValueDeserializer { value, place: &Place::root(&findings) }.read(PhantomData::<R>);
+    let findings = Diagnostics::default();
+    let read = ValueDeserializer { value, place: &JsonPosition::root(&findings) }.read(PhantomData::<R>);
     let path = || findings.misfit.take().unwrap_or_default();
     let object = read.map_err(|error| DecodeError::Type { path: path(), problem: error.to_string() })?;
     Ok((object, findings.unknown.take()))

@@ -21,7 +21,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// How long the old Secrets key is kept after the last re-encryption, to decrypt values that were read earlier.
-pub const SECRETS_SETTLE: SignedDuration = SignedDuration::from_secs(30);
+pub const SECRETS_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(30);
 
 /// A key that all hubs share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -134,7 +134,7 @@ impl Rotation {
 /// A hub's report on one shared key.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Holding {
+pub struct HubKeyState {
     /// The ids of the keys that the hub has.
     pub held: Vec<String>,
     /// The id of the key in use. For the CA, the issuer of the hub's own certificate.
@@ -160,11 +160,11 @@ pub enum Step {
 pub fn step(
     key: SharedKey,
     rotation: &Rotation,
-    hubs: &BTreeMap<u64, Option<Holding>>,
+    hubs: &BTreeMap<u64, Option<HubKeyState>>,
     resealed: bool,
     now: Timestamp,
 ) -> Step {
-    let missing = |what: &str, has: &dyn Fn(&Holding) -> bool| {
+    let missing = |what: &str, has: &dyn Fn(&HubKeyState) -> bool| {
         let without = hubs.iter().filter(|(_, holding)| !holding.as_ref().is_some_and(has));
         without.map(|(id, _)| format!("hub {id} {what}")).collect::<Vec<_>>()
     };
@@ -191,7 +191,7 @@ pub fn step(
 fn settle(
     key: SharedKey,
     rotation: &Rotation,
-    hubs: &BTreeMap<u64, Option<Holding>>,
+    hubs: &BTreeMap<u64, Option<HubKeyState>>,
     resealed: bool,
     now: Timestamp,
 ) -> Step {
@@ -199,7 +199,7 @@ fn settle(
         SharedKey::Secrets if !resealed => {
             return Step::Wait(vec!["not every Secret is sealed with the next key yet".into()]);
         }
-        SharedKey::Secrets => SECRETS_SETTLE,
+        SharedKey::Secrets => SECRETS_GRACE_PERIOD,
         SharedKey::Authority => {
             let longest = hubs.values().flatten().map(|holding| holding.lifetime_seconds).max().unwrap_or_default();
             SignedDuration::from_secs(i64::try_from(longest).unwrap_or(i64::MAX))
@@ -240,9 +240,9 @@ mod tests {
         Rotation::begin("a".into(), "b".into(), String::new(), at(0))
     }
 
-    fn holding(held: &[&str], uses: &str) -> Option<Holding> {
+    fn holding(held: &[&str], uses: &str) -> Option<HubKeyState> {
         let held = held.iter().map(|id| (*id).to_owned()).collect();
-        Some(Holding { held, uses: uses.into(), lifetime_seconds: 60 })
+        Some(HubKeyState { held, uses: uses.into(), lifetime_seconds: 60 })
     }
 
     #[test]
@@ -305,7 +305,7 @@ mod tests {
         #[test]
         fn no_hub_ever_uses_a_key_that_another_one_does_not_have(turns in prop::collection::vec((0usize..4, any::<bool>()), 1..200)) {
             let mut stored = Some(begun());
-            let mut hubs: Vec<(Vec<String>, String, Option<Holding>)> = vec![(vec!["a".into()], "a".into(), None); 3];
+            let mut hubs: Vec<(Vec<String>, String, Option<HubKeyState>)> = vec![(vec!["a".into()], "a".into(), None); 3];
             for (turn, (who, resealed)) in turns.into_iter().enumerate() {
                 let now = at(i64::try_from(turn).unwrap() * 10);
                 let Some(rotation) = stored.clone() else { break };
@@ -314,7 +314,7 @@ mod tests {
                         held.push(rotation.next.clone());
                     }
                     rotation.in_use().clone_into(uses);
-                    *said = Some(Holding { held: held.clone(), uses: uses.clone(), lifetime_seconds: 60 });
+                    *said = Some(HubKeyState { held: held.clone(), uses: uses.clone(), lifetime_seconds: 60 });
                 } else {
                     let said = (1..).zip(&hubs).map(|(id, (.., said))| (id, said.clone())).collect();
                     match step(SharedKey::Secrets, &rotation, &said, resealed, now) {

@@ -41,7 +41,7 @@ pub struct Node {
 
 /// A dataset's requirements for its cache nodes. By default, all nodes with capacity are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wish {
+pub struct WorkerRequirements {
     /// The number of nodes; all eligible ones if unset.
     pub replicas: Option<usize>,
     /// The hash of the constraints that the nodes must satisfy.
@@ -50,7 +50,7 @@ pub struct Wish {
     pub exclusive: bool,
 }
 
-impl Wish {
+impl WorkerRequirements {
     /// The requirements in a cache assignment.
     #[must_use]
     pub fn of(work: &CacheWork) -> Self {
@@ -89,7 +89,7 @@ pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a 
 }
 
 /// The nodes that may keep the dataset with this uid.
-pub fn candidates<'a>(nodes: &'a [Node], uid: &str, wish: &Wish) -> impl Iterator<Item = &'a Node> {
+pub fn candidates<'a>(nodes: &'a [Node], uid: &str, wish: &WorkerRequirements) -> impl Iterator<Item = &'a Node> {
     nodes.iter().filter(move |node| wish.admits(node, uid))
 }
 
@@ -97,7 +97,7 @@ pub fn candidates<'a>(nodes: &'a [Node], uid: &str, wish: &Wish) -> impl Iterato
 /// replica keeps the others, and a lost node is replaced by one other. Weights are equal, because free space changes as
 /// caches fill and a dataset should not move.
 #[must_use]
-pub fn workers<'a>(nodes: &'a [Node], uid: &str, wish: &Wish) -> Vec<&'a Node> {
+pub fn workers<'a>(nodes: &'a [Node], uid: &str, wish: &WorkerRequirements) -> Vec<&'a Node> {
     let may = candidates(nodes, uid, wish);
     let Some(replicas) = wish.replicas else { return may.collect() };
     let key = blake3::hash(uid.as_bytes());
@@ -107,7 +107,7 @@ pub fn workers<'a>(nodes: &'a [Node], uid: &str, wish: &Wish) -> Vec<&'a Node> {
 }
 
 /// Assigns nodes to exclusive datasets in uid order: first the nodes that they had `before`, then free ones.
-pub fn set_apart(nodes: &mut [Node], before: &[Node], wishes: &BTreeMap<String, Wish>) {
+pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], wishes: &BTreeMap<String, WorkerRequirements>) {
     let had: BTreeMap<&str, &str> =
         before.iter().filter_map(|node| Some((node.name.as_str(), node.only.as_deref()?))).collect();
     for uid in had.values().copied().collect::<BTreeSet<_>>() {
@@ -124,11 +124,11 @@ pub fn set_apart(nodes: &mut [Node], before: &[Node], wishes: &BTreeMap<String, 
 }
 
 /// Assigns free, eligible nodes to a dataset up to its replica count.
-fn give(nodes: &mut [Node], uid: &str, wish: &Wish, may: impl Fn(&Node) -> bool) {
+fn give(nodes: &mut [Node], uid: &str, wish: &WorkerRequirements, may: impl Fn(&Node) -> bool) {
     let has = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
     let lacks = wish.replicas.map(|replicas| replicas.saturating_sub(has));
     let free: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && may(node)).cloned().collect();
-    let wish = Wish { replicas: lacks, exclusive: false, rule: wish.rule.clone() };
+    let wish = WorkerRequirements { replicas: lacks, exclusive: false, rule: wish.rule.clone() };
     let chosen: BTreeSet<&str> = workers(&free, uid, &wish).into_iter().map(|node| node.name.as_str()).collect();
     nodes
         .iter_mut()
@@ -190,9 +190,12 @@ mod tests {
     fn workers_respect_node_constraints_and_exclusivity() {
         let mut nodes = ["a", "b", "c", "d"].map(|name| node(name, 1));
         nodes[3].unmet.insert("gpu".into());
-        let wish =
-            |replicas, rule: Option<&str>, exclusive| Wish { replicas, rule: rule.map(str::to_owned), exclusive };
-        let kept = |nodes: &[Node], uid: &str, wish: &Wish| -> BTreeSet<String> {
+        let wish = |replicas, rule: Option<&str>, exclusive| WorkerRequirements {
+            replicas,
+            rule: rule.map(str::to_owned),
+            exclusive,
+        };
+        let kept = |nodes: &[Node], uid: &str, wish: &WorkerRequirements| -> BTreeSet<String> {
             workers(nodes, uid, wish).into_iter().map(|node| node.name.clone()).collect()
         };
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
@@ -204,15 +207,15 @@ mod tests {
         assert_eq!(kept(&nodes, "one", &alone), names(&[]), "none was given to it yet");
         let wishes = [("one", alone.clone()), ("two", alone.clone()), ("set", wish(Some(1), None, false))];
         let mut wishes: BTreeMap<_, _> = wishes.map(|(uid, wish)| (uid.to_owned(), wish)).into();
-        set_apart(&mut nodes, &[], &wishes);
+        assign_exclusive_nodes(&mut nodes, &[], &wishes);
         let [one, two] = ["one", "two"].map(|uid| kept(&nodes, uid, &alone));
         assert_eq!((one.len(), two.len()), (2, 1), "the first has what it wishes, the second what is left");
         assert!(one.is_disjoint(&two));
-        assert_eq!(kept(&nodes, "set", &Wish::default()), names(&["d"]), "others keep off");
+        assert_eq!(kept(&nodes, "set", &WorkerRequirements::default()), names(&["d"]), "others keep off");
 
         wishes.insert("a newcomer".into(), alone.clone());
         let mut next = nodes.clone().map(|node| Node { only: None, ..node });
-        set_apart(&mut next, &nodes, &wishes);
+        assign_exclusive_nodes(&mut next, &nodes, &wishes);
         assert_eq!(next, nodes, "who has some keeps them");
     }
 
@@ -236,7 +239,7 @@ mod tests {
         ) {
             let nodes: Vec<_> = capacities.iter().enumerate().map(|(n, bytes)| node(&format!("n{n}"), *bytes)).collect();
             let names = |nodes: &[Node], replicas| -> Vec<String> {
-                let wish = Wish { replicas: Some(replicas), ..Wish::default() };
+                let wish = WorkerRequirements { replicas: Some(replicas), ..WorkerRequirements::default() };
                 workers(nodes, "uid", &wish).into_iter().map(|node| node.name.clone()).collect()
             };
             let all = names(&nodes, nodes.len());

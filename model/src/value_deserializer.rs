@@ -21,7 +21,7 @@ use crate::names::printable;
 
 /// Diagnostics collected while deserializing, as paths such as `spec.mounts[0].name`. The root is `.`.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct Diagnostics {
     /// The path of the first invalid value.
     pub(crate) misfit: RefCell<Option<String>>,
     /// Fields that the type does not have.
@@ -30,10 +30,10 @@ pub(crate) struct Findings {
 
 /// A position in the document, linked to its parent.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'p> {
-    around: Option<&'p Place<'p>>,
+pub(crate) struct JsonPosition<'p> {
+    around: Option<&'p JsonPosition<'p>>,
     step: Step<'p>,
-    findings: &'p Findings,
+    findings: &'p Diagnostics,
 }
 
 #[derive(Clone, Copy)]
@@ -43,8 +43,8 @@ enum Step<'p> {
     Item(usize),
 }
 
-impl<'p> Place<'p> {
-    pub(crate) const fn root(findings: &'p Findings) -> Self {
+impl<'p> JsonPosition<'p> {
+    pub(crate) const fn root(findings: &'p Diagnostics) -> Self {
         Self { around: None, step: Step::Root, findings }
     }
 
@@ -86,7 +86,7 @@ impl<'p> Place<'p> {
 #[derive(Clone, Copy)]
 pub(crate) struct ValueDeserializer<'de, 'p> {
     pub(crate) value: &'de Value,
-    pub(crate) place: &'p Place<'p>,
+    pub(crate) place: &'p JsonPosition<'p>,
 }
 
 impl<'de> ValueDeserializer<'de, '_> {
@@ -259,7 +259,7 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'de, '_> {
 struct Items<'de, 'p> {
     items: std::slice::Iter<'de, Value>,
     index: usize,
-    place: &'p Place<'p>,
+    place: &'p JsonPosition<'p>,
 }
 
 impl<'de> SeqAccess<'de> for &mut Items<'de, '_> {
@@ -280,7 +280,7 @@ impl<'de> SeqAccess<'de> for &mut Items<'de, '_> {
 struct Fields<'de, 'p> {
     fields: map::Iter<'de>,
     next: Option<(&'de str, &'de Value)>,
-    place: &'p Place<'p>,
+    place: &'p JsonPosition<'p>,
 }
 
 impl<'de> MapAccess<'de> for Fields<'de, '_> {
@@ -307,7 +307,7 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
 struct Variant<'de, 'p> {
     name: &'de str,
     content: Option<&'de Value>,
-    place: &'p Place<'p>,
+    place: &'p JsonPosition<'p>,
 }
 
 impl<'de> Variant<'de, '_> {
@@ -399,8 +399,8 @@ mod tests {
     }
 
     fn read(value: &Value) -> (Result<Sample, String>, Option<String>) {
-        let findings = Findings::default();
-        let read = ValueDeserializer { value, place: &Place::root(&findings) }.read(PhantomData::<Sample>);
+        let findings = Diagnostics::default();
+        let read = ValueDeserializer { value, place: &JsonPosition::root(&findings) }.read(PhantomData::<Sample>);
         (read.map_err(|error| error.to_string()), findings.misfit.take())
     }
 

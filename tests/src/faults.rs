@@ -24,7 +24,7 @@ pub fn more(federation: &Federation, clients: &Clients, what: &str) {
     let (since, aim) = (Instant::now(), clients.acknowledged() + SOME);
     wait_for(DEADLINE, what, || {
         let now = clients.acknowledged();
-        let said = || (1..=federation.urls.len()).map(|hub| federation.last_said(&format!("hub-{hub}")));
+        let said = || (1..=federation.urls.len()).map(|hub| federation.last_log_lines(&format!("hub-{hub}")));
         if now >= aim { Ok(()) } else { Err((now, said().collect::<Vec<_>>())) }
     });
     eprintln!("{what}: after {:?}", since.elapsed());
@@ -121,7 +121,7 @@ pub fn ready(federation: &Federation, hub: usize) -> Result<String, String> {
 
 /// Waits until `witness` reports a leader other than `old`, and returns it.
 #[track_caller]
-pub fn another_leads(federation: &Federation, witness: usize, old: usize) -> usize {
+pub fn wait_for_new_leader(federation: &Federation, witness: usize, old: usize) -> usize {
     wait_for(DEADLINE, "another leader", || {
         let leader = federation.leader_seen_by(witness)?;
         if leader == old { Err(format!("{old} leads")) } else { Ok(leader) }
@@ -132,7 +132,7 @@ pub fn another_leads(federation: &Federation, witness: usize, old: usize) -> usi
 #[track_caller]
 pub fn follows(federation: &Federation, hub: usize) {
     wait_for(DEADLINE, "it to follow", || {
-        if answers(federation, hub) { Ok(()) } else { Err(federation.last_said(&format!("hub-{hub}"))) }
+        if answers(federation, hub) { Ok(()) } else { Err(federation.last_log_lines(&format!("hub-{hub}"))) }
     });
 }
 

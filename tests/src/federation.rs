@@ -526,7 +526,7 @@ impl Federation {
     #[track_caller]
     pub fn hub_ends(&mut self, number: usize) -> ExitStatus {
         let status = wait_for(DEADLINE, "the hub to end by itself", || {
-            let said = self.last_said(&format!("hub-{number}"));
+            let said = self.last_log_lines(&format!("hub-{number}"));
             self.hub_ended(number).ok_or(said)
         });
         self.hubs.remove(&number);
@@ -613,7 +613,7 @@ impl Federation {
     }
 
     /// A process's last log lines, newest first.
-    pub fn last_said(&self, process: &str) -> Vec<String> {
+    pub fn last_log_lines(&self, process: &str) -> Vec<String> {
         self.log(process).lines().rev().take(5).map(str::to_owned).collect()
     }
 

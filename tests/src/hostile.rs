@@ -70,12 +70,12 @@ pub async fn tls_from(
 }
 
 /// A well-behaved client that repeatedly connects and reads an object.
-pub struct Neighbour {
+pub struct WellBehavedClient {
     stop: oneshot::Sender<()>,
     running: JoinHandle<Vec<Result<Duration>>>,
 }
 
-impl Neighbour {
+impl WellBehavedClient {
     /// Starts calling the hub at `HOST:PORT`.
     #[must_use]
     pub fn start(address: &str, kubeconfig: &Path) -> Self {

@@ -53,7 +53,7 @@ const NODE_SILENCE: &str = "1h";
 /// kwok's parallelism for fake nodes and their pods.
 const AT_A_TIME: u32 = 16;
 /// Extra timeout per fake node.
-const FOR_A_NODE: Duration = Duration::from_millis(20);
+const TIMEOUT_PER_NODE: Duration = Duration::from_millis(20);
 /// How much of a log is shown when something fails.
 const LINES_SHOWN: usize = 15;
 
@@ -330,7 +330,7 @@ impl Cluster {
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": nodes.collect::<Vec<_>>() });
         self.create(&list.to_string()).expect("nodes can be made");
         self.fake += count;
-        wait_for(DEADLINE + FOR_A_NODE * count as u32, "the fake nodes to be ready", || {
+        wait_for(DEADLINE + TIMEOUT_PER_NODE * count as u32, "the fake nodes to be ready", || {
             // Use server-side table output: 10,000 full node objects take 30 MB.
             let found = self.kubectl(&["get", "nodes", "--selector=type=kwok", "--no-headers"])?;
             let ready = found.lines().filter(|line| line.split_whitespace().nth(1) == Some("Ready")).count();

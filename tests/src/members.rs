@@ -17,9 +17,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_certs::tls::{ALPN_H2, client_config};
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair};
-use fluvial_hub::run::home::Home;
+use fluvial_hub::run::data_dir::Home;
 use fluvial_member_agent::connect::connect;
-use fluvial_member_agent::uplink::pause;
+use fluvial_member_agent::uplink::backoff;
 use fluvial_model::desired::Work;
 use fluvial_model::liveness::HEARTBEAT;
 use fluvial_model::report::{AgentReport, CacheReport, Report, ScanReport, Totals, Version};
@@ -50,11 +50,11 @@ const REPORT_AGAIN: Duration = Duration::from_secs(30);
 
 /// Issues certificates with a hub's CA.
 #[derive(Debug)]
-pub struct Issuing {
+pub struct CertificateIssuer {
     authority: Authority,
 }
 
-impl Issuing {
+impl CertificateIssuer {
     /// Reads the authority of a hub on this machine.
     pub fn of_hub(folder: &Path) -> Result<Self> {
         Ok(Self { authority: Home::new(folder).authority().context("reading the hub's authority")? })
@@ -73,7 +73,7 @@ impl Issuing {
 
 /// State and counters shared by one process's members.
 #[derive(Debug)]
-pub struct Crowd {
+pub struct MemberStats {
     /// Currently established sessions.
     connected: AtomicUsize,
     /// Total sessions established.
@@ -88,7 +88,7 @@ pub struct Crowd {
     flapping: AtomicBool,
 }
 
-impl Default for Crowd {
+impl Default for MemberStats {
     fn default() -> Self {
         Self {
             connected: AtomicUsize::new(0),
@@ -111,7 +111,7 @@ pub struct Count {
     pub seen: Vec<u64>,
 }
 
-impl Crowd {
+impl MemberStats {
     /// From now on waits for assignments that contain `marker`.
     pub fn expect(&self, marker: &str) {
         self.seen().clear();
@@ -153,7 +153,7 @@ pub struct Member {
     pub hubs: Vec<String>,
     /// Whether this member repeatedly reconnects while flapping is enabled.
     pub flaps: bool,
-    pub crowd: Arc<Crowd>,
+    pub crowd: Arc<MemberStats>,
 }
 
 /// A session that a hub has welcomed.
@@ -179,7 +179,7 @@ struct Known {
 }
 
 /// Counts a session for as long as it lives.
-struct Present<'a>(&'a Crowd);
+struct Present<'a>(&'a MemberStats);
 
 impl Drop for Present<'_> {
     fn drop(&mut self) {
@@ -189,7 +189,7 @@ impl Drop for Present<'_> {
 
 impl Member {
     /// Creates a non-flapping member for a cluster.
-    pub fn of(cluster: &str, issuing: &Issuing, hubs: &[String], crowd: &Arc<Crowd>) -> Result<Self> {
+    pub fn of(cluster: &str, issuing: &CertificateIssuer, hubs: &[String], crowd: &Arc<MemberStats>) -> Result<Self> {
         let tls = issuing.tls(cluster)?;
         Ok(Self { cluster: cluster.to_owned(), tls, hubs: hubs.to_vec(), flaps: false, crowd: crowd.clone() })
     }
@@ -204,10 +204,10 @@ impl Member {
             let address = self.hubs[hub % self.hubs.len()].clone();
             let wait = match Box::pin(self.session(&address, &mut known)).await {
                 Ok(End::Move(wait)) => wait,
-                Ok(End::Flap) => pause::after(0, rand::random()),
+                Ok(End::Flap) => backoff::after(0, rand::random()),
                 Err(_) => {
                     failures = if started.elapsed() >= GOOD_SESSION { 0 } else { failures.saturating_add(1) };
-                    pause::after(failures, rand::random())
+                    backoff::after(failures, rand::random())
                 }
             };
             hub = hub.wrapping_add(1);
@@ -403,10 +403,10 @@ pub fn name(number: usize) -> String {
 
 /// Creates the members in this range. Every tenth one can flap.
 pub fn members(
-    issuing: &Issuing,
+    issuing: &CertificateIssuer,
     hubs: &[String],
     numbers: std::ops::Range<usize>,
-    crowd: &Arc<Crowd>,
+    crowd: &Arc<MemberStats>,
 ) -> Result<Vec<Member>> {
     let member = |number| {
         let member = Member::of(&name(number), issuing, hubs, crowd)?;

@@ -118,7 +118,7 @@ impl Network {
 
     /// Drops packets from `from` to `machine`. The reverse direction stays open.
     #[track_caller]
-    pub fn deafen(&self, machine: usize, from: usize) {
+    pub fn drop_packets(&self, machine: usize, from: usize) {
         self.inside(machine, "nft", &[&format!("add element inet faults deaf {{ {} }}", self.address(from))]);
     }
 
@@ -126,8 +126,8 @@ impl Network {
     #[track_caller]
     pub fn isolate(&self, machine: usize) {
         for other in (1..=self.machines).filter(|other| *other != machine) {
-            self.deafen(machine, other);
-            self.deafen(other, machine);
+            self.drop_packets(machine, other);
+            self.drop_packets(other, machine);
         }
     }
 

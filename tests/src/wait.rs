@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 /// Minimum poll interval: short relative to any wait, but long enough to spare the CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Probes that spawn a program are expensive, so sleep up to this multiple of the probe's duration.
-const TIMES_A_LOOK: u32 = 4;
+const PROBE_BACKOFF_FACTOR: u32 = 4;
 /// Maximum poll interval.
-const LONGEST_REST: Duration = Duration::from_millis(500);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Asks `probe` until it answers `Ok`, and returns that answer.
 ///
@@ -31,8 +31,8 @@ pub fn wait_for<T, S: Debug>(deadline: Duration, what: &str, mut probe: impl FnM
             Err(state) => state,
         };
         assert!(started.elapsed() < deadline, "waited {deadline:?} for {what}; last state: {state:?}");
-        let rest = looked.elapsed() * TIMES_A_LOOK.min(looks);
-        std::thread::sleep(rest.clamp(POLL_INTERVAL, LONGEST_REST));
+        let rest = looked.elapsed() * PROBE_BACKOFF_FACTOR.min(looks);
+        std::thread::sleep(rest.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 

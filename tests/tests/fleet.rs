@@ -12,7 +12,7 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as Said;
 use fluvial_proto::v1::hub_message::Message as Heard;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
-use fluvial_tests::members::{Crowd, Issuing, Member, Opened};
+use fluvial_tests::members::{CertificateIssuer, Member, MemberStats, Opened};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -132,8 +132,8 @@ async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
     // Scanned by the only real member.
     tokio::task::block_in_place(|| api.path_dataset("set", &source));
     let hubs = vec![federation.urls[0].trim_start_matches("https://").to_owned()];
-    let issuing = Issuing::of_hub(&federation.hub_dir(1)).unwrap();
-    let crowd = Arc::new(Crowd::default());
+    let issuing = CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap();
+    let crowd = Arc::new(MemberStats::default());
     let mut opened = Vec::new();
     for cluster in ["slow", "brisk"] {
         let object = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "Cluster", "metadata": { "name": cluster } });

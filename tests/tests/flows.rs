@@ -1,6 +1,6 @@
 //! Operations that depend on each other: chains (`runAfter`), applied at once and in the wrong order, and flows.
 
-use fluvial_tests::faults::{another_leads, follows};
+use fluvial_tests::faults::{follows, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
 use fluvial_tests::hdfs::Hdfs;
 use fluvial_tests::minio::Minio;
@@ -187,7 +187,7 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
     federation.api.wait_until("dataflow", "words", "/status/steps/1/phase", |phase| phase == "Running");
     federation.kill_hub(leader);
     let witness = leader % 3 + 1;
-    another_leads(&federation, witness, leader);
+    wait_for_new_leader(&federation, witness, leader);
     let stands = |federation: &Federation| {
         let flow = federation.on(witness, &["get", "dataflow", "words", "-o", "json"])?;
         Ok::<Value, String>(serde_json::from_str::<Value>(&flow).unwrap()["status"].clone())

@@ -5,13 +5,13 @@ use std::str::from_utf8;
 use std::sync::Arc;
 
 use fluvial_certs::{Csr, Identity, JoinToken, KeyPair, SpkiPin, TrustDomain};
-use fluvial_hub::api::body::{self, Notation};
+use fluvial_hub::api::body::{self, BodyFormat};
 use fluvial_hub::api::continuation::Continuation;
 use fluvial_hub::api::options::{FieldValidation, Options};
 use fluvial_hub::api::patch::{self, PatchKind};
 use fluvial_hub::api::selection::Selection;
 use fluvial_hub::api::{path, protobuf};
-use fluvial_hub::catalog::{CatalogSource, Format, Limits, QueryEngine, Sight};
+use fluvial_hub::catalog::{CatalogSource, Format, Limits, QueryEngine, RowFilter};
 use fluvial_hub::vault::Vault;
 use fluvial_model::audit::{Entry, Head};
 use fluvial_model::desired::Work;
@@ -166,7 +166,7 @@ fn bodies() {
     let yaml: &[u8] = b"apiVersion: v1\nkind: Secret\nmetadata: {name: s}\nstringData: {a: b}\ndata:\n  c: aGk=\n";
     let storage: &[u8] = br#"{"spec":{"cluster":"a","uri":"s3://b","capacity":"5Gi","schedule":"1h"},"status":{}}"#;
     run("bodies", &[MANIFEST, yaml, storage], |bytes| {
-        for notation in [Notation::Json, Notation::Yaml] {
+        for notation in [BodyFormat::Json, BodyFormat::Yaml] {
             let Ok(value) = body::parse(bytes, notation, false) else { continue };
             for kind in KINDS {
                 if let Ok(incoming) = body::decode(kind, "d", value.clone(), FieldValidation::Warn) {
@@ -317,7 +317,7 @@ fn statements() {
         "statements",
         corpus,
         text(|sql| {
-            if let Ok(answer) = runtime.block_on(engine.query(sql, Format::Json, &Sight::All)) {
+            if let Ok(answer) = runtime.block_on(engine.query(sql, Format::Json, &RowFilter::All)) {
                 // No query may reveal the contents of internal tables.
                 let answer = String::from_utf8_lossy(&answer.bytes).into_owned();
                 assert!(!answer.contains("hidden"), "{sql}: {answer}");

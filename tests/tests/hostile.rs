@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
 use fluvial_tests::federation::Federation;
 use fluvial_tests::hostile::{
-    HELLO, Neighbour, connect_from, flag, frame, get, get_version, kind, open_files, padding, resident, source,
+    HELLO, WellBehavedClient, connect_from, flag, frame, get, get_version, kind, open_files, padding, resident, source,
     tls_from,
 };
 use fluvial_tests::wait::wait_for;
@@ -50,12 +50,12 @@ impl Target {
         Self { federation, address, tls, before, files }
     }
 
-    fn neighbour(&self) -> Neighbour {
-        Neighbour::start(&self.address, &self.federation.api.kubeconfig)
+    fn neighbour(&self) -> WellBehavedClient {
+        WellBehavedClient::start(&self.address, &self.federation.api.kubeconfig)
     }
 
     /// Asserts that memory stayed bounded, sockets were closed, and the legitimate client was served.
-    async fn survives(&self, what: &str, neighbour: Neighbour) {
+    async fn survives(&self, what: &str, neighbour: WellBehavedClient) {
         let process = self.federation.hub_process(1);
         let grown = resident(process).saturating_sub(self.before);
         let (slowest, calls) = neighbour.stop(PATIENCE).await.unwrap_or_else(|error| panic!("{what}: {error:#}"));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use fluvial_tests::clients::Clients;
-use fluvial_tests::faults::{another_leads, answers, follows, more, next_write, other_than, ready, under};
+use fluvial_tests::faults::{answers, follows, more, next_write, other_than, ready, under, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::wait::wait_for;
 
@@ -15,7 +15,7 @@ const HUNG_LEADER: Duration = Duration::from_secs(10);
 fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> String {
     let said = wait_for(DEADLINE, "the hub to say why it is not ready", || {
         if let Some(status) = federation.hub_ended(hub) {
-            panic!("hub {hub} ended: {status}; {:?}", federation.last_said(&format!("hub-{hub}")));
+            panic!("hub {hub} ended: {status}; {:?}", federation.last_log_lines(&format!("hub-{hub}")));
         }
         match ready(federation, hub) {
             Err(said) if said.contains(words) => Ok(said),
@@ -47,7 +47,7 @@ fn leader_with_full_disk_steps_down_and_recovers() {
         let process = federation.hub_process(leader);
         federation.disks[leader - 1].fill();
         stops_by_itself(federation, leader, "no room");
-        another_leads(federation, other_than(leader), leader);
+        wait_for_new_leader(federation, other_than(leader), leader);
         more(federation, clients, "writes without the full one");
         federation.disks[leader - 1].make_room();
         follows(federation, leader);
@@ -76,7 +76,7 @@ fn leader_with_hung_disk_steps_down_and_recovers() {
         let process = federation.hub_process(leader);
         federation.disks[leader - 1].freeze();
         let since = Instant::now();
-        another_leads(federation, other_than(leader), leader);
+        wait_for_new_leader(federation, other_than(leader), leader);
         let within = since.elapsed();
         more(federation, clients, "writes without the one that hangs");
         stops_by_itself(federation, leader, "the disk has not answered");
@@ -141,7 +141,7 @@ fn hub_with_failed_disk_exits_without_acknowledging() {
             let status = federation.hub_ends(hub);
             assert!(!status.success() && status.code().is_some(), "it ends by itself, with an error: {status}");
             next_write(clients);
-            let said = federation.last_said(&format!("hub-{hub}")).join(" ");
+            let said = federation.last_log_lines(&format!("hub-{hub}")).join(" ");
             assert!(said.contains("the hub had to stop") && said.contains("cannot be written"), "{said}");
             federation.disks[hub - 1].start_again();
             federation.run_hub(hub);

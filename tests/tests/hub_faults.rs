@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use fluvial_tests::faults::{another_leads, answers, follows, more, next_write, other_than, under};
+use fluvial_tests::faults::{answers, follows, more, next_write, other_than, under, wait_for_new_leader};
 use fluvial_tests::federation::Federation;
 use fluvial_tests::random::{Random, number, seed};
 
@@ -21,7 +21,7 @@ fn leaders_that_are_killed_lose_nothing() {
         for _ in 0..kills {
             let leader = federation.leader();
             federation.kill_hub(leader);
-            another_leads(federation, other_than(leader), leader);
+            wait_for_new_leader(federation, other_than(leader), leader);
             next_write(clients);
             federation.run_hub(leader);
             follows(federation, leader);
@@ -50,7 +50,7 @@ fn partitioned_leader_serves_neither_writes_nor_reads() {
     under(&mut federation, None, |federation, clients| {
         let old = federation.leader();
         federation.network.as_ref().unwrap().isolate(old);
-        let new = another_leads(federation, other_than(old), old);
+        let new = wait_for_new_leader(federation, other_than(old), old);
         assert!(!answers(federation, old), "hub {old} cannot know whether it is still so");
         more(federation, clients, "writes through the majority");
         assert!(answers(federation, new));
@@ -67,8 +67,8 @@ fn asymmetric_partition_loses_nothing() {
         // The leader can receive but not send.
         let old = federation.leader();
         let network = federation.network.as_ref().unwrap();
-        (1..=3).filter(|hub| *hub != old).for_each(|hub| network.deafen(hub, old));
-        another_leads(federation, other_than(old), old);
+        (1..=3).filter(|hub| *hub != old).for_each(|hub| network.drop_packets(hub, old));
+        wait_for_new_leader(federation, other_than(old), old);
         more(federation, clients, "writes without the one nobody hears");
         federation.network.as_ref().unwrap().heal();
         follows(federation, old);
@@ -76,8 +76,8 @@ fn asymmetric_partition_loses_nothing() {
         // The leader can send but not receive.
         let old = federation.leader();
         let network = federation.network.as_ref().unwrap();
-        (1..=3).filter(|hub| *hub != old).for_each(|hub| network.deafen(old, hub));
-        another_leads(federation, other_than(old), old);
+        (1..=3).filter(|hub| *hub != old).for_each(|hub| network.drop_packets(old, hub));
+        wait_for_new_leader(federation, other_than(old), old);
         assert!(!answers(federation, old), "it has no majority");
         more(federation, clients, "writes without the one that hears nobody");
         federation.network.as_ref().unwrap().heal();
@@ -103,7 +103,7 @@ fn a_network_that_flaps_and_loses_packets_loses_nothing() {
             if hub == from {
                 network.isolate(hub)
             } else {
-                network.deafen(hub, from)
+                network.drop_packets(hub, from)
             }
             let before = clients.acknowledged();
             std::thread::sleep(Duration::from_millis(200 + random.below(1800)));
@@ -123,7 +123,7 @@ fn paused_leader_resumes_as_follower_without_stale_reads() {
         for _ in 0..2 {
             let old = federation.leader();
             federation.signal_hub(old, "-STOP");
-            another_leads(federation, other_than(old), old);
+            wait_for_new_leader(federation, other_than(old), old);
             more(federation, clients, "writes while it sleeps");
             // It now answers the requests queued during the pause; no answer may be stale.
             federation.signal_hub(old, "-CONT");

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use fluvial_tests::clients::Clients;
-use fluvial_tests::faults::{another_leads, follows, more, other_than, under, under_at};
+use fluvial_tests::faults::{follows, more, other_than, under, under_at, wait_for_new_leader};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::wait::wait_for;
@@ -81,7 +81,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         federation.kill_hub(sender);
         has_none(federation);
         federation.network.as_ref().unwrap().heal();
-        another_leads(federation, 6 - sender - away, sender);
+        wait_for_new_leader(federation, 6 - sender - away, sender);
         more(federation, clients, "writes without the sender");
         federation.run_hub(sender);
         follows(federation, away);
@@ -112,7 +112,7 @@ fn a_later_one_leads(federation: &Federation) -> usize {
             return Ok(leader);
         }
         federation.signal_hub(leader, "-STOP");
-        another_leads(federation, 3 - leader, leader);
+        wait_for_new_leader(federation, 3 - leader, leader);
         federation.signal_hub(leader, "-CONT");
         Err(format!("{leader} leads"))
     })
@@ -133,7 +133,7 @@ fn membership_changes_survive_kills_under_load() {
         // The leader leaves.
         let leader = a_later_one_leads(federation);
         federation.remove_hub(1, leader).unwrap();
-        another_leads(federation, 1, leader);
+        wait_for_new_leader(federation, 1, leader);
         federation.until_voters(1, 3);
         federation.kill_hub(leader);
         more(federation, clients, "writes without the leader that left");

@@ -224,7 +224,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     wait_for(DEADLINE, "the lost hub is turned away from", || {
         let (agent, hub) = (federation.log("member-a"), federation.log("hub-1"));
         let turned = hub.contains("replaced this one") && agent.contains("replaced by a restore");
-        if turned { Ok(()) } else { Err(federation.last_said("hub-1").join("\n")) }
+        if turned { Ok(()) } else { Err(federation.last_log_lines("hub-1").join("\n")) }
     });
     reader.reads_on();
     lost_reader.reads_on();

@@ -28,7 +28,7 @@ fn rolling_restart_under_load_loses_nothing() {
         let hub = if waiting.contains(&leader) { leader } else { waiting[0] };
         waiting.retain(|other| *other != hub);
         let ended = federation.stop_hub(hub);
-        assert_eq!(ended.code(), Some(0), "hub {hub}: {}", federation.last_said(&format!("hub-{hub}")).join("\n"));
+        assert_eq!(ended.code(), Some(0), "hub {hub}: {}", federation.last_log_lines(&format!("hub-{hub}")).join("\n"));
         let log = federation.log(&format!("hub-{hub}"));
         assert!(!log.contains("no other hub took over"), "{log}");
         go_on(&clients, 50);

@@ -178,7 +178,7 @@ fn dataset_placed_by_the_hub_is_readable_by_pods() {
 fn datasets_are_served_again_after_the_api_server_was_killed() {
     let mut cluster = Cluster::start();
     cluster.define_kinds();
-    let federation = cluster.looked_after("k", &[]);
+    let federation = cluster.start_hub_and_agent("k", &[]);
     let (folder, _) = source(federation.folder().join("source"));
     let is_served = |cluster: &Cluster, name: &str| {
         cluster.apply(&fluids(name, &folder)).unwrap();
@@ -207,7 +207,7 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
         || cluster.kubectl(&["get", "datasets,alluxioruntimes,pv,pvc", "--all-namespaces", "--output=json"]).unwrap();
     let before = all();
 
-    let federation = cluster.looked_after("k", &["--adopt"]);
+    let federation = cluster.start_hub_and_agent("k", &["--adopt"]);
     let known = federation.api.wait_until("dataset", "set", "/status/ufsTotal", |total| total == "64.00MiB");
     assert_eq!(known["metadata"]["labels"]["fluvial.io/cluster"], "k");
     assert_eq!(all(), before);
@@ -253,7 +253,7 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
 fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let cluster = Cluster::start();
     cluster.define_kinds();
-    let federation = cluster.looked_after("k", &[]);
+    let federation = cluster.start_hub_and_agent("k", &[]);
     let (folder, _) = source(federation.folder().join("source"));
     cluster.apply(&fluids("set", &folder)).unwrap();
     let away = federation.folder().join("away");
@@ -307,7 +307,7 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let cluster = Cluster::start();
     cluster.define_kinds();
     cluster.kubectl(&["delete", "customresourcedefinition", "thinruntimes.data.fluid.io"]).unwrap();
-    let federation = cluster.looked_after("k", &[]);
+    let federation = cluster.start_hub_and_agent("k", &[]);
     let mut minio = Minio::start();
     minio.create_bucket("theirs");
     minio.put_object("theirs", "set/poem", b"Tyger Tyger");
@@ -415,7 +415,7 @@ fn new_pods_run_where_their_data_is() {
     cluster.define_kinds();
     // The agent is named after this node and reports that it runs there.
     let node = "fake-3";
-    let federation = cluster.looked_after(node, &[&format!("--webhook={}:0", cluster.network.address(0))]);
+    let federation = cluster.start_hub_and_agent(node, &[&format!("--webhook={}:0", cluster.network.address(0))]);
     let (folder, _) = source(federation.folder().join("source"));
     federation.api.path_dataset("models", Path::new(&folder));
     federation.api.fluvial(&["placement", "create", "near", "--dataset", "models", "--cluster", node]).unwrap();
@@ -448,7 +448,7 @@ fn new_pods_run_where_their_data_is() {
 fn runtime_replicas_set_the_number_of_caching_nodes() {
     let cluster = Cluster::start();
     cluster.define_kinds();
-    let mut federation = cluster.looked_after("k", &["--listen=127.0.0.1:0"]);
+    let mut federation = cluster.start_hub_and_agent("k", &["--listen=127.0.0.1:0"]);
     let api = federation.api.clone();
     api.wait_until("cluster", "k", "/status/address", |address| address.as_str().is_some_and(|a| !a.is_empty()));
     for node in ["n1", "n2"] {

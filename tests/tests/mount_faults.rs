@@ -427,7 +427,7 @@ fn whatever_dies_and_whenever_no_reader_sees_a_wrong_byte() {
             );
             let now = right.load(Ordering::Relaxed);
             let ended = federation.ended("m");
-            if now >= aim { Ok(()) } else { Err((now, ended, federation.last_said("member-m"), disk.use_of())) }
+            if now >= aim { Ok(()) } else { Err((now, ended, federation.last_log_lines("member-m"), disk.use_of())) }
         });
     }
     stop.store(true, Ordering::Relaxed);
@@ -437,6 +437,7 @@ fn whatever_dies_and_whenever_no_reader_sees_a_wrong_byte() {
     let [mounts, agents, sources, power] = counts;
     println!("killed: mount {mounts}, agent {agents}, source {sources}, power {power}; {right:?} reads were right");
     let unmounted = federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]);
-    unmounted
-        .unwrap_or_else(|error| panic!("{error}: {:?} {:?}", federation.ended("m"), federation.last_said("member-m")));
+    unmounted.unwrap_or_else(|error| {
+        panic!("{error}: {:?} {:?}", federation.ended("m"), federation.last_log_lines("member-m"))
+    });
 }

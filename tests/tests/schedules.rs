@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use fluvial_tests::faults::{another_leads, follows};
+use fluvial_tests::faults::{follows, wait_for_new_leader};
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, said};
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
@@ -57,7 +57,7 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
         std::thread::sleep(Duration::from_millis(u64::try_from((left - early).max(0)).unwrap()));
         federation.kill_hub(leader);
         let witness = leader % 3 + 1;
-        let next = another_leads(&federation, witness, leader);
+        let next = wait_for_new_leader(&federation, witness, leader);
         federation.run_hub(leader);
         follows(&federation, leader);
         leader = next;

@@ -15,16 +15,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use super::connection::{Connection, Ending};
-use super::strangers::{Stranger, Strangers};
-use super::{Front, Guard, Peer};
+use super::connection::{Connection, ShutdownSignals};
+use super::unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
+use super::{Guard, Peer, RequestHandler};
 use crate::identity::Identity;
 
 /// Maximum concurrent handshakes. Each costs about 1 ms of CPU, so all finish well before the next heartbeat. Blocking
 /// other clients takes sixteen addresses that each stall up to their own limit.
 const MAX_HANDSHAKES: usize = 256;
 /// How long a client may hold a handshake permit: one round trip on a slow link and a busy machine.
-const TURN: Duration = Duration::from_secs(2);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The deadline for the whole handshake, including the wait for a permit.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after the system refused a connection, for example because there are no more file descriptors.
@@ -34,7 +34,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct RunningServer {
     address: SocketAddr,
-    ending: Ending,
+    ending: ShutdownSignals,
     tasks: TaskTracker,
     accept: JoinHandle<()>,
 }
@@ -74,12 +74,12 @@ impl Drop for RunningServer {
 pub fn serve(
     listener: impl Into<Listener>,
     guard: Guard,
-    front: Arc<dyn Front>,
+    front: Arc<dyn RequestHandler>,
     connections: usize,
 ) -> io::Result<RunningServer> {
     let listener = listener.into();
     let address = listener.local_addr()?;
-    let ending = Ending { soon: CancellationToken::new(), now: CancellationToken::new() };
+    let ending = ShutdownSignals { soon: CancellationToken::new(), now: CancellationToken::new() };
     let tasks = TaskTracker::new();
     let acceptor = Acceptor {
         guard: Arc::new(guard),
@@ -96,11 +96,11 @@ pub fn serve(
 
 struct Acceptor {
     guard: Arc<Guard>,
-    front: Arc<dyn Front>,
+    front: Arc<dyn RequestHandler>,
     connections: Arc<Semaphore>,
     handshakes: Arc<Semaphore>,
-    strangers: Arc<Strangers>,
-    ending: Ending,
+    strangers: Arc<UnauthenticatedConnections>,
+    ending: ShutdownSignals,
     tasks: TaskTracker,
 }
 
@@ -156,7 +156,7 @@ async fn handshake(
     socket: Stream,
     guard: &Guard,
     handshakes: &Semaphore,
-    stranger: &Stranger,
+    stranger: &UnauthenticatedSlot,
 ) -> io::Result<Box<TlsStream<Stream>>> {
     socket.set_nodelay(true)?;
     // Wait for the ClientHello without a permit, so that a silent client blocks nobody.
@@ -164,7 +164,7 @@ async fn handshake(
     // Take the per-address permit first, so that a stalling address holds only a few global permits.
     let _own = stranger.turn().await;
     let _turn = handshakes.acquire().await.map_err(io::Error::other)?;
-    let stream = tokio::time::timeout(TURN, begun.into_stream(guard.credentials.server_config())).await;
+    let stream = tokio::time::timeout(PERMIT_TIMEOUT, begun.into_stream(guard.credentials.server_config())).await;
     stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(|stream| Box::new(TlsStream::Server(stream)))
 }
 

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::strangers::Stranger;
-use super::{Front, Guard, Limits, Peer};
+use super::unauthenticated::UnauthenticatedSlot;
+use super::{Guard, Limits, Peer, RequestHandler};
 use crate::identity::Verified;
 
 /// The HTTP/2 keep-alive interval. With the timeout, a dead connection is closed after 50 s.
@@ -29,9 +29,9 @@ const ANONYMOUS_LIFE: Duration = Duration::from_secs(60);
 const REVOKED_LIFE: Duration = Duration::from_secs(5);
 /// A connection stops accepting requests before its certificate expires: by a tenth of the remaining time, at most by
 /// this.
-const AGING: Duration = Duration::from_secs(30);
+const MAX_DRAIN_BEFORE_EXPIRY: Duration = Duration::from_secs(30);
 /// The grace period for running requests after the certificate is revoked or expires.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const CLOSE_GRACE: Duration = Duration::from_millis(500);
 /// How often a connection's expiry is compared with the wall clock: timers do not notice a suspend or a clock that was set.
 const CLOCK_CHECK: Duration = Duration::from_secs(30);
 /// How long a client may take to send the head of an HTTP/1 request.
@@ -43,7 +43,7 @@ const MAX_RESET_STREAMS: usize = 20;
 
 /// The server's shutdown signals.
 #[derive(Debug, Clone)]
-pub(super) struct Ending {
+pub(super) struct ShutdownSignals {
     /// Graceful: finish running requests and accept no new ones.
     pub(super) soon: CancellationToken,
     /// Stop immediately.
@@ -54,11 +54,11 @@ pub(super) struct Connection {
     pub(super) stream: Box<TlsStream<Stream>>,
     pub(super) peer: Peer,
     pub(super) guard: Arc<Guard>,
-    pub(super) front: Arc<dyn Front>,
-    pub(super) ending: Ending,
+    pub(super) front: Arc<dyn RequestHandler>,
+    pub(super) ending: ShutdownSignals,
     pub(super) tasks: TaskTracker,
     /// Set if the peer has no certificate. Such a connection can be evicted by newer ones.
-    pub(super) stranger: Option<Stranger>,
+    pub(super) stranger: Option<UnauthenticatedSlot>,
 }
 
 impl Connection {
@@ -108,7 +108,7 @@ impl Connection {
                     debug!(address = %peer.address, why, "connection closed");
                     finishing = true;
                     connection.as_mut().graceful_shutdown();
-                    cut = Some(Box::pin(tokio::time::sleep(LAST_WORDS)));
+                    cut = Some(Box::pin(tokio::time::sleep(CLOSE_GRACE)));
                 }
                 () = async { if let Some(cut) = cut.as_mut() { cut.await } }, if cut.is_some() => return,
                 () = displaced.as_mut() => return debug!(address = %peer.address, "connection made way for another"),
@@ -164,7 +164,7 @@ async fn aging(peer: &Peer) {
     match &peer.verified {
         Some(verified) => {
             let left = time_left(verified);
-            tokio::time::sleep(left - (left / 10).min(AGING)).await;
+            tokio::time::sleep(left - (left / 10).min(MAX_DRAIN_BEFORE_EXPIRY)).await;
         }
         None => std::future::pending().await,
     }

@@ -21,14 +21,14 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use super::accept::identify;
-use super::connection::{Connection, Ending, must_end};
-use super::{Answer, Front, Guard, Limits, Peer};
+use super::connection::{Connection, ShutdownSignals, must_end};
+use super::{Answer, Guard, Limits, Peer, RequestHandler};
 use crate::tls::ALPN_REVERSE;
 
 /// The timeout for the dialler to send the purpose.
 const PURPOSE_WITHIN: Duration = Duration::from_secs(10);
 /// The timeout for the first request. The accepting side sends it at once, or closes the connection.
-const ASKED_WITHIN: Duration = Duration::from_secs(10);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The buffer size per side and direction.
 pub const BUFFER: usize = 64 << 10;
 
@@ -88,7 +88,7 @@ pub async fn answer(
     stream: tokio_rustls::client::TlsStream<Stream>,
     purpose: &str,
     guard: Arc<Guard>,
-    front: Arc<dyn Front>,
+    front: Arc<dyn RequestHandler>,
 ) -> io::Result<bool> {
     let mut stream = Box::new(TlsStream::Client(stream));
     let address: SocketAddr = stream.get_ref().0.peer_addr()?;
@@ -101,11 +101,11 @@ pub async fn answer(
     };
     tokio::time::timeout(PURPOSE_WITHIN, said).await??;
     let asked = Arc::new(AtomicBool::new(false));
-    let ending = Ending { soon: CancellationToken::new(), now: CancellationToken::new() };
-    let front = Arc::new(Noticing { front, asked: asked.clone() });
+    let ending = ShutdownSignals { soon: CancellationToken::new(), now: CancellationToken::new() };
+    let front = Arc::new(RequestTracker { front, asked: asked.clone() });
     let connection = Connection { stream, peer, guard, front, ending, tasks: TaskTracker::new(), stranger: None };
     let never_asked = async {
-        tokio::time::sleep(ASKED_WITHIN).await;
+        tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
         if asked.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
@@ -118,12 +118,12 @@ pub async fn answer(
 }
 
 /// A handler wrapper that records whether a request has arrived.
-struct Noticing {
-    front: Arc<dyn Front>,
+struct RequestTracker {
+    front: Arc<dyn RequestHandler>,
     asked: Arc<AtomicBool>,
 }
 
-impl Front for Noticing {
+impl RequestHandler for RequestTracker {
     fn limits(&self, peer: &Peer) -> Limits {
         self.front.limits(peer)
     }

@@ -24,7 +24,7 @@ const PAGE: u64 = 10_000;
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<AuditCommand>,
     /// Only records from this period, such as 90m or 7d.
     #[arg(long, value_parser = args::duration)]
     since: Option<Duration>,
@@ -39,7 +39,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum AuditCommand {
     /// Print the number and hash of the last record, to be stored away from the hubs.
     Head,
     /// Check that no record was changed, removed, inserted or reordered.
@@ -54,11 +54,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     match arguments.what {
         None => list(&client, &arguments).await,
-        Some(What::Head) => {
+        Some(AuditCommand::Head) => {
             let last = records(&client, "SELECT * FROM audit ORDER BY sequence DESC LIMIT 1", "linearizable").await?;
             output::print(&last.first().map_or(Head::START, Record::head).to_string())
         }
-        Some(What::Verify { head }) => verify(&client, head).await,
+        Some(AuditCommand::Verify { head }) => verify(&client, head).await,
     }
 }
 

@@ -25,9 +25,9 @@ pub(crate) struct Backup {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::When,
+    when: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::Begin,
+    begin: operation::StartArgs,
 }
 
 #[derive(Debug, Args)]
@@ -62,9 +62,9 @@ pub(crate) struct Restore {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::When,
+    when: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::Begin,
+    begin: operation::StartArgs,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Result<()> {
@@ -82,7 +82,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
         trigger,
         ..DataBackupSpec::default()
     };
-    let begin = operation::Begin { wait: begin.wait || dry_run, ..begin };
+    let begin = operation::StartArgs { wait: begin.wait || dry_run, ..begin };
     let operation = DataBackup::new(begin.namespace.of(&client), "", spec);
     create(&client, operation, &dataset, &begin).await
 }
@@ -114,13 +114,13 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
         trigger,
         ..DataRestoreSpec::default()
     };
-    let begin = operation::Begin { wait: arguments.begin.wait || arguments.dry_run, ..arguments.begin };
+    let begin = operation::StartArgs { wait: arguments.begin.wait || arguments.dry_run, ..arguments.begin };
     let operation = DataRestore::new(begin.namespace.of(&client), "", spec);
     create(&client, operation, &arguments.dataset, &begin).await
 }
 
 /// Creates an operation, and follows it if that is asked for.
-async fn create<R: Resource>(client: &Client, mut wish: R, dataset: &str, begin: &operation::Begin) -> Result<()> {
+async fn create<R: Resource>(client: &Client, mut wish: R, dataset: &str, begin: &operation::StartArgs) -> Result<()> {
     let namespace = in_path("namespace", begin.namespace.of(client))?.to_owned();
     match &begin.name {
         Some(name) => wish.meta_mut().name.clone_from(name),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::delete::copies::{CopyOptions, Target};
 use super::delete::{gone, remove as delete};
-use super::get::{self, Form, Which};
+use super::get::{self, Form, ObjectFilter};
 use crate::args::duration;
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
@@ -66,11 +66,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::List { selector, output } => {
-            let which = Which { labels: selector.as_deref(), ..Which::default() };
+            let which = ObjectFilter { labels: selector.as_deref(), ..ObjectFilter::default() };
             get::one_kind(&client, "clusters", which, output).await
         }
         Command::Get { name, output } => {
-            get::one_kind(&client, "clusters", Which { name: Some(&name), ..Which::default() }, output).await
+            get::one_kind(&client, "clusters", ObjectFilter { name: Some(&name), ..ObjectFilter::default() }, output)
+                .await
         }
         Command::Drain { name, undo } => {
             let patch = json!({ "spec": { "drain": !undo } });

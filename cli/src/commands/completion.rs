@@ -40,7 +40,7 @@ compdef _fluvial_names fluvial
 const FISH: &str = "complete -c fluvial -a '(fluvial complete-names -- (commandline -opc)[2..] 2>/dev/null)'\n";
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Known {
+enum SupportedShell {
     Bash,
     Zsh,
     Fish,
@@ -48,14 +48,14 @@ enum Known {
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    shell: Known,
+    shell: SupportedShell,
 }
 
 pub(crate) fn run(arguments: Arguments, mut command: clap::Command) -> Result<()> {
     let (shell, names) = match arguments.shell {
-        Known::Bash => (Shell::Bash, BASH),
-        Known::Zsh => (Shell::Zsh, ZSH),
-        Known::Fish => (Shell::Fish, FISH),
+        SupportedShell::Bash => (Shell::Bash, BASH),
+        SupportedShell::Zsh => (Shell::Zsh, ZSH),
+        SupportedShell::Fish => (Shell::Fish, FISH),
     };
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "fluvial", &mut script);

@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
+use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::{Dataset, DatasetSpec, DatasetStatus, Mount};
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::upkeep::rescan;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 pub(crate) use self::mounts::location_uri;
-use super::options::{self, Keeper, Options, Sorted};
+use super::options::{self, Options, OptionsSecret, SplitOptions};
 use crate::args::{Namespace, duration, pair};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
@@ -30,7 +30,7 @@ use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
 
 /// The poll interval while waiting for a dataset.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long sources may stay unreadable before the command fails. The agent retries meanwhile.
 const UNREADABLE_FOR: Duration = Duration::from_secs(5);
 
@@ -99,14 +99,14 @@ pub(crate) struct Create {
     #[arg(long, default_value = "10m", value_parser = duration)]
     timeout: Duration,
     #[command(flatten)]
-    print: output::Made,
+    print: output::CreateOutput,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Create(arguments) => {
             let mounts = mounts::read(&arguments.mounts)?;
-            let wish = Wish {
+            let wish = CreateParams {
                 name: arguments.name,
                 mounts,
                 labels: arguments.labels.into_iter().collect(),
@@ -159,7 +159,7 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
 
 /// The parameters of a new dataset.
 #[derive(Debug, Default)]
-pub(crate) struct Wish {
+pub(crate) struct CreateParams {
     pub name: String,
     /// The sources and their paths in the dataset.
     pub mounts: Vec<Mount>,
@@ -169,15 +169,15 @@ pub(crate) struct Wish {
     /// The access modes for mounts.
     pub access_modes: Vec<String>,
     /// Applied to every non-local mount, or to all mounts if all are local.
-    pub options: Sorted,
+    pub options: SplitOptions,
 }
 
 /// Creates a dataset and the Secret for its secret options.
 ///
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
-pub(crate) async fn create(client: &Client, namespace: &str, wish: Wish) -> Result<Dataset> {
-    let Wish { name, mut mounts, labels, rescan_every, access_modes, options } = wish;
+pub(crate) async fn create(client: &Client, namespace: &str, wish: CreateParams) -> Result<Dataset> {
+    let CreateParams { name, mut mounts, labels, rescan_every, access_modes, options } = wish;
     let keeper = options_secret(namespace, &name, options.secret);
     let local = |mount: &Mount| mount.mount_point.starts_with("file://");
     let all = mounts.iter().all(local);
@@ -196,8 +196,8 @@ pub(crate) async fn create(client: &Client, namespace: &str, wish: Wish) -> Resu
 }
 
 /// The Secret that holds the secret options of a dataset.
-fn options_secret(namespace: &str, name: &str, values: BTreeMap<String, secrecy::SecretString>) -> Keeper {
-    Keeper::new(namespace, format!("{name}-options"), format!("dataset.{name}"), values)
+fn options_secret(namespace: &str, name: &str, values: BTreeMap<String, secrecy::SecretString>) -> OptionsSecret {
+    OptionsSecret::new(namespace, format!("{name}-options"), format!("dataset.{name}"), values)
 }
 
 /// [`scanned`], until Ctrl-C.
@@ -258,7 +258,7 @@ pub(crate) async fn scanned(
             );
         }
         waiting.update(&last);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

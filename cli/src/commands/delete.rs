@@ -14,12 +14,12 @@ use tokio::time::Instant;
 
 use self::copies::{CopyOptions, Target};
 use crate::args::{Namespace, duration};
-use crate::client::{self, ANSWER_WITHIN, Call, Failure, JSON};
+use crate::client::{self, Call, Failure, JSON, RESPONSE_TIMEOUT};
 use crate::kinds::Kinds;
 use crate::output;
 
 /// The poll interval while waiting for a deletion.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -69,7 +69,7 @@ pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>>
         let text = header.strip_prefix("299 - ").and_then(|quoted| serde_json::from_str::<String>(quoted).ok());
         eprintln!("warning: {}", output::plain(text.as_deref().unwrap_or(&header)));
     }
-    let body = tokio::time::timeout(ANSWER_WITHIN, response.into_body().collect_bytes()).await;
+    let body = tokio::time::timeout(RESPONSE_TIMEOUT, response.into_body().collect_bytes()).await;
     let body = body.map_err(|_| Failure::Silent)?.context("reading the hub's answer")?;
     let answer: Value = serde_json::from_slice(&body).context("reading the hub's answer")?;
     let done = answer.get("kind").and_then(Value::as_str) == Some("Status");
@@ -103,6 +103,6 @@ pub(crate) async fn gone(client: &Client, path: &str, object: &Value, within: Du
         if Instant::now() >= deadline {
             bail!("the object is still there after {within:?} and waits for {}; deletion continues", finalizers(&last));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -23,9 +23,9 @@ use fluvial_model::kinds::{
 };
 use kube::Client;
 
-use super::options::Sorted;
+use super::options::SplitOptions;
 use super::progress::Progress;
-use super::{cluster, dataset, migrate, options, placement, query, storage, until_told_to_stop};
+use super::{cluster, dataset, migrate, options, placement, query, shutdown_signal, storage};
 use crate::local::Federation;
 use crate::{objects, output};
 use endpoint::Endpoint;
@@ -63,7 +63,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         Some(source) => source,
         None => own_files(&data_dir.join("source"))?,
     };
-    let stop = until_told_to_stop()?;
+    let stop = shutdown_signal()?;
     let outcome = tokio::select! {
         outcome = Box::pin(perform(&source, &data_dir)) => outcome,
         () = stop => Err(anyhow!("stopped before completion")),
@@ -141,7 +141,7 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
 
     show.step(&format!("the dataset \"{DATASET}\" is what lies in {}", source.display()))?;
     let mount = Mount { mount_point: file_uri(source)?, path: "/".into(), ..Mount::default() };
-    let wish = dataset::Wish { name: DATASET.into(), mounts: vec![mount], ..dataset::Wish::default() };
+    let wish = dataset::CreateParams { name: DATASET.into(), mounts: vec![mount], ..dataset::CreateParams::default() };
     dataset::create(&client, NAMESPACE, wish).await?;
     let listed = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
     show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short(listed.root.as_deref())))?;
@@ -190,7 +190,7 @@ const QUESTIONS: [&str; 3] = [
 async fn make_storages(client: &Client, source: &Path, endpoint: &Endpoint) -> Result<()> {
     // This Storage assigns the source to one cluster. Both agents run on this machine, so either could read it.
     let disk = StorageSpec { uri: file_uri(source)?, cluster: ONPREM.into(), ..StorageSpec::default() };
-    storage::create(client, DISK, disk, Sorted::default()).await?;
+    storage::create(client, DISK, disk, SplitOptions::default()).await?;
     let cloud = StorageSpec { uri: format!("s3://{BUCKET}/homes"), cluster: CLOUD.into(), ..StorageSpec::default() };
     let (access_key, secret_key) = endpoint.keys();
     let text = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
@@ -225,12 +225,12 @@ async fn place_cache(client: &Client) -> Result<String> {
 /// Migrates the dataset, with a progress bar on a terminal, and returns a summary.
 async fn move_to_cloud(client: &Client) -> Result<String> {
     let name = format!("{DATASET}-to-cloud");
-    let wish = migrate::Wish {
+    let wish = migrate::CreateParams {
         dataset: DATASET.into(),
         to: STORE.into(),
         mode: MigrateMode::Copy,
         name: name.clone(),
-        ..migrate::Wish::default()
+        ..migrate::CreateParams::default()
     };
     migrate::create(client, NAMESPACE, &wish).await?;
     let status = migrate::follow(client, NAMESPACE, &name, DATA_LIMIT, &mut Progress::stderr()).await?;

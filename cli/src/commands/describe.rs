@@ -7,7 +7,7 @@ use clap::Args;
 use kube::Client;
 use serde_json::{Map, Value};
 
-use super::get::{self, Which};
+use super::get::{self, ObjectFilter};
 use crate::args::Namespace;
 use crate::client::{self, JSON, TABLE};
 use crate::kinds::Kinds;
@@ -52,9 +52,9 @@ async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Option
     let fields = format!("involvedObject.name={name},involvedObject.uid={uid}");
     // An object without a namespace may have events in any.
     let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
-    let which = Which { namespace, fields: Some(&fields), ..Which::default() };
+    let which = ObjectFilter { namespace, fields: Some(&fields), ..ObjectFilter::default() };
     let table = get::fetch(client, kind, which, TABLE).await?;
-    let shown = Which { namespace: Some(""), ..which };
+    let shown = ObjectFilter { namespace: Some(""), ..which };
     Ok(get::text(&table, kind, shown, false, false).map(|text| format!("Events:\n{}", indented(&text))))
 }
 

@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        begin: operation::Begin,
+        begin: operation::StartArgs,
     },
     /// Show the steps of a flow.
     Get {

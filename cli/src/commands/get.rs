@@ -49,7 +49,7 @@ pub(crate) struct Arguments {
 
 /// Selects objects of a kind.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Which<'a> {
+pub(crate) struct ObjectFilter<'a> {
     pub namespace: Option<&'a str>,
     pub name: Option<&'a str>,
     pub labels: Option<&'a str>,
@@ -60,7 +60,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     let known = Kinds::discover(&client).await?;
     let kinds = arguments.kind.split(',').map(|word| known.named(word)).collect::<Result<Vec<&Kind>>>()?;
-    let which = Which {
+    let which = ObjectFilter {
         namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(&client)),
         name: arguments.name.as_deref(),
         labels: arguments.selector.as_deref(),
@@ -73,7 +73,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 ///
 /// # Errors
 /// If an API call fails, or a named object does not exist.
-pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: Which<'_>, form: Form) -> Result<()> {
+pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, form: Form) -> Result<()> {
     match form {
         Form::Table | Form::Wide => {
             let mut shown = Vec::new();
@@ -120,7 +120,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: Which<'_>, for
     }
 }
 
-fn place(kind: &Kind, which: Which<'_>) -> String {
+fn place(kind: &Kind, which: ObjectFilter<'_>) -> String {
     match which.namespace.filter(|_| kind.namespaced) {
         Some(namespace) => format!(" in namespace {namespace}"),
         None => String::new(),
@@ -145,7 +145,12 @@ fn meta<'a>(row: &'a Value, field: &str) -> &'a str {
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn fetch(client: &Client, kind: &Kind, which: Which<'_>, accept: &'static str) -> Result<Value> {
+pub(crate) async fn fetch(
+    client: &Client,
+    kind: &Kind,
+    which: ObjectFilter<'_>,
+    accept: &'static str,
+) -> Result<Value> {
     if let Some(name) = which.name {
         let namespace = which.namespace.unwrap_or_else(|| client.default_namespace());
         return Ok(client::get(client, &kind.one(namespace, name)?, accept).await?);
@@ -172,7 +177,7 @@ pub(crate) async fn fetch(client: &Client, kind: &Kind, which: Which<'_>, accept
 }
 
 /// Renders the hub's table; `None` if it has no rows. `full` prefixes names with their kind.
-pub(crate) fn text(table: &Value, kind: &Kind, which: Which<'_>, wide: bool, full: bool) -> Option<String> {
+pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bool, full: bool) -> Option<String> {
     let columns: Vec<(usize, &str, bool)> = columns(table, wide);
     let everywhere = kind.namespaced && which.namespace.is_none();
     let mut lines = Vec::new();
@@ -226,7 +231,7 @@ fn columns(table: &Value, wide: bool) -> Vec<(usize, &str, bool)> {
 ///
 /// # Errors
 /// As [`show`], or if the kind is unknown.
-pub(crate) async fn one_kind(client: &Client, word: &str, which: Which<'_>, form: Form) -> Result<()> {
+pub(crate) async fn one_kind(client: &Client, word: &str, which: ObjectFilter<'_>, form: Form) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(word).context("finding the kind on the hub")?;
     show(client, &[kind], which, form).await
@@ -258,10 +263,10 @@ mod tests {
             ],
             "rows": [{ "cells": ["p", 12, "abc"], "object": { "metadata": { "name": "p", "namespace": "n" } } }],
         });
-        let here = Which { namespace: Some("n"), ..Which::default() };
+        let here = ObjectFilter { namespace: Some("n"), ..ObjectFilter::default() };
         assert_eq!(text(&table, &kind(), here, false, false).unwrap(), "NAME   DATASETS\np            12\n");
         assert_eq!(
-            text(&table, &kind(), Which::default(), true, true).unwrap(),
+            text(&table, &kind(), ObjectFilter::default(), true, true).unwrap(),
             "NAMESPACE   NAME                     DATASETS   ROOT\nn           placement.fluvial.io/p         12   abc\n"
         );
         assert_eq!(text(&json!({ "rows": [] }), &kind(), here, false, false), None);

@@ -13,7 +13,7 @@ use kube::config::Kubeconfig;
 use secrecy::{ExposeSecret as _, SecretString};
 use serde_json::json;
 
-use super::options::{self, Keeper};
+use super::options::{self, OptionsSecret};
 use crate::args::Namespace;
 use crate::kinds::in_path;
 use crate::{client, objects, output};
@@ -38,7 +38,7 @@ pub(crate) struct Create {
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
     #[command(flatten)]
-    print: output::Made,
+    print: output::CreateOutput,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
@@ -52,7 +52,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let token: SecretString = URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>()).into();
     let values = BTreeMap::from([(KEY.to_owned(), token.clone())]);
     let secret = format!("{name}-hook-token");
-    let keeper = Keeper::new(namespace, secret.clone(), format!("sourcehook.{name}"), values);
+    let keeper = OptionsSecret::new(namespace, secret.clone(), format!("sourcehook.{name}"), values);
     let reference = SecretKeySelector { name: secret, key: KEY.to_owned(), ..Default::default() };
     let hook = SourceHook::new(namespace, &name, SourceHookSpec { token_secret_ref: reference });
     let hook = hook.to_value().context("writing the hook as JSON")?;

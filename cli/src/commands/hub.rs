@@ -18,14 +18,14 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::hub_store::{StoreArgs, password};
-use super::until_told_to_stop;
+use super::shutdown_signal;
 use crate::args::{duration, join_token};
 use crate::client::{self, Failure, JSON, write_private};
 use crate::output;
 
 const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
 /// The poll interval while waiting for a hub's removal or a key rotation.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -208,7 +208,7 @@ async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
                  begun (see `fluvial hub members`). A majority of the remaining hubs must be running"
             );
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -241,5 +241,5 @@ async fn serve(
         ..HubConfig::new(&data_dir)
     };
     let started = |hub: &RunningHub| eprintln!("hub {} listens on {}", hub.record().node_id, hub.address());
-    Ok(run::restart::run(config, until_told_to_stop()?, started).await?)
+    Ok(run::restart::run(config, shutdown_signal()?, started).await?)
 }

@@ -39,9 +39,9 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with_all = ["wait", "name"])]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::When,
+    when: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::Begin,
+    begin: operation::StartArgs,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
@@ -74,7 +74,7 @@ fn wish(namespace: &str, arguments: &Arguments) -> DataLoad {
         policy,
         schedule,
         trigger,
-        ttl_seconds_after_finished: arguments.dry_run.then_some(operation::PLAN_KEPT),
+        ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
         ..DataLoadSpec::default()
     };
     let mut operation = DataLoad::new(namespace, arguments.begin.name.as_deref().unwrap_or_default(), spec);

@@ -3,8 +3,8 @@
 mod image;
 mod install;
 mod manifest;
-mod materials;
 pub(super) mod metrics;
+mod sbom;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use fluvial_member_agent::platform::host::{Marks, TierConfig};
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
 use secrecy::SecretString;
 
-use super::{kubernetes, until_told_to_stop};
+use super::{kubernetes, shutdown_signal};
 use crate::args::duration;
 use crate::output;
 
@@ -258,7 +258,7 @@ fn definitions(folder: Option<&Path>) -> Result<()> {
 
 /// Runs the agent and prints each change of its connection state.
 pub(super) async fn serve(config: AgentConfig) -> Result<()> {
-    let mut stop = std::pin::pin!(until_told_to_stop()?);
+    let mut stop = std::pin::pin!(shutdown_signal()?);
     let agent = Agent::start(config).await?;
     let mut state = agent.state();
     let cluster = agent.cluster().to_owned();

@@ -13,7 +13,7 @@ use fluvial_model::resource::Resource as _;
 use kube::Client;
 
 use super::operation;
-use super::progress::{Progress, Standing};
+use super::progress::{CommonStatus, Progress};
 use crate::client;
 use crate::kinds::in_path;
 use crate::output;
@@ -75,14 +75,14 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with_all = ["wait", "name"])]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::When,
+    when: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::Begin,
+    begin: operation::StartArgs,
 }
 
 /// The parameters of a new migration.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Wish {
+pub(crate) struct CreateParams {
     pub dataset: String,
     pub to: String,
     pub mode: MigrateMode,
@@ -91,7 +91,7 @@ pub(crate) struct Wish {
     pub max_cost: Option<f64>,
     pub priority: Option<i32>,
     pub dry_run: bool,
-    pub when: operation::When,
+    pub when: operation::ScheduleArgs,
     /// Generated from the dataset's name if empty.
     pub name: String,
 }
@@ -99,7 +99,7 @@ pub(crate) struct Wish {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
-    let wish = Wish {
+    let wish = CreateParams {
         dataset: arguments.dataset,
         to: arguments.to,
         mode: arguments.mode.into(),
@@ -127,7 +127,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn create(client: &Client, namespace: &str, wish: &Wish) -> Result<DataMigrate> {
+pub(crate) async fn create(client: &Client, namespace: &str, wish: &CreateParams) -> Result<DataMigrate> {
     let dataset = Some(DatasetRef { name: wish.dataset.clone(), ..DatasetRef::default() });
     let (policy, schedule, trigger) = wish.when.fields();
     let spec = DataMigrateSpec {
@@ -142,7 +142,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, wish: &Wish) -> Res
         policy,
         schedule,
         trigger,
-        ttl_seconds_after_finished: wish.dry_run.then_some(operation::PLAN_KEPT),
+        ttl_seconds_after_finished: wish.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
         ..DataMigrateSpec::default()
     };
     let mut operation = DataMigrate::new(namespace, &wish.name, spec);
@@ -174,7 +174,7 @@ pub(crate) async fn follow(
 /// The phase and reason, if it did not.
 pub(crate) fn complete(name: &str, status: &DataMigrateStatus) -> Result<()> {
     let OperationStatus { phase, reason, message, .. } = status.operation.clone();
-    operation::complete(name, &Standing { phase, reason, message, ..Standing::default() })
+    operation::complete(name, &CommonStatus { phase, reason, message, ..CommonStatus::default() })
 }
 
 fn show_plan(status: &DataMigrateStatus, form: output::Form) -> Result<()> {

@@ -16,7 +16,7 @@ use http::Method;
 use kube::Client;
 use tokio::time::Instant;
 
-use super::until_told_to_stop;
+use super::shutdown_signal;
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
@@ -24,9 +24,9 @@ use crate::wait::{WaitReason, scan_problem};
 use crate::{objects, output};
 
 /// The poll interval for checking that a mount still exists.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The poll interval while unmounting.
-const GOING_EVERY: Duration = Duration::from_millis(50);
+const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
 /// Digits of the hash in a mount's name: enough for the mounts of one dataset.
@@ -83,7 +83,7 @@ pub(crate) async fn serve(arguments: ServeMount) -> Result<()> {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result<()> {
-    let mut stop = std::pin::pin!(until_told_to_stop()?);
+    let mut stop = std::pin::pin!(shutdown_signal()?);
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
     let directory = std::path::absolute(&arguments.directory).context("reading the directory")?;
@@ -134,7 +134,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
                 delete(&client, &namespace, &name).await?;
                 return until_gone(&directory, arguments.timeout).await;
             }
-            () = tokio::time::sleep(LOOK_EVERY) => {
+            () = tokio::time::sleep(POLL_INTERVAL) => {
                 // Ignore errors: the mount keeps working while the hub is unavailable.
                 if let Ok(None) = objects::get::<DatasetMount>(&client, &namespace, &name).await {
                     output::print(&format!("{} was unmounted from {shown}", spec.dataset))?;
@@ -328,7 +328,7 @@ async fn until_gone(directory: &Path, limit: Duration) -> Result<()> {
         if Instant::now() >= deadline {
             bail!("{} is still mounted after {limit:?}: its agent may be away", directory.display());
         }
-        tokio::time::sleep(GOING_EVERY).await;
+        tokio::time::sleep(UNMOUNT_POLL_INTERVAL).await;
     }
     Ok(())
 }

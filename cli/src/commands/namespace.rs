@@ -16,7 +16,7 @@ pub(crate) enum Command {
     Create {
         name: String,
         #[command(flatten)]
-        print: output::Made,
+        print: output::CreateOutput,
     },
 }
 

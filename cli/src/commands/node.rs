@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::member::metrics::MetricsOptions;
 use super::member::{Volumes, label, memory, serve, tier};
-use super::until_told_to_stop;
+use super::shutdown_signal;
 use crate::args::join_token;
 use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
@@ -140,8 +140,8 @@ async fn joins(pod: &PodConfig, stop: impl Future<Output = ()>) -> Result<bool> 
 }
 
 /// Runs the sidecar: keeps the dataset mounted while the pod's other containers run.
-async fn accompany(pod: PodConfig, folder: &Path, config: AgentConfig) -> Result<()> {
-    let mut stop = std::pin::pin!(until_told_to_stop()?);
+async fn run_sidecar(pod: PodConfig, folder: &Path, config: AgentConfig) -> Result<()> {
+    let mut stop = std::pin::pin!(shutdown_signal()?);
     if !joins(&pod, &mut stop).await? {
         return Ok(());
     }
@@ -187,7 +187,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         } => {
             if let Some((given, node)) = pod_identity.zip(node_name) {
                 let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Node(node) };
-                if !joins(&pod, until_told_to_stop()?).await? {
+                if !joins(&pod, shutdown_signal()?).await? {
                     return Ok(());
                 }
             }
@@ -198,11 +198,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory } => {
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Reader { claim } };
             let mounts = AgentConfig { mounts_end: true, pod: Some(pod.clone()), ..AgentConfig::default() };
-            accompany(pod, &show, AgentConfig { data_dir, tiers, memory, ..mounts }).await
+            run_sidecar(pod, &show, AgentConfig { data_dir, tiers, memory, ..mounts }).await
         }
         Command::Claims { folder, give, pod_identity: given, data_dir, listen, advertise } => {
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Claims };
-            if !joins(&pod, until_told_to_stop()?).await? {
+            if !joins(&pod, shutdown_signal()?).await? {
                 return Ok(());
             }
             let (listen, advertise) = (Some(listen), Some(advertise));

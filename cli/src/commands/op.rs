@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use kube::Client;
 use serde_json::{Value, json};
 
-use super::get::{self, Which};
+use super::get::{self, ObjectFilter};
 use super::{delete, describe, edit, operation, process};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
@@ -88,7 +88,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::List { namespace, all_namespaces, output } => {
-            let which = Which { namespace: (!all_namespaces).then(|| namespace.of(&client)), ..Which::default() };
+            let which =
+                ObjectFilter { namespace: (!all_namespaces).then(|| namespace.of(&client)), ..ObjectFilter::default() };
             let known = Kinds::discover(&client).await?;
             let kinds: Vec<&Kind> =
                 operation::KINDS.iter().map(|info| known.named(info.plural)).collect::<Result<_>>()?;
@@ -144,7 +145,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 }
 
 /// Prints the operations of all kinds in one table.
-async fn list(client: &Client, kinds: &[&Kind], which: Which<'_>, wide: bool) -> Result<()> {
+async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: bool) -> Result<()> {
     let time = |value: &Value| value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
     let mut rows = Vec::new();
     for kind in kinds {

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::logs;
-use super::progress::{Progress, Standing};
+use super::progress::{CommonStatus, Progress};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
@@ -22,14 +22,14 @@ use crate::wait::scan_problem;
 use crate::{objects, output};
 
 /// The poll interval while waiting for an operation.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default timeout when waiting for an operation.
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The default timeout for a dry run, which may have to wait for an agent or a scan.
-const PLAN_WITHIN: Duration = Duration::from_secs(60);
+const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The TTL in seconds of a finished dry run, in case the command fails to delete it.
-pub(crate) const PLAN_KEPT: i64 = 600;
+pub(crate) const DRY_RUN_TTL_SECONDS: i64 = 600;
 
 /// The kinds of operations.
 pub(crate) const KINDS: [&KindInfo; 6] =
@@ -37,7 +37,7 @@ pub(crate) const KINDS: [&KindInfo; 6] =
 
 /// The arguments common to all commands that start an operation.
 #[derive(Debug, Args)]
-pub(crate) struct Begin {
+pub(crate) struct StartArgs {
     /// Wait until it ends; exit with 0 only if it succeeds.
     #[arg(long)]
     pub wait: bool,
@@ -58,7 +58,7 @@ pub(crate) struct Begin {
 
 /// The arguments for recurring operations.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct When {
+pub(crate) struct ScheduleArgs {
     /// Repeat on this cron schedule, such as "*/2 * * * *".
     #[arg(long, value_name = "CRON", conflicts_with_all = ["wait", "dry_run"])]
     schedule: Option<String>,
@@ -67,7 +67,7 @@ pub(crate) struct When {
     time_zone: Option<String>,
 }
 
-impl When {
+impl ScheduleArgs {
     /// The spec fields `policy`, `schedule` and `trigger`.
     pub(crate) fn fields(&self) -> (String, String, Option<Trigger>) {
         let Some(schedule) = self.schedule.clone() else { return Default::default() };
@@ -97,7 +97,7 @@ pub(crate) async fn make<R: Resource>(client: &Client, wish: &R) -> Result<(Stri
 /// See [`follow`].
 pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Duration>) -> Result<Value> {
     let (info, namespace, name) = named;
-    let planned = follow(client, named, timeout.unwrap_or(PLAN_WITHIN), &mut Progress::silent()).await;
+    let planned = follow(client, named, timeout.unwrap_or(DRY_RUN_TIMEOUT), &mut Progress::silent()).await;
     let _ = client::write(client, Method::DELETE, &path(info, namespace, name)?, None).await;
     planned
 }
@@ -106,7 +106,7 @@ pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Dura
 ///
 /// # Errors
 /// See [`wait`].
-pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin: &Begin) -> Result<()> {
+pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin: &StartArgs) -> Result<()> {
     let (info, namespace, name) = named;
     let table = begin.output == output::Form::Table;
     if table {
@@ -196,7 +196,7 @@ async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration)
         printed = &mut printing => (following.await?, printed),
         status = &mut following => {
             let status = status?;
-            let rest = tokio::time::timeout(client::ANSWER_WITHIN, printing).await;
+            let rest = tokio::time::timeout(client::RESPONSE_TIMEOUT, printing).await;
             (status, rest.unwrap_or_else(|elapsed| Err(elapsed.into())))
         }
     };
@@ -231,7 +231,7 @@ pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
 ///
 /// # Errors
 /// The phase and reason, if it did not.
-pub(crate) fn complete(name: &str, status: &Standing) -> Result<()> {
+pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
     if status.phase == OperationPhase::Complete {
         return Ok(());
     }
@@ -263,7 +263,7 @@ pub(crate) async fn follow(
         match client::get(client, &path, JSON).await {
             Ok(object) => {
                 let status = object.get("status").cloned().unwrap_or_default();
-                let mut now = if status.is_null() { Standing::default() } else { standing(&status)? };
+                let mut now = if status.is_null() { CommonStatus::default() } else { standing(&status)? };
                 if now.phase == OperationPhase::Pending
                     && !now.message.is_empty()
                     && let Some(dataset) = dataset_of(&object)
@@ -290,7 +290,7 @@ pub(crate) async fn follow(
                 &format!("it has not ended within {within:?}{reason}")
             )));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     progress.end();
     ended
@@ -306,7 +306,7 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: &str) -> Result<Strin
 }
 
 /// How an operation ended, in a line.
-fn summary(name: &str, status: &Standing) -> String {
+fn summary(name: &str, status: &CommonStatus) -> String {
     let done = &status.progress;
     let took = if status.duration.is_empty() { String::new() } else { format!(" in {}", status.duration) };
     let moved = match done.files_done {
@@ -316,7 +316,7 @@ fn summary(name: &str, status: &Standing) -> String {
     format!("{name}: {}{moved}{took}: {}", status.phase.as_str(), status.message)
 }
 
-fn standing(status: &Value) -> Result<Standing> {
+fn standing(status: &Value) -> Result<CommonStatus> {
     serde_json::from_value(status.clone()).context("reading the hub's response")
 }
 
@@ -326,8 +326,12 @@ mod tests {
 
     #[test]
     fn only_complete_is_a_success() {
-        let status =
-            |phase| Standing { phase, reason: "NoSpace".to_owned(), message: "full".to_owned(), ..Standing::default() };
+        let status = |phase| CommonStatus {
+            phase,
+            reason: "NoSpace".to_owned(),
+            message: "full".to_owned(),
+            ..CommonStatus::default()
+        };
         assert!(complete("op", &status(OperationPhase::Complete)).is_ok());
         assert_eq!(
             complete("op", &status(OperationPhase::Failed)).unwrap_err().to_string(),

@@ -40,7 +40,7 @@ pub(crate) struct Options {
 
 /// Options split into plain and secret ones.
 #[derive(Debug, Default)]
-pub(crate) struct Sorted {
+pub(crate) struct SplitOptions {
     pub plain: BTreeMap<String, String>,
     pub secret: BTreeMap<String, SecretString>,
 }
@@ -51,7 +51,7 @@ impl Options {
     ///
     /// # Errors
     /// If a file or variable with a secret cannot be read.
-    pub(crate) fn sorted(&self) -> Result<Sorted> {
+    pub(crate) fn sorted(&self) -> Result<SplitOptions> {
         let usage = |option: &str| {
             let message = format!("{option}: expected KEY=VALUE, each key once\n");
             clap::Error::raw(ErrorKind::ValueValidation, message).exit()
@@ -78,8 +78,8 @@ fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
 ///
 /// # Errors
 /// If a file or variable with a secret cannot be read.
-pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, String>) -> Result<Sorted> {
-    let mut sorted = Sorted::default();
+pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, String>) -> Result<SplitOptions> {
+    let mut sorted = SplitOptions::default();
     for (key, value) in plain {
         if is_secret_option(&key) {
             sorted.secret.insert(key, value.into());
@@ -119,14 +119,14 @@ pub(crate) fn secret_value(text: &str) -> Result<SecretString> {
 
 /// A Secret for the options of one object.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct OptionsSecret {
     namespace: String,
     name: String,
     owner: String,
     values: BTreeMap<String, SecretString>,
 }
 
-impl Keeper {
+impl OptionsSecret {
     /// For `owner`, such as `dataset.NAME`.
     pub(crate) fn new(namespace: &str, name: String, owner: String, values: BTreeMap<String, SecretString>) -> Self {
         Self { namespace: namespace.to_owned(), name, owner, values }
@@ -213,7 +213,7 @@ impl Keeper {
     ///
     /// # Errors
     /// If the API call fails.
-    pub(crate) async fn give_to(&self, client: &Client, owner: &Value) -> Result<()> {
+    pub(crate) async fn set_owner(&self, client: &Client, owner: &Value) -> Result<()> {
         if self.values.is_empty() {
             return Ok(());
         }
@@ -231,7 +231,7 @@ impl Keeper {
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, keeper: &Keeper) -> Result<Value> {
+pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, keeper: &OptionsSecret) -> Result<Value> {
     let trial = client::with_query(path, [("dryRun", "All")]);
     client::write(client, Method::POST, &trial, Some((JSON, object))).await?;
     keeper.store(client).await?;
@@ -245,7 +245,7 @@ pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, kee
             return Err(failure.into());
         }
     };
-    keeper.give_to(client, &made).await?;
+    keeper.set_owner(client, &made).await?;
     Ok(made)
 }
 
@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn the_spec_refers_to_each_value_and_holds_none() {
         let sorted = sort(BTreeMap::new(), map(&[("token", "hunter2")])).unwrap();
-        let keeper = Keeper::new("default", "s-options".to_owned(), "storage.s".to_owned(), sorted.secret);
+        let keeper = OptionsSecret::new("default", "s-options".to_owned(), "storage.s".to_owned(), sorted.secret);
         assert_eq!(
             serde_json::to_value(keeper.references(true)).unwrap(),
             json!([{ "name": "token", "valueFrom": { "secretKeyRef": { "name": "s-options", "key": "token", "namespace": "default" } } }])

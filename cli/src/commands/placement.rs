@@ -22,7 +22,7 @@ use crate::wait::{WaitReason, interruptible, scan_problem};
 use crate::{objects, output};
 
 /// The poll interval while caches fill.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -72,7 +72,7 @@ pub(crate) struct Create {
     #[arg(long, default_value = "1h", value_parser = duration)]
     timeout: Duration,
     #[command(flatten)]
-    print: output::Made,
+    print: output::CreateOutput,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
@@ -185,7 +185,7 @@ pub(crate) async fn filled(
             );
         }
         waiting.update(&last);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -57,9 +57,9 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with_all = ["wait", "name"])]
     dry_run: bool,
     #[command(flatten)]
-    when: operation::When,
+    when: operation::ScheduleArgs,
     #[command(flatten)]
-    begin: operation::Begin,
+    begin: operation::StartArgs,
 }
 
 /// The supervisor of a DataProcess on a host. Agents start it.
@@ -133,7 +133,7 @@ fn wish(namespace: &str, arguments: &Arguments) -> Result<DataProcess> {
         timeout_seconds: arguments.time_limit.map(seconds),
         priority: arguments.begin.priority,
         dry_run: arguments.dry_run,
-        ttl_seconds_after_finished: arguments.dry_run.then_some(operation::PLAN_KEPT),
+        ttl_seconds_after_finished: arguments.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
         policy,
         schedule,
         trigger,

@@ -17,7 +17,7 @@ const LINE_EVERY: Duration = Duration::from_secs(2);
 /// What the statuses of all kinds have in common.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Standing {
+pub(crate) struct CommonStatus {
     pub phase: OperationPhase,
     pub reason: String,
     pub message: String,
@@ -59,7 +59,7 @@ impl Progress {
     }
 
     /// Shows a status.
-    pub(crate) fn show(&mut self, status: &Standing) {
+    pub(crate) fn show(&mut self, status: &CommonStatus) {
         if let Some(bar) = &self.bar {
             bar.set_length(status.progress.bytes_total);
             bar.set_position(status.progress.bytes_done);
@@ -97,7 +97,7 @@ impl Progress {
 }
 
 /// Phase, rate, and the time that is left.
-fn rest(status: &Standing) -> String {
+fn rest(status: &CommonStatus) -> String {
     let step = if status.reason.is_empty() { status.phase.as_str() } else { status.reason.as_str() };
     let mut parts = vec![step.to_owned()];
     let rate = status.progress.bytes_per_second;
@@ -114,7 +114,7 @@ fn rest(status: &Standing) -> String {
     parts.join(", ")
 }
 
-fn line(status: &Standing) -> String {
+fn line(status: &CommonStatus) -> String {
     let progress = &status.progress;
     format!(
         "{} of {}, {} of {} files, {}",
@@ -140,13 +140,13 @@ mod tests {
             bytes_per_second: 2048.0,
             eta_seconds: Some(1536.4),
         };
-        let status = Standing {
+        let status = CommonStatus {
             phase: OperationPhase::Executing,
             reason: "Copying".to_owned(),
             progress,
-            ..Standing::default()
+            ..CommonStatus::default()
         };
         assert_eq!(line(&status), "1.00 MiB of 4.00 MiB, 1 of 4 files, Copying, 2.00 KiB/s, 1536 s left");
-        assert_eq!(line(&Standing::default()), "0 B of 0 B, 0 of 0 files, Pending");
+        assert_eq!(line(&CommonStatus::default()), "0 B of 0 B, 0 of 0 files, Pending");
     }
 }

@@ -17,8 +17,8 @@ use kube::Client;
 use serde_json::{Value, json};
 
 use super::dataset::location_uri;
-use super::get::{self, Which};
-use super::options::{self, Keeper, Options};
+use super::get::{self, ObjectFilter};
+use super::options::{self, Options, OptionsSecret};
 use crate::args::duration;
 use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
@@ -109,14 +109,14 @@ pub(crate) struct Create {
     #[arg(long, default_value = "2m", value_parser = duration)]
     timeout: Duration,
     #[command(flatten)]
-    print: output::Made,
+    print: output::CreateOutput,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::Create(arguments) => create(&client, *arguments).await,
-        Command::List { output } => get::one_kind(&client, "backuprepositories", Which::default(), output).await,
+        Command::List { output } => get::one_kind(&client, "backuprepositories", ObjectFilter::default(), output).await,
         Command::Snapshots { name, refresh, timeout, output } => {
             let status = if refresh {
                 let text = request("");
@@ -173,7 +173,8 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     let mut secret = options.secret;
     secret.extend(password.secret);
     let name = &arguments.name;
-    let keeper = Keeper::new(SECRETS_IN, format!("{name}-repository-options"), format!("repository.{name}"), secret);
+    let keeper =
+        OptionsSecret::new(SECRETS_IN, format!("{name}-repository-options"), format!("repository.{name}"), secret);
     let (password, encrypt_options): (Vec<_>, Vec<_>) =
         keeper.references(true).into_iter().partition(|option| option.name == PASSWORD);
     let password = password.into_iter().next().context("the repository needs a password")?;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_model::kinds::{CacheLocation, ClusterChoice, Dataset};
-use fluvial_model::ranking::{self, Candidate, Facts};
+use fluvial_model::ranking::{self, Candidate, Inputs};
 use fluvial_model::resource::Resource;
 use fluvial_model::selector::LabelSelector;
 use kube::Client;
@@ -54,7 +54,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     let mut caches = objects::list::<CacheLocation>(&client, namespace).await?;
     caches.retain(|cache| cache.spec.dataset == name);
-    let all = ranking::rank(&Facts {
+    let all = ranking::rank(&Inputs {
         dataset: &dataset,
         choice: &choice,
         clusters: &by_name(&client).await?,

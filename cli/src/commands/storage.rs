@@ -9,7 +9,7 @@ use fluvial_model::resource::Resource as _;
 use kube::Client;
 
 use super::dataset::location_uri;
-use super::options::{self, Keeper, Options, Sorted};
+use super::options::{self, Options, OptionsSecret, SplitOptions};
 use crate::args::bytes;
 use crate::kinds::in_path;
 use crate::{client, objects, output};
@@ -46,7 +46,7 @@ pub(crate) struct Create {
     #[arg(long)]
     no_check: bool,
     #[command(flatten)]
-    print: output::Made,
+    print: output::CreateOutput,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
@@ -106,8 +106,9 @@ async fn check(client: &Client, name: &str) -> Result<Option<String>> {
 ///
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
-pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: Sorted) -> Result<Storage> {
-    let keeper = Keeper::new(SECRETS_IN, format!("{name}-storage-options"), format!("storage.{name}"), options.secret);
+pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: SplitOptions) -> Result<Storage> {
+    let keeper =
+        OptionsSecret::new(SECRETS_IN, format!("{name}-storage-options"), format!("storage.{name}"), options.secret);
     let spec = StorageSpec { options: options.plain, encrypt_options: keeper.references(true), ..spec };
     let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);

@@ -9,7 +9,7 @@ use fluvial_model::resource::Resource as _;
 use serde_json::{Value, json};
 
 use super::delete;
-use super::get::{self, Form, Which};
+use super::get::{self, Form, ObjectFilter};
 use crate::args::seconds;
 use crate::kinds::in_path;
 use crate::{client, objects, output};
@@ -30,7 +30,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = "15m", value_parser = seconds)]
         ttl: u64,
         #[command(flatten)]
-        print: output::Made,
+        print: output::CreateOutput,
     },
     /// List join tokens; their secret values are not stored.
     List {
@@ -56,7 +56,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;
             print.print_value(line, token, || Ok(answer.clone()))
         }
-        Command::List { output } => get::one_kind(&client, "jointokens", Which::default(), output).await,
+        Command::List { output } => get::one_kind(&client, "jointokens", ObjectFilter::default(), output).await,
         Command::Revoke { name } => {
             let path = objects::path(&JoinToken::INFO, "", Some(in_path("token", &name)?));
             delete::remove(&client, &path).await?;

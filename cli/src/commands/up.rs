@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::Instant;
 
-use super::until_told_to_stop;
+use super::shutdown_signal;
 use crate::args::duration;
-use crate::local::{Federation, Wish};
+use crate::local::{Federation, FederationConfig};
 use crate::{client, output};
 
 const PID_FILE: &str = "up.pid";
@@ -80,9 +80,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     } else if detach {
         return announce(&start_in_background(&data_dir).await?, kubeconfig, "fluvial down");
     }
-    let mut stop = std::pin::pin!(until_told_to_stop()?);
+    let mut stop = std::pin::pin!(shutdown_signal()?);
     let federation = tokio::select! {
-        started = Box::pin(Federation::start(Wish { data_dir: data_dir.clone(), hubs, members, listen })) => started?,
+        started = Box::pin(Federation::start(FederationConfig { data_dir: data_dir.clone(), hubs, members, listen })) => started?,
         () = &mut stop => return Ok(()),
     };
     let lock = lock_pid_file(&data_dir).with_context(|| format!("writing {}", data_dir.join(PID_FILE).display()))?;
@@ -194,7 +194,7 @@ async fn start_in_background(data_dir: &Path) -> Result<Value> {
         fs::create_dir_all(data_dir).and_then(|()| File::options().create(true).read(true).append(true).open(&path));
     let mut log = log.with_context(|| format!("opening {}", path.display()))?;
     let log_start = log.metadata()?.len();
-    let stop = until_told_to_stop()?;
+    let stop = shutdown_signal()?;
     let mut child = tokio::process::Command::new(std::env::current_exe().context("finding this program")?)
         .args(std::env::args_os().skip(1))
         .arg("--background")

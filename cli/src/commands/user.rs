@@ -12,7 +12,7 @@ use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 
-use super::get::{self, Form, Which};
+use super::get::{self, Form, ObjectFilter};
 use super::hook::hub;
 use crate::args::seconds;
 use crate::kinds::in_path;
@@ -69,7 +69,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             give(&client, &settings, &name, credential).await
         }
         Command::Kubeconfig { name, credential } => give(&client, &settings, &name, credential).await,
-        Command::List { output } => get::one_kind(&client, "users.fluvial.io", Which::default(), output).await,
+        Command::List { output } => get::one_kind(&client, "users.fluvial.io", ObjectFilter::default(), output).await,
         Command::Revoke { name } => {
             client::write(&client, Method::DELETE, &credentials(&name)?, None).await?;
             output::print(&format!("what user \"{name}\" was given so far is good for nothing any more"))

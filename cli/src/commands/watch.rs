@@ -15,7 +15,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::get::{self, Which};
+use super::get::{self, ObjectFilter};
 use crate::args::{Namespace, duration};
 use crate::client::{self, Call, Failure, JSON};
 use crate::kinds::{Kind, Kinds};
@@ -62,7 +62,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let kind = kinds.named(&arguments.kind)?;
     let fields = arguments.name.as_deref().map(|name| crate::kinds::in_path(&kind.singular, name)).transpose()?;
     let fields = fields.map(|name| format!("metadata.name={name}"));
-    let which = Which {
+    let which = ObjectFilter {
         namespace: (!arguments.all_namespaces).then(|| arguments.namespace.of(&client)),
         name: None,
         labels: arguments.selector.as_deref(),
@@ -80,7 +80,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 struct Watch<'a> {
     client: &'a Client,
     kind: &'a Kind,
-    which: Which<'a>,
+    which: ObjectFilter<'a>,
     form: Form,
     /// The version of each object as it was shown last, by namespace and name.
     seen: BTreeMap<(String, String), Value>,

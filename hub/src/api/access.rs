@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use fluvial_certs::Identity;
-use fluvial_model::access::{Action, On, Refusal, Who};
+use fluvial_model::access::{Action, ActionTarget, Refusal, UserInfo};
 use fluvial_model::kinds::ClaimProblem;
 use jiff::Timestamp;
 use secrecy::{ExposeSecret as _, SecretString};
@@ -23,9 +23,9 @@ pub struct Caller(pub Option<Identity>);
 impl Caller {
     /// The caller as an RBAC subject; only users have permissions.
     #[must_use]
-    pub fn who(&self) -> Option<Who<'_>> {
+    pub fn who(&self) -> Option<UserInfo<'_>> {
         match &self.0 {
-            Some(Identity::User { name, groups }) => Some(Who { user: name, groups }),
+            Some(Identity::User { name, groups }) => Some(UserInfo { user: name, groups }),
             _ => None,
         }
     }
@@ -135,7 +135,7 @@ pub enum Denied {
 ///
 /// # Errors
 /// If no rule allows it.
-pub fn authorize(rights: &Rights, caller: &Caller, verb: Verb, on: On<'_>) -> Result<(), Denied> {
+pub fn authorize(rights: &Rights, caller: &Caller, verb: Verb, on: ActionTarget<'_>) -> Result<(), Denied> {
     let action = Action { verb: verb.as_str(), on };
     match (&caller.0, caller.who()) {
         (_, Some(who)) => {
@@ -152,8 +152,13 @@ pub fn authorize(rights: &Rights, caller: &Caller, verb: Verb, on: On<'_>) -> Re
 mod tests {
     use super::*;
 
-    const DATASETS: On<'_> =
-        On::Resource { group: "data.fluid.io", resource: "datasets", subresource: "", namespace: "a", name: "" };
+    const DATASETS: ActionTarget<'_> = ActionTarget::Resource {
+        group: "data.fluid.io",
+        resource: "datasets",
+        subresource: "",
+        namespace: "a",
+        name: "",
+    };
 
     fn user(groups: &[&str]) -> Caller {
         Caller(Some(Identity::User { name: "ann".into(), groups: groups.iter().map(ToString::to_string).collect() }))
@@ -162,7 +167,7 @@ mod tests {
     #[test]
     fn only_users_have_access() {
         for identity in [Identity::Cluster { name: "a".into() }, Identity::Hub { id: 1 }] {
-            for on in [DATASETS, On::Path("/apis")] {
+            for on in [DATASETS, ActionTarget::Path("/apis")] {
                 let denied = authorize(&Rights::default(), &Caller(Some(identity.clone())), Verb::Get, on);
                 assert!(matches!(denied, Err(Denied::NotAUser { .. })), "{denied:?}");
             }
@@ -174,8 +179,8 @@ mod tests {
     fn only_masters_are_authorized_without_a_rule() {
         for (groups, on, expected) in [
             (&["system:masters"][..], DATASETS, true),
-            (&["system:masters"], On::Path("/elsewhere"), true),
-            (&[], On::Path("/apis"), false),
+            (&["system:masters"], ActionTarget::Path("/elsewhere"), true),
+            (&[], ActionTarget::Path("/apis"), false),
             (&["team", "system:authenticated"], DATASETS, false),
         ] {
             let found = authorize(&Rights::default(), &user(groups), Verb::Get, on).is_ok();

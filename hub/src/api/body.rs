@@ -24,7 +24,7 @@ use super::status::{ApiError, Subject};
 pub const MAX_BODY: usize = 3 * 512 * 1024;
 
 /// Timeout for receiving a body.
-pub(crate) const BODY_WITHIN: Duration = Duration::from_secs(30);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bodies up to this size are read immediately; larger ones are rare and need a permit.
 const SMALL: usize = 64 * 1024;
 /// Maximum large bodies received concurrently: 24 MiB in total.
@@ -33,7 +33,7 @@ const RECEIVED_AT_ONCE: usize = 16;
 /// 16-fold when parsed and is held three times during decoding: about 75 MB.
 const WORKED_ON_AT_ONCE: usize = 1;
 /// How long a large body waits for a permit.
-const TURN_WITHIN: Duration = Duration::from_secs(10);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 static RECEIVED: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(RECEIVED_AT_ONCE)));
 static WORKED_ON: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(WORKED_ON_AT_ONCE)));
@@ -58,8 +58,8 @@ impl Deref for Received {
 /// # Errors
 /// 413 if too large, 408 if too slow, 429 if too many large bodies are in flight, 400 if truncated.
 pub async fn read(body: Body) -> Result<Received, ApiError> {
-    let received = tokio::time::timeout(BODY_WITHIN, receive(body)).await;
-    let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_WITHIN.as_secs() })??;
+    let received = tokio::time::timeout(BODY_TIMEOUT, receive(body)).await;
+    let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })??;
     let turn = if receiving.is_some() { Some(turn(&WORKED_ON).await?) } else { None };
     Ok(Received { bytes, _turn: turn })
 }
@@ -82,7 +82,7 @@ async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)
 }
 
 async fn turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
-    match tokio::time::timeout(TURN_WITHIN, turns.clone().acquire_owned()).await {
+    match tokio::time::timeout(PERMIT_TIMEOUT, turns.clone().acquire_owned()).await {
         Ok(Ok(turn)) => Ok(turn),
         Ok(Err(_)) | Err(_) => Err(ApiError::TooManyRequests {
             message: "too many large request bodies are already being read: try again".into(),
@@ -92,12 +92,12 @@ async fn turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> 
 
 /// The serialization format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Notation {
+pub enum BodyFormat {
     Json,
     Yaml,
 }
 
-impl Notation {
+impl BodyFormat {
     /// The format for a media type; JSON by default.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ impl Notation {
 const MAX_OPEN: usize = 256;
 
 /// Whether bracket nesting exceeds `MAX_OPEN`. Brackets in quotes and comments count too.
-fn opens_too_much(bytes: &[u8]) -> bool {
+fn exceeds_bracket_depth(bytes: &[u8]) -> bool {
     let mut open = 0_usize;
     bytes.iter().any(|byte| {
         match byte {
@@ -137,9 +137,9 @@ fn opens_too_much(bytes: &[u8]) -> bool {
 ///
 /// # Errors
 /// 400 with what is wrong, and where.
-pub fn parse(bytes: &[u8], notation: Notation, secret: bool) -> Result<Value, ApiError> {
+pub fn parse(bytes: &[u8], notation: BodyFormat, secret: bool) -> Result<Value, ApiError> {
     let problem = match notation {
-        Notation::Json => match serde_json::from_slice(bytes) {
+        BodyFormat::Json => match serde_json::from_slice(bytes) {
             Ok(value) => return Ok(value),
             Err(error) if error.to_string().starts_with("recursion limit exceeded") => {
                 "nested deeper than the maximum of 127 levels".to_owned()
@@ -147,10 +147,10 @@ pub fn parse(bytes: &[u8], notation: Notation, secret: bool) -> Result<Value, Ap
             // Syntax errors contain positions, never values.
             Err(error) => error.to_string(),
         },
-        Notation::Yaml if opens_too_much(bytes) => {
+        BodyFormat::Yaml if exceeds_bracket_depth(bytes) => {
             format!("nested deeper than {MAX_OPEN} levels, far beyond the maximum depth")
         }
-        Notation::Yaml => match serde_yaml_ng::from_slice(bytes) {
+        BodyFormat::Yaml => match serde_yaml_ng::from_slice(bytes) {
             Ok(value) => return Ok(value),
             Err(error) if secret => match error.location() {
                 Some(at) => format!("at line {} column {}", at.line(), at.column()),
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn excessive_nesting_is_named_in_the_error() {
-        for (text, notation) in [("[".repeat(100_000), Notation::Json), ("[".repeat(1_000_000), Notation::Yaml)] {
+        for (text, notation) in [("[".repeat(100_000), BodyFormat::Json), ("[".repeat(1_000_000), BodyFormat::Yaml)] {
             let error = parse(text.as_bytes(), notation, false).unwrap_err();
             assert!(error.to_string().contains("deeper than"), "{error}");
         }

@@ -4,17 +4,17 @@
 //! caller may have no right to list others.
 
 use fluvial_model::audit::Entry;
+use fluvial_model::dataset_controller::human_bytes;
 use fluvial_model::kinds::{Cluster, Dataset, Home, Namespace, Storage};
 use fluvial_model::resource::{KindInfo, Resource as _};
-use fluvial_model::upkeep::human_bytes;
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::status::ApiError;
 use super::{ApiState, stored};
-use crate::audit::{Act, Origin};
-use crate::catalog::{Format, Sight};
+use crate::audit::{AuditAction, Origin};
+use crate::catalog::{Format, RowFilter};
 
 /// Warnings in one answer: clients limit the number and size of headers.
 const MAX_WARNINGS: usize = 20;
@@ -44,7 +44,7 @@ pub(super) fn of_dataset(info: &KindInfo, object: &Value) -> Vec<String> {
 pub(super) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entry> {
     let entry = |line: String| {
         let namespace = stored::meta(object, "namespace").to_owned();
-        let act = Act { namespace, ..Act::of_fleet("keep", "copies", stored::meta(object, "name")) };
+        let act = AuditAction { namespace, ..AuditAction::of_fleet("keep", "copies", stored::meta(object, "name")) };
         let mut entry = Origin::system("copies").entry(&act, 200, now);
         entry.add(&line);
         entry
@@ -77,7 +77,7 @@ async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>
          from homes h join storages s on s.name = h.storage where h.{column} = '{}' group by h.storage",
         name.replace('\'', "''")
     );
-    let answer = state.catalog.query(&sql, Format::Json, &Sight::All).await?;
+    let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
     serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
 }
 

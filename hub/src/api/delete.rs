@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::ApiState;
-use super::body::{self, Notation};
+use super::body::{self, BodyFormat};
 use super::defaults::DEFAULT_NAMESPACE;
 use super::negotiate::content_type;
 use super::options::Options;
@@ -22,7 +22,7 @@ use super::path::Target;
 use super::read::{answer, collect};
 use super::status::{ApiError, Subject, deleted, json_response};
 use super::stored;
-use super::write::{ROUNDS, seconds, too_busy, warn};
+use super::write::{MAX_ATTEMPTS, seconds, too_busy, warn};
 use super::{copies, garbage};
 use crate::admission;
 use crate::objects::Objects;
@@ -62,7 +62,7 @@ fn how(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<How, ApiE
     let body: DeleteOptions = if bytes.iter().all(u8::is_ascii_whitespace) {
         DeleteOptions::default()
     } else {
-        let value = body::parse(bytes, Notation::of(&content_type(headers))?, false)?;
+        let value = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
         if !value.is_object() {
             return Err(ApiError::BadRequest("invalid DeleteOptions: the body contains no object".into()));
         }
@@ -92,7 +92,7 @@ fn how(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<How, ApiE
 
 /// The outcome of a deletion.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Fate {
+pub enum DeleteOutcome {
     /// Deleted; holds the object's last state.
     Gone(Value),
     /// Marked for deletion, waiting for finalizers.
@@ -120,7 +120,7 @@ pub async fn delete_object(
     namespace: &str,
     name: &str,
     how: &How,
-) -> Result<Fate, ApiError> {
+) -> Result<DeleteOutcome, ApiError> {
     let subject = Subject::new(&kind.info, name);
     let is_namespace = kind.info.plural == Namespace::INFO.plural && kind.info.group.is_empty();
     if is_namespace && name == DEFAULT_NAMESPACE {
@@ -128,13 +128,13 @@ pub async fn delete_object(
         return Err(ApiError::Forbidden { subject: Some(subject), message });
     }
     let key = kind.info.key(namespace, name);
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_ATTEMPTS {
         let held = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
         let held = held.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
         let uid = stored::meta(&held.object, "uid");
         check(&subject, &how.preconditions, uid, held.revision)?;
         if stored::is_deleting(&held.object) && !stored::finalizers(&held.object).is_empty() {
-            return Ok(Fate::Marked(held.object));
+            return Ok(DeleteOutcome::Marked(held.object));
         }
         let mut object = held.object;
         if how.orphan && !stored::finalizers(&object).contains(&ORPHAN_FINALIZER) {
@@ -143,7 +143,7 @@ pub async fn delete_object(
         let gone = stored::finalizers(&object).is_empty();
         let mut txn = if gone {
             let mut txn = Txn::delete(key.clone(), held.revision);
-            txn.ops.extend(admission::with_its_deletion(&kind.info, name, now));
+            txn.ops.extend(admission::deletion_side_effect(&kind.info, name, now));
             txn
         } else {
             mark(&mut object, now, is_namespace);
@@ -159,7 +159,7 @@ pub async fn delete_object(
             }
         };
         stored::stamp(kind, &mut object, revision);
-        return Ok(if gone { Fate::Gone(object) } else { Fate::Marked(object) });
+        return Ok(if gone { DeleteOutcome::Gone(object) } else { DeleteOutcome::Marked(object) });
     }
     Err(too_busy(subject))
 }
@@ -222,14 +222,14 @@ pub async fn delete(
     let now = state.clock.now();
     let mut kept = copies::within(state, &target.kind.info, name).await;
     let fate = delete_object(&state.objects, now, target.kind, target.namespace_text(), name, &how).await?;
-    let (Fate::Gone(object) | Fate::Marked(object)) = &fate;
+    let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &fate;
     kept.extend(copies::of_dataset(&target.kind.info, object));
     let mut response = match fate {
-        Fate::Gone(object) => {
+        DeleteOutcome::Gone(object) => {
             let subject = Subject::new(&target.kind.info, name);
             json_response(StatusCode::OK, &deleted(&subject, stored::meta(&object, "uid")))
         }
-        Fate::Marked(object) => {
+        DeleteOutcome::Marked(object) => {
             if target.kind.info.plural == Namespace::INFO.plural && !how.dry_run {
                 // Most namespaces are small enough to be fully deleted before the response.
                 garbage::empty_namespace(&state.objects, now, name, AT_ONCE).await?;
@@ -261,7 +261,7 @@ pub async fn delete_collection(
         let (namespace, name) = (stored::meta(&object, "namespace"), stored::meta(&object, "name"));
         kept.extend(copies::within(state, info, name).await);
         match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &how).await {
-            Ok(Fate::Gone(object) | Fate::Marked(object)) => items.push(object),
+            Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => items.push(object),
             // Deleted concurrently.
             Err(ApiError::NotFound(_)) => {}
             Err(error) => return Err(error),

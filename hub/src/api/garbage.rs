@@ -220,8 +220,8 @@ pub(super) async fn empty_namespace(
             }
             budget -= 1;
             match delete_object(objects, now, kind, name, object, &How::default()).await {
-                Ok(super::delete::Fate::Gone(_)) | Err(ApiError::NotFound(_)) => left -= 1,
-                Ok(super::delete::Fate::Marked(_)) => {}
+                Ok(super::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => left -= 1,
+                Ok(super::delete::DeleteOutcome::Marked(_)) => {}
                 Err(error) => return Err(error),
             }
         }

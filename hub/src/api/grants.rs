@@ -7,7 +7,7 @@
 //! Deliberately absent: protection against concurrent role changes. The check uses this hub's current rules.
 
 use fluvial_certs::Identity;
-use fluvial_model::access::{On, PolicyRule, RBAC_GROUP, RoleRef, Ungranted, ungranted};
+use fluvial_model::access::{ActionTarget, PolicyRule, RBAC_GROUP, RoleRef, Ungranted, ungranted};
 use fluvial_model::kinds::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, User};
 use fluvial_model::names::printable;
 use fluvial_model::resource::{KindInfo, Resource};
@@ -53,13 +53,13 @@ pub(super) fn check(
     }
     if is(&User::INFO) && !same("spec") {
         let user = User::from_value(new).map_err(|error| ApiError::BadRequest(error.to_string()))?;
-        return may_act_as(&rights, &caller, &user.metadata.name, &user.spec.groups);
+        return authorize_impersonation(&rights, &caller, &user.metadata.name, &user.spec.groups);
     }
     Ok(())
 }
 
-fn role_on<'a>(plural: &'a str, namespace: &'a str, name: &'a str) -> On<'a> {
-    On::Resource { group: RBAC_GROUP, resource: plural, subresource: "", namespace, name }
+fn role_on<'a>(plural: &'a str, namespace: &'a str, name: &'a str) -> ActionTarget<'a> {
+    ActionTarget::Resource { group: RBAC_GROUP, resource: plural, subresource: "", namespace, name }
 }
 
 /// Checks that the caller may write a role with these rules.
@@ -131,8 +131,13 @@ fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) ->
 ///
 /// # Errors
 /// 403 naming the first user or group that is denied.
-pub(crate) fn may_act_as(rights: &Rights, caller: &Caller, user: &str, groups: &[String]) -> Result<(), ApiError> {
-    let on = |resource, name| On::Resource { group: "", resource, subresource: "", namespace: "", name };
+pub(crate) fn authorize_impersonation(
+    rights: &Rights,
+    caller: &Caller,
+    user: &str,
+    groups: &[String],
+) -> Result<(), ApiError> {
+    let on = |resource, name| ActionTarget::Resource { group: "", resource, subresource: "", namespace: "", name };
     let all = std::iter::once(("users", user)).chain(groups.iter().map(|group| ("groups", group.as_str())));
     for (resource, name) in all {
         authorize(rights, caller, Verb::Impersonate, on(resource, name)).map_err(|denied| {

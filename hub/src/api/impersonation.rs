@@ -7,7 +7,7 @@
 use http::HeaderMap;
 
 use super::Caller;
-use super::grants::{acting, may_act_as};
+use super::grants::{acting, authorize_impersonation};
 use super::status::ApiError;
 use crate::rights::Rights;
 
@@ -39,6 +39,6 @@ pub(crate) fn acts_as(headers: &HeaderMap, rights: &Rights, caller: Caller) -> R
     };
     let user = text(user, USER)?;
     let groups = headers.get_all(GROUP).iter().map(|group| text(group, GROUP)).collect::<Result<Vec<_>, _>>()?;
-    may_act_as(rights, &caller, &user, &groups)?;
+    authorize_impersonation(rights, &caller, &user, &groups)?;
     Ok(acting(user, groups))
 }

@@ -20,14 +20,14 @@ use crate::objects::follow;
 const RETRY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
-struct Known {
+struct NamespaceCache {
     /// Non-terminating namespaces and their mod revisions.
     living: HashMap<String, Revision>,
     /// Number of quotas per namespace; absent if zero.
     quotas: HashMap<String, usize>,
 }
 
-impl Known {
+impl NamespaceCache {
     fn namespace(&mut self, key: &str, kv: Option<&KeyValue>) {
         let Some(name) = key.strip_prefix(&Namespace::INFO.prefix()) else { return };
         let living = kv.filter(|kv| {
@@ -53,11 +53,11 @@ impl Known {
 /// The namespace cache, shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct Namespaces {
-    known: Arc<RwLock<Option<Known>>>,
+    known: Arc<RwLock<Option<NamespaceCache>>>,
 }
 
 impl Namespaces {
-    fn ask<T>(&self, question: impl FnOnce(&Known) -> T) -> Option<T> {
+    fn ask<T>(&self, question: impl FnOnce(&NamespaceCache) -> T) -> Option<T> {
         self.known.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(question)
     }
 
@@ -85,14 +85,14 @@ impl Namespaces {
     }
 
     async fn follow(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let mut known = Known::default();
+        let mut known = NamespaceCache::default();
         let (namespaces, mut of_namespaces) = follow(store, &Namespace::INFO.prefix()).await?;
         namespaces.iter().for_each(|kv| known.namespace(&kv.key, Some(kv)));
         let (quotas, mut of_quotas) = follow(store, &Quota::INFO.prefix()).await?;
         quotas.iter().for_each(|kv| known.quota(&kv.key, false, true));
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = Some(known);
         loop {
-            let (events, take): (_, fn(&mut Known, &Event)) = tokio::select! {
+            let (events, take): (_, fn(&mut NamespaceCache, &Event)) = tokio::select! {
                 events = of_namespaces.next() => {
                     (events?, |known, event| known.namespace(&event.key, event.value.as_ref()))
                 }
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn cache_drops_terminating_namespaces_and_counts_quotas() {
-        let mut known = Known::default();
+        let mut known = NamespaceCache::default();
         let mut namespace = Namespace::new("", "a", Default::default());
         known.namespace(&namespace.key(), Some(&stored(&namespace, 3)));
         assert_eq!(known.living.get("a"), Some(&Revision(3)));

@@ -1,6 +1,6 @@
 //! ① Reads a request's path: which kind, namespace, name and subresource it names. Driven by the table of kinds.
 
-use fluvial_model::access::On;
+use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds;
 use fluvial_model::names::printable;
 use fluvial_model::resource::{Kind, Scope};
@@ -34,13 +34,13 @@ impl Target {
 
     /// The target as an RBAC resource.
     #[must_use]
-    pub fn on(&self) -> On<'_> {
+    pub fn on(&self) -> ActionTarget<'_> {
         let info = &self.kind.info;
         // As in Kubernetes, a Namespace is authorized within itself, so a binding in the namespace can grant access to
         // it.
         let of_itself = info.group.is_empty() && info.plural == "namespaces";
         let namespace = if of_itself { self.name.as_deref() } else { self.namespace.as_deref() };
-        On::Resource {
+        ActionTarget::Resource {
             group: info.group,
             resource: info.plural,
             subresource: match self.part {

@@ -10,13 +10,13 @@
 use axum::body::Body;
 use axum::response::Response;
 use fluvial_model::access::defaults::{AUTHENTICATION_GROUP, AUTHORIZATION_GROUP};
-use fluvial_model::access::{AUTHENTICATED, Action, Allowed, On, PolicyRule, Refusal, Who};
+use fluvial_model::access::{AUTHENTICATED, Action, ActionTarget, Allowed, PolicyRule, Refusal, UserInfo};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::body::{self, Notation};
+use super::body::{self, BodyFormat};
 use super::negotiate::content_type;
 use super::status::{ApiError, json_response};
 use super::{Verb, allowed, caller, protobuf, wrong_method};
@@ -102,7 +102,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
         return Err(wrong_method(&parts.method, resource));
     }
     let namespace = if let Review::LocalAccess { namespace } = review { namespace } else { "" };
-    let on = On::Resource { group, resource, subresource: "", namespace, name: "" };
+    let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
     allowed(&parts.extensions, Verb::Create, on, None)?;
     let bytes = body::read(body).await?;
     let media_type = content_type(&parts.headers);
@@ -110,7 +110,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
         let malformed = || ApiError::BadRequest(format!("the body is not a valid protobuf encoding of a {kind}"));
         protobuf::parse_review(kind, &bytes).ok_or_else(malformed)?
     } else {
-        body::parse(&bytes, Notation::of(&media_type)?, false)?
+        body::parse(&bytes, BodyFormat::of(&media_type)?, false)?
     };
     if !object.is_object() {
         return Err(ApiError::BadRequest(format!("the body is no {kind}: it is no object")));
@@ -128,7 +128,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
                     "spec.user or spec.groups must specify who the review is about".into(),
                 ));
             }
-            let who = Who { user: &spec.user, groups: &spec.groups };
+            let who = UserInfo { user: &spec.user, groups: &spec.groups };
             may(&rights, who, &spec, (!namespace.is_empty()).then_some(namespace))?
         }
         Review::SelfRules => rules(&rights, own, &spec.namespace),
@@ -147,14 +147,14 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
 }
 
 /// Whether `who` may perform the spec's action, which must be in namespace `inside` if given.
-fn may(rights: &Rights, who: Who<'_>, spec: &Spec, inside: Option<&str>) -> Result<Value, ApiError> {
+fn may(rights: &Rights, who: UserInfo<'_>, spec: &Spec, inside: Option<&str>) -> Result<Value, ApiError> {
     let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     let action = match (&spec.resource_attributes, &spec.non_resource_attributes) {
         (Some(of), None) => {
             if inside.is_some_and(|namespace| of.namespace != namespace) {
                 return bad("spec.resourceAttributes.namespace must be the namespace of the review");
             }
-            let on = On::Resource {
+            let on = ActionTarget::Resource {
                 group: &of.group,
                 resource: &of.resource,
                 subresource: &of.subresource,
@@ -163,7 +163,7 @@ fn may(rights: &Rights, who: Who<'_>, spec: &Spec, inside: Option<&str>) -> Resu
             };
             Action { verb: &of.verb, on }
         }
-        (None, Some(of)) if inside.is_none() => Action { verb: &of.verb, on: On::Path(&of.path) },
+        (None, Some(of)) if inside.is_none() => Action { verb: &of.verb, on: ActionTarget::Path(&of.path) },
         _ => return bad("exactly one of spec.resourceAttributes and spec.nonResourceAttributes must be given"),
     };
     Ok(match rights.policy().decide(who, action) {
@@ -178,7 +178,7 @@ fn may(rights: &Rights, who: Who<'_>, spec: &Spec, inside: Option<&str>) -> Resu
     })
 }
 
-fn rules(rights: &Rights, who: Who<'_>, namespace: &str) -> Value {
+fn rules(rights: &Rights, who: UserInfo<'_>, namespace: &str) -> Value {
     let policy = rights.policy();
     let everything = [
         PolicyRule {

@@ -4,7 +4,7 @@
 //! which no mount can have, stands for the caller's own read-only mounts of that dataset. They are named `NAME-SUFFIX`.
 
 use axum::body::Body;
-use fluvial_model::access::On;
+use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::DatasetMount;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::Consistency;
@@ -35,7 +35,7 @@ pub(super) async fn admit(
     let shared_dataset = |mount: &str| {
         let (dataset, _) = mount.rsplit_once('-')?;
         let name = &format!("dataset:{dataset}");
-        let on = On::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
+        let on = ActionTarget::Resource { group: info.group, resource: info.plural, subresource: "", namespace, name };
         authorize(&rights, &caller, verb, on).is_ok().then(|| dataset.to_owned())
     };
     match (verb, target.name.as_deref()) {

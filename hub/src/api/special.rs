@@ -9,10 +9,10 @@ use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 
 use super::ApiState;
-use super::body::{self, Notation};
+use super::body::{self, BodyFormat};
 use super::negotiate::content_type;
 use super::status::{ApiError, json_response};
-use crate::catalog::{Format, QueryError, Sight};
+use crate::catalog::{Format, QueryError, RowFilter};
 
 /// The query endpoint.
 pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";
@@ -21,7 +21,7 @@ pub const SCHEMA_PATH: &str = "/apis/fluvial.io/v1alpha1/query/schema";
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Question {
+struct QueryRequest {
     sql: String,
     #[serde(default)]
     consistency: Freshness,
@@ -37,14 +37,19 @@ enum Freshness {
     Stale,
 }
 
-/// `POST` of a query: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `sight` is the
+/// `POST` of a query: `{"sql", "consistency": "linearizable|stale", "format": "json|csv|arrow|table"}`. `row_filter` is the
 /// caller's row-level filter.
 ///
 /// # Errors
 /// 400 for a forbidden or invalid statement, 422 if it exceeds a limit, 429 if too many queries are running.
-pub async fn query(state: &ApiState, headers: &HeaderMap, bytes: &[u8], sight: &Sight) -> Result<Response, ApiError> {
-    let value = body::parse(bytes, Notation::of(&content_type(headers))?, false)?;
-    let question: Question = serde_json::from_value(value)
+pub async fn query(
+    state: &ApiState,
+    headers: &HeaderMap,
+    bytes: &[u8],
+    sight: &RowFilter,
+) -> Result<Response, ApiError> {
+    let value = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
+    let question: QueryRequest = serde_json::from_value(value)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid query: {error}")))?;
     if question.consistency == Freshness::Linearizable {
         // Once this read is answered, everything acknowledged before has been applied here.

@@ -29,7 +29,7 @@ use super::selection::Selection;
 use super::status::{ApiError, Subject};
 use super::stored;
 use super::table::{self, Include};
-use super::watches::Place;
+use super::watches::WatchSlot;
 use super::{ApiState, Verb, allowed, caller};
 
 /// Interval between bookmarks on an idle watch.
@@ -40,7 +40,7 @@ const LONGEST: Duration = Duration::from_secs(30 * 60);
 const INITIAL_END: &str = "k8s.io/initial-events-end";
 
 /// The state of a watch stream.
-struct Stage {
+struct WatchState {
     state: ApiState,
     target: Target,
     selection: Selection,
@@ -59,7 +59,7 @@ struct Stage {
     waiting: VecDeque<Bytes>,
     over: bool,
     /// Counts against the watch limits until dropped.
-    _place: Option<Place>,
+    _place: Option<WatchSlot>,
 }
 
 /// `GET` with `watch=true`.
@@ -114,7 +114,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         Err(error) => return Err(error.into()),
     };
     let now = Instant::now();
-    let stage = Stage {
+    let stage = WatchState {
         state: state.clone(),
         target: target.clone(),
         selection,
@@ -145,7 +145,7 @@ where
     response
 }
 
-async fn next(mut stage: Stage) -> Option<(Result<Bytes, Infallible>, Stage)> {
+async fn next(mut stage: WatchState) -> Option<(Result<Bytes, Infallible>, WatchState)> {
     loop {
         if let Some(line) = stage.waiting.pop_front() {
             return Some((Ok(line), stage));
@@ -156,7 +156,7 @@ async fn next(mut stage: Stage) -> Option<(Result<Bytes, Infallible>, Stage)> {
         tokio::select! {
             biased;
             Ok(()) = stage.rights_changed.changed() => {
-                if let Err(error) = stage.may_go_on() {
+                if let Err(error) = stage.reauthorize() {
                     stage.waiting.clear();
                     stage.waiting.push_back(error_line(&error));
                     stage.over = true;
@@ -190,9 +190,9 @@ async fn next(mut stage: Stage) -> Option<(Result<Bytes, Infallible>, Stage)> {
     }
 }
 
-impl Stage {
+impl WatchState {
     /// Checks that the caller is still authenticated and authorized.
-    fn may_go_on(&self) -> Result<(), ApiError> {
+    fn reauthorize(&self) -> Result<(), ApiError> {
         if let Some(bearer) = self.extensions.get::<Bearer>() {
             bearer.check(&caller(&self.extensions).1, self.state.clock.now())?;
         }

@@ -18,7 +18,7 @@ pub struct Watches(Arc<Mutex<HashMap<String, usize>>>);
 
 /// A slot for one watch, released on drop.
 #[derive(Debug)]
-pub struct Place {
+pub struct WatchSlot {
     all: Watches,
     user: String,
 }
@@ -32,7 +32,7 @@ impl Watches {
     ///
     /// # Errors
     /// 429 if a limit is reached.
-    pub fn enter(&self, user: &str) -> Result<Place, ApiError> {
+    pub fn enter(&self, user: &str) -> Result<WatchSlot, ApiError> {
         let mut table = self.table();
         let own = table.get(user).copied().unwrap_or_default();
         let too_many = |who: &str, limit: usize| ApiError::TooManyRequests {
@@ -45,11 +45,11 @@ impl Watches {
             return Err(too_many("this hub's users", MAX));
         }
         table.insert(user.to_owned(), own + 1);
-        Ok(Place { all: self.clone(), user: user.to_owned() })
+        Ok(WatchSlot { all: self.clone(), user: user.to_owned() })
     }
 }
 
-impl Drop for Place {
+impl Drop for WatchSlot {
     fn drop(&mut self) {
         let mut table = self.all.table();
         if let Some(own) = table.get_mut(&self.user) {

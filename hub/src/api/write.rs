@@ -20,7 +20,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use rand::RngExt as _;
 use serde_json::{Map, Value, json};
 
-use super::body::{self, Incoming, Notation};
+use super::body::{self, BodyFormat, Incoming};
 use super::negotiate::content_type;
 use super::options::Options;
 use super::patch::{self, PatchError, PatchKind};
@@ -34,12 +34,12 @@ use crate::clock::fresh_uid;
 use crate::quota;
 
 /// Maximum attempts before a conflict is returned. Each retry means that another write succeeded.
-pub const ROUNDS: usize = 16;
+pub const MAX_ATTEMPTS: usize = 16;
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
 
 pub(super) fn too_busy(subject: Subject) -> ApiError {
-    let message = format!("the object changed {ROUNDS} times while this write was computed; try again");
+    let message = format!("the object changed {MAX_ATTEMPTS} times while this write was computed; try again");
     ApiError::Conflict { subject, message }
 }
 
@@ -130,7 +130,7 @@ fn incoming(
             || ApiError::BadRequest(format!("the body is not a valid protobuf encoding of a {}", info.kind));
         protobuf::parse(info, bytes).ok_or_else(malformed)?
     } else {
-        body::parse(bytes, Notation::of(&media_type)?, info.secret)?
+        body::parse(bytes, BodyFormat::of(&media_type)?, info.secret)?
     };
     body::decode(target.kind, name, value, options.field_validation()?)
 }
@@ -154,7 +154,7 @@ pub async fn create(
     }
     let dry_run = options.dry_run()?;
     let mut subject = Subject::new(&target.kind.info, "");
-    for round in 0..ROUNDS {
+    for round in 0..MAX_ATTEMPTS {
         let Incoming { mut object, warnings } = incoming(target, options, headers, bytes, "")?;
         let generated = new_metadata(state, target, &mut object)?;
         let name = stored::meta(&object, "name").to_owned();
@@ -166,7 +166,7 @@ pub async fn create(
         let key = info.key(target.namespace_text(), &name);
         let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
         let newest = round > 0 || dry_run;
-        txn.compares.extend(in_living_namespace(state, target, newest).await?);
+        txn.compares.extend(require_active_namespace(state, target, newest).await?);
         let admitted = admission::check_create(&state.objects, info, &object).await;
         let Admitted { compares, ops } = admitted.map_err(|error| refused(subject.clone(), error))?;
         txn.compares.extend(compares);
@@ -269,7 +269,11 @@ pub(super) fn seconds(now: jiff::Timestamp) -> String {
 
 /// Checks that the namespace exists and is not terminating, and returns a precondition on its revision. Uses the cache
 /// unless `newest` is set.
-async fn in_living_namespace(state: &ApiState, target: &Target, newest: bool) -> Result<Option<Compare>, ApiError> {
+async fn require_active_namespace(
+    state: &ApiState,
+    target: &Target,
+    newest: bool,
+) -> Result<Option<Compare>, ApiError> {
     let Some(namespace) = &target.namespace else { return Ok(None) };
     if !newest && let Some(revision) = state.namespaces.living(namespace) {
         return Ok(Some(Compare::UnchangedSince { key: Namespace::INFO.key("", namespace), revision }));
@@ -329,7 +333,7 @@ pub async fn patch(
         },
     })?;
     let validation = options.field_validation()?;
-    let patch = body::parse(bytes, Notation::Json, target.kind.info.secret)?;
+    let patch = body::parse(bytes, BodyFormat::Json, target.kind.info.secret)?;
     change(state, target, name, options, parts, |held| {
         let patched = patch::apply(kind, &held.object, &patch).map_err(|error| match error {
             error @ PatchError::Malformed(_) => ApiError::BadRequest(error.to_string()),
@@ -378,7 +382,7 @@ async fn change(
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
             let mut txn = Txn::delete(key.clone(), held.revision);
-            txn.ops.extend(admission::with_its_deletion(info, name, state.clock.now()));
+            txn.ops.extend(admission::deletion_side_effect(info, name, state.clock.now()));
             Some(txn)
         } else {
             let value = stored::encode(&state.objects, target.kind, &key, &object)?;
@@ -386,7 +390,7 @@ async fn change(
         };
         Ok(Computed { object, warnings, revision: held.revision, txn })
     };
-    for round in 0..ROUNDS {
+    for round in 0..MAX_ATTEMPTS {
         let of_here = if round == 0 { computed(Consistency::Stale).await.ok() } else { None };
         let Computed { mut object, warnings, revision, txn } = match of_here {
             Some(computed) if computed.txn.is_some() => computed,

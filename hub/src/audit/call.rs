@@ -8,7 +8,7 @@ use fluvial_model::resource::Resource as _;
 use jiff::Timestamp;
 use tonic::Code;
 
-use super::{Act, Entry, Origin};
+use super::{AuditAction, Entry, Origin};
 use crate::api::path::segments;
 
 /// Methods that issue a certificate, with their audit verbs. All their failures are audited. Joins are audited
@@ -26,7 +26,7 @@ const GRPC_STATUS: &str = "grpc-status";
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
     pub(crate) origin: Origin,
-    pub(crate) act: Act,
+    pub(crate) act: AuditAction,
     is_grpc: bool,
     /// Whether the request is a mutation.
     changes: bool,
@@ -37,8 +37,8 @@ impl Call {
         if is_grpc {
             let issues = ISSUING.iter().find(|(path, _)| *path == uri.path()).map(|(_, verb)| *verb);
             let act = match issues {
-                Some(verb) => Act::of_fleet(verb, "certificates", &origin.user),
-                None => Act { verb: "call".to_owned(), name: printable(uri.path()), ..Act::default() },
+                Some(verb) => AuditAction::of_fleet(verb, "certificates", &origin.user),
+                None => AuditAction { verb: "call".to_owned(), name: printable(uri.path()), ..AuditAction::default() },
             };
             return Self { origin, act, is_grpc, changes: issues.is_some() };
         }
@@ -90,7 +90,7 @@ pub(crate) fn http_code(code: Code) -> u32 {
 }
 
 /// Derives verb and target from the method and path alone, since the request may have been rejected before routing.
-fn act(method: &Method, uri: &Uri) -> Act {
+fn act(method: &Method, uri: &Uri) -> AuditAction {
     let path = uri.path();
     // Decode the path as the API does, or percent-encoding could evade the audit.
     let parts = segments(path).unwrap_or_else(|_| path.trim_matches('/').split('/').map(str::to_owned).collect());
@@ -101,7 +101,7 @@ fn act(method: &Method, uri: &Uri) -> Act {
         _ => {
             let verb = method.as_str().to_ascii_lowercase();
             let verb = if verb == "head" { "get".to_owned() } else { verb };
-            return Act { verb: printable(&verb), name: printable(path), ..Act::default() };
+            return AuditAction { verb: printable(&verb), name: printable(path), ..AuditAction::default() };
         }
     };
     let (namespace, rest) = match rest {
@@ -128,7 +128,7 @@ fn act(method: &Method, uri: &Uri) -> Act {
         ("DELETE", false) => "delete",
         _ => "other",
     };
-    Act {
+    AuditAction {
         verb: verb.to_owned(),
         api_group: printable(api_group),
         resource: printable(&if part.is_empty() { resource.to_owned() } else { format!("{resource}/{part}") }),
@@ -161,7 +161,7 @@ mod tests {
             ("HEAD", "/metrics", "get . //metrics"),
             ("POST", "/apis", "post . //apis"),
         ] {
-            let Act { verb, api_group, resource, namespace, name } = call(method, uri).act;
+            let AuditAction { verb, api_group, resource, namespace, name } = call(method, uri).act;
             assert_eq!(format!("{verb} {api_group}.{resource} {namespace}/{name}"), expected, "{method} {uri}");
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::audit::{Entry, Waiting};
+use fluvial_model::audit::{Entry, EntryBuffer};
 use fluvial_model::store::Txn;
 use fluvial_raft::Store;
 use tokio::time::Instant;
@@ -13,9 +13,9 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Timeout of the final flush at shutdown.
 const LAST: Duration = Duration::from_secs(2);
 /// Callers with a certificate: a burst, then two records a second.
-const KNOWN: Rate = Rate { burst: 64, every: Duration::from_millis(500) };
+const AUTHENTICATED_RATE: Rate = Rate { burst: 64, every: Duration::from_millis(500) };
 /// Unauthenticated callers: a burst, then one entry every four seconds.
-const STRANGERS: Rate = Rate { burst: 16, every: Duration::from_secs(4) };
+const UNAUTHENTICATED_RATE: Rate = Rate { burst: 16, every: Duration::from_secs(4) };
 
 /// A rate limit on audit entries.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +51,7 @@ impl Budget {
 
 #[derive(Debug)]
 struct State {
-    waiting: Waiting,
+    waiting: EntryBuffer,
     known: Budget,
     strangers: Budget,
 }
@@ -67,7 +67,11 @@ impl Notes {
     /// Creates a buffer for the audit log of `store`. Nothing is written before [`Notes::run`].
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
-        let state = State { waiting: Waiting::default(), known: Budget::new(KNOWN), strangers: Budget::new(STRANGERS) };
+        let state = State {
+            waiting: EntryBuffer::default(),
+            known: Budget::new(AUTHENTICATED_RATE),
+            strangers: Budget::new(UNAUTHENTICATED_RATE),
+        };
         Self { store, state: Arc::new(Mutex::new(state)) }
     }
 
@@ -129,7 +133,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn budget_allows_a_burst_then_a_steady_rate() {
-        let mut budget = Budget::new(STRANGERS);
+        let mut budget = Budget::new(UNAUTHENTICATED_RATE);
         let start = Instant::now();
         assert_eq!(budget.left(start), 16);
         budget.spend(16, start);

@@ -22,8 +22,8 @@ use crate::objects::{Objects, visit_all};
 /// Grace period for unreachable blocks: far longer than any source scan takes to be reported.
 pub const KEEP: Duration = Duration::from_secs(7 * 86_400);
 /// Interval between sweeps, each of which reads every block, and the delay before the first.
-const LOOK_EVERY: Duration = Duration::from_secs(6 * 3600);
-const FIRST_LOOK: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(600);
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(5);
 /// The bytes that precede a root in a stored value: the end of the field name.
@@ -49,7 +49,7 @@ fn roots_in(value: &[u8]) -> Vec<Root> {
 
 /// Runs replication and garbage collection forever.
 pub async fn keep(blocks: Blocks, objects: Objects) {
-    let mut next_look = tokio::time::Instant::now() + FIRST_LOOK;
+    let mut next_look = tokio::time::Instant::now() + FIRST_SWEEP_DELAY;
     loop {
         let followed = tokio::time::timeout_at(next_look, follow(&blocks, &objects)).await;
         if let Ok(Err(error)) = followed {
@@ -57,14 +57,14 @@ pub async fn keep(blocks: Blocks, objects: Objects) {
             tokio::time::sleep(RETRY).await;
             continue;
         }
-        match look_through(&blocks, &objects, KEEP).await {
+        match collect_blocks(&blocks, &objects, KEEP).await {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "removed blocks that no version references any more"),
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks");
             }
         }
-        next_look = tokio::time::Instant::now() + LOOK_EVERY;
+        next_look = tokio::time::Instant::now() + POLL_INTERVAL;
     }
 }
 
@@ -86,7 +86,7 @@ async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), KeepError> {
 
 /// Fetches the missing blocks of all versions and deletes unreachable blocks untouched for `keep`. Returns the number
 /// deleted.
-async fn look_through(blocks: &Blocks, objects: &Objects, keep: Duration) -> Result<usize, KeepError> {
+async fn collect_blocks(blocks: &Blocks, objects: &Objects, keep: Duration) -> Result<usize, KeepError> {
     let mut roots = HashSet::new();
     // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {

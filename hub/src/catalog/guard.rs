@@ -13,7 +13,7 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 
-use super::sight::{Shown, Window};
+use super::row_filter::{FilterViews, VisibleRows};
 use super::{Limits, QueryError};
 
 /// SQLite VM steps between deadline checks: tens of microseconds.
@@ -159,7 +159,7 @@ const FUNCTIONS: &[&str] = &[
 ];
 
 /// A guarded connection.
-pub struct Guarded {
+pub struct GuardedConnection {
     connection: Connection,
     /// What the authorizer denied first.
     denied: Arc<Mutex<Option<String>>>,
@@ -170,7 +170,7 @@ fn set<T>(cell: &Mutex<T>, value: T) {
     *cell.lock().unwrap_or_else(PoisonError::into_inner) = value;
 }
 
-impl Guarded {
+impl GuardedConnection {
     /// Opens a catalog for reading.
     ///
     /// # Errors
@@ -184,18 +184,18 @@ impl Guarded {
     ///
     /// # Errors
     /// See [`Self::open`].
-    pub fn open_for(path: &Path, limits: &Limits, tables: &[Shown]) -> Result<Self, QueryError> {
+    pub fn open_for(path: &Path, limits: &Limits, tables: &[VisibleRows]) -> Result<Self, QueryError> {
         Self::prepare_connection(path, limits, Some(tables))
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
     }
 
-    fn prepare_connection(path: &Path, limits: &Limits, tables: Option<&[Shown]>) -> rusqlite::Result<Self> {
+    fn prepare_connection(path: &Path, limits: &Limits, tables: Option<&[VisibleRows]>) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
         connection.busy_timeout(BUSY)?;
         // Sorting and intermediate tables go to files: memory stays bounded, and the deadline bounds the files.
         connection.pragma_update(None, "temp_store", "FILE")?;
-        let window = tables.map(|tables| Window::put(&connection, tables)).transpose()?;
+        let window = tables.map(|tables| FilterViews::put(&connection, tables)).transpose()?;
         connection.pragma_update(None, "query_only", true)?;
         connection.pragma_update(None, "trusted_schema", false)?;
         connection.pragma_update(None, "cell_size_check", true)?;
@@ -283,7 +283,7 @@ fn is_limit(message: &str) -> bool {
 }
 
 /// Why an action is not allowed, if so.
-fn problem(context: &AuthContext<'_>, window: Option<&Window>) -> Option<String> {
+fn problem(context: &AuthContext<'_>, window: Option<&FilterViews>) -> Option<String> {
     match context.action {
         AuthAction::Select | AuthAction::Recursive => None,
         AuthAction::Read { table_name, column_name } => {

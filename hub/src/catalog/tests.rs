@@ -69,7 +69,7 @@ fn quick() -> Limits {
 }
 
 async fn text(engine: &QueryEngine, sql: &str, format: Format) -> String {
-    String::from_utf8(engine.query(sql, format, &Sight::All).await.unwrap().bytes).unwrap()
+    String::from_utf8(engine.query(sql, format, &RowFilter::All).await.unwrap().bytes).unwrap()
 }
 
 #[tokio::test]
@@ -90,7 +90,7 @@ async fn every_format_shows_the_same_rows() {
         { "name": "platform", "type": "text" }, { "name": "half", "type": "" },
     ]);
     assert_eq!(table, json!({ "columns": columns, "rows": [["c0", 0, null, 1.5], ["c1", 1, null, 1.5]] }));
-    let arrow = engine.query(sql, Format::Arrow, &Sight::All).await.unwrap().bytes;
+    let arrow = engine.query(sql, Format::Arrow, &RowFilter::All).await.unwrap().bytes;
     let mut reader = arrow_ipc::reader::StreamReader::try_new(arrow.as_slice(), None).unwrap();
     let batch = reader.next().unwrap().unwrap();
     let types: Vec<String> = batch.schema().fields().iter().map(|field| field.data_type().to_string()).collect();
@@ -104,7 +104,7 @@ async fn empty_result_is_encoded_correctly() {
     let (engine, _) = engine_with(dir.path(), quick());
     assert_eq!(text(&engine, "SELECT * FROM homes", Format::Json).await, "[\n]\n");
     assert_eq!(text(&engine, "SELECT uri, bytes FROM homes", Format::Csv).await, "uri,bytes\n");
-    assert!(!engine.query("SELECT * FROM homes", Format::Arrow, &Sight::All).await.unwrap().bytes.is_empty());
+    assert!(!engine.query("SELECT * FROM homes", Format::Arrow, &RowFilter::All).await.unwrap().bytes.is_empty());
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn anything_but_reading_public_tables_is_denied_with_a_reason() {
         ("SELECT 1; DROP TABLE fv_row_clusters", "DELETE from sqlite_master"),
         ("SELECT name FROM clusters WHERE name = ''; DELETE FROM fv_row_clusters --'", "DELETE from fv_row_clusters"),
     ] {
-        match engine.query(sql, Format::Json, &Sight::All).await {
+        match engine.query(sql, Format::Json, &RowFilter::All).await {
             Err(QueryError::Refused { what }) => assert!(what.contains(named), "{sql}: {what}"),
             other => panic!("{sql}: {other:?}"),
         }
@@ -187,7 +187,7 @@ async fn invalid_sql_error_names_the_problem() {
         ("-- a remark", "comment only"),
         ("SELECT '\0'", "unrecognized token"),
     ] {
-        match engine.query(sql, Format::Json, &Sight::All).await {
+        match engine.query(sql, Format::Json, &RowFilter::All).await {
             Err(QueryError::Sql { message }) => assert!(message.contains(named), "{sql}: {message}"),
             other => panic!("{sql}: {other:?}"),
         }
@@ -227,7 +227,7 @@ async fn expensive_query_fails_naming_the_limit() {
         (long, "a value or row"),
     ] {
         let started = Instant::now();
-        match engine.query(&sql, Format::Json, &Sight::All).await {
+        match engine.query(&sql, Format::Json, &RowFilter::All).await {
             Err(QueryError::Limit { limit }) => assert!(limit.contains(named), "{sql}: {limit}"),
             other => panic!("{sql}: {other:?}"),
         }
@@ -242,12 +242,12 @@ async fn waiting_for_a_query_permit_times_out() {
     let limits = Limits { connections: 1, wait: Duration::from_millis(50), time: Duration::from_secs(2), ..quick() };
     let (engine, _) = engine_with(dir.path(), limits);
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
-    let (first, second) = tokio::join!(engine.query(endless, Format::Json, &Sight::All), async {
+    let (first, second) = tokio::join!(engine.query(endless, Format::Json, &RowFilter::All), async {
         // Wait until the first query holds the only permit.
         while engine.turns.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        engine.query("SELECT 1", Format::Json, &Sight::All).await
+        engine.query("SELECT 1", Format::Json, &RowFilter::All).await
     });
     assert!(matches!(first, Err(QueryError::Limit { .. })), "{first:?}");
     assert!(matches!(second, Err(QueryError::Busy { running: 1, .. })), "{second:?}");
@@ -277,7 +277,7 @@ async fn the_schema_lists_every_table() {
             shown["columns"].as_array().unwrap().iter().map(|c| c["name"].as_str().unwrap()).collect();
         let sql = format!("SELECT {} FROM {}", names.join(", "), table.name);
         assert_eq!(
-            engine.query(&sql, Format::Json, &Sight::All).await.unwrap().rows,
+            engine.query(&sql, Format::Json, &RowFilter::All).await.unwrap().rows,
             if table.name == "clusters" { 3 } else { 0 }
         );
     }

@@ -13,7 +13,7 @@ use thiserror::Error;
 use tonic::{Request, Status};
 
 use super::revocations::{self, Revocation, RevocationError, revocation_key};
-use crate::audit::{Act, Origin};
+use crate::audit::{AuditAction, Origin};
 use crate::clock::SharedClock;
 use crate::keys::Keys;
 use crate::objects::Objects;
@@ -107,7 +107,7 @@ impl Issuer {
         let leaf = self.keys.trust().issuing.issue(csr, identity, &names, now, self.lifetime);
         let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
         // Audit before returning; an undelivered certificate is harmless.
-        let mut entry = origin.entry(&Act::of_fleet("issue", "certificates", &name()), 201, self.clock.now());
+        let mut entry = origin.entry(&AuditAction::of_fleet("issue", "certificates", &name()), 201, self.clock.now());
         entry.add(&format!("serial {}, until {}", leaf.serial, leaf.not_after));
         let recorded = self.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;
         recorded.map_err(|source| IssueError::Store { identity: name(), source })?;

@@ -26,7 +26,7 @@ use tonic::{Request, Response, Status};
 use super::issuer::Issuer;
 use super::rate::JoinRate;
 use crate::audit::call::http_code;
-use crate::audit::{Act, Notes, Origin};
+use crate::audit::{AuditAction, Notes, Origin};
 use crate::clock::fresh_uid;
 use crate::objects::{ObjectError, Objects, Stored};
 use crate::peers::{Membership, split_address};
@@ -99,8 +99,8 @@ impl Admitted {
 }
 
 /// The audit action for consuming a token.
-fn act(token: &str) -> Act {
-    Act::of_fleet("consume", "jointokens", token)
+fn act(token: &str) -> AuditAction {
+    AuditAction::of_fleet("consume", "jointokens", token)
 }
 
 /// The outcome of one join attempt.

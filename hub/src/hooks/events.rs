@@ -14,7 +14,7 @@ use fluvial_raft::Consistency;
 use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
-use super::{Hooks, ROUNDS, read};
+use super::{Hooks, MAX_ATTEMPTS, read};
 use crate::api::status::{ApiError, json_response};
 
 /// The route.
@@ -30,7 +30,7 @@ pub(super) async fn heard(
     let body = read(body).await?;
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let events = cloudevent::events(header, &body).map_err(|error| ApiError::BadRequest(error.to_string()))?;
-    for _ in 0..ROUNDS {
+    for _ in 0..MAX_ATTEMPTS {
         let counted = hook.object.heard(&events, hooks.clock.now()).map_err(ApiError::BadRequest)?;
         let Some((status, new)) = counted else { return Ok(json_response(StatusCode::OK, &json!({ "new": 0 }))) };
         let object = SourceHook { status: Some(status), ..hook.object };

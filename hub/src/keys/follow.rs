@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::Authority;
-use fluvial_model::rotation::{Holding, Rotation, SharedKey};
+use fluvial_model::rotation::{HubKeyState, Rotation, SharedKey};
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
 use secrecy::SecretString;
@@ -15,11 +15,11 @@ use super::{KEYS, KeyError, Keys, Trust, holding_key, is_of, stored};
 use crate::objects::Objects;
 use crate::peers::Peers;
 use crate::run::OwnCertificate;
-use crate::run::home::read_data_key;
+use crate::run::data_dir::read_data_key;
 use crate::vault::DataKey;
 
 /// Resync interval.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -53,7 +53,7 @@ impl Follower {
         let mut watch = self.objects.store.watch(KEYS, self.objects.store.revision()).await?;
         loop {
             self.once().await?;
-            if let Ok(events) = tokio::time::timeout(LOOK_EVERY, watch.next()).await {
+            if let Ok(events) = tokio::time::timeout(POLL_INTERVAL, watch.next()).await {
                 events?;
             }
         }
@@ -66,7 +66,7 @@ impl Follower {
             match stored(&self.objects, key).await? {
                 None => self.settle(key)?,
                 Some((rotation, _)) => {
-                    holdings.insert(key, self.keep_to(key, &rotation).await?);
+                    holdings.insert(key, self.apply_rotation(key, &rotation).await?);
                 }
             }
         }
@@ -97,7 +97,7 @@ impl Follower {
     }
 
     /// Applies a rotation and returns which keys this hub holds.
-    async fn keep_to(&self, key: SharedKey, rotation: &Rotation) -> Result<Holding, KeyError> {
+    async fn apply_rotation(&self, key: SharedKey, rotation: &Rotation) -> Result<HubKeyState, KeyError> {
         let mut held = Vec::new();
         for id in [&rotation.next, &rotation.former] {
             if self.get(key, id).await? {
@@ -113,7 +113,7 @@ impl Follower {
             SharedKey::Secrets => self.seal(rotation)?,
         }
         self.keys.home.forget_keys(key, &[&rotation.next, &rotation.former])?;
-        Ok(Holding {
+        Ok(HubKeyState {
             held,
             uses: rotation.in_use().to_owned(),
             lifetime_seconds: self.certificate.lifetime().as_secs(),
@@ -173,7 +173,7 @@ impl Follower {
     }
 
     /// Reports the keys that this hub holds, if they changed.
-    async fn say(&self, holdings: &BTreeMap<SharedKey, Holding>) -> Result<(), KeyError> {
+    async fn say(&self, holdings: &BTreeMap<SharedKey, HubKeyState>) -> Result<(), KeyError> {
         let key = holding_key(self.own);
         let value = serde_json::to_vec(holdings).map_err(KeyError::Json)?;
         let said = self.objects.store.get(&key, Consistency::Stale).await?;

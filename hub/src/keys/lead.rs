@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fluvial_model::kinds::Secret;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::rotation::{Finish, Holding, Phase, Rotation, SharedKey, Step, step};
+use fluvial_model::rotation::{Finish, HubKeyState, Phase, Rotation, SharedKey, Step, step};
 use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use jiff::Timestamp;
@@ -18,14 +18,14 @@ use crate::enrol::revocations::authority_revocation;
 use crate::objects::Objects;
 
 /// Poll intervals during a rotation and when idle.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_EVERY: Duration = Duration::from_secs(2);
 /// Page size for listing Secrets.
 const PAGE: usize = 256;
 
 /// A rotation and its next step.
 #[derive(Debug, Clone)]
-pub struct Survey {
+pub struct RotationStatus {
     pub rotation: Rotation,
     pub step: Step,
     /// The revision of the rotation record.
@@ -41,11 +41,11 @@ type Unsealed = (String, Revision, Vec<u8>);
 ///
 /// # Errors
 /// If the store is unavailable or its data is corrupt.
-pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result<Option<Survey>, StoreError> {
+pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result<Option<RotationStatus>, StoreError> {
     let Some((rotation, revision)) = stored(objects, key).await? else { return Ok(None) };
     let consistency = Consistency::Linearizable;
     let listing = objects.store.list(ListRequest { prefix: HELD.to_owned(), consistency, ..ListRequest::default() });
-    let said: BTreeMap<u64, BTreeMap<SharedKey, Holding>> = listing
+    let said: BTreeMap<u64, BTreeMap<SharedKey, HubKeyState>> = listing
         .await?
         .items
         .iter()
@@ -55,12 +55,12 @@ pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result
         })
         .collect();
     let fleet = admitted_hubs(objects, consistency).await?.into_iter().filter(|hub| !hub.leaving);
-    let hubs: BTreeMap<u64, Option<Holding>> =
+    let hubs: BTreeMap<u64, Option<HubKeyState>> =
         fleet.map(|hub| (hub.id, said.get(&hub.id).and_then(|said| said.get(&key)).cloned())).collect();
     let seals = key == SharedKey::Secrets && rotation.phase == Phase::Use;
     let unsealed = if seals { unsealed(objects).await? } else { Vec::new() };
     let step = step(key, &rotation, &hubs, unsealed.is_empty(), now);
-    Ok(Some(Survey { rotation, step, revision, unsealed }))
+    Ok(Some(RotationStatus { rotation, step, revision, unsealed }))
 }
 
 /// One batch of Secrets not encrypted with the active key, with their re-encrypted values.
@@ -103,7 +103,7 @@ pub async fn lead(objects: Objects, clock: SharedClock) {
                 }
             }
         }
-        tokio::time::sleep(if under_way { LOOK_EVERY } else { IDLE_EVERY }).await;
+        tokio::time::sleep(if under_way { POLL_INTERVAL } else { IDLE_EVERY }).await;
     }
 }
 
@@ -111,7 +111,7 @@ pub async fn lead(objects: Objects, clock: SharedClock) {
 async fn once(objects: &Objects, key: SharedKey, clock: &SharedClock) -> Result<bool, KeyError> {
     let now = clock.now();
     let Some(survey) = survey(objects, key, now).await? else { return Ok(false) };
-    let Survey { rotation, step, revision, unsealed } = survey;
+    let RotationStatus { rotation, step, revision, unsealed } = survey;
     reseal(objects, unsealed).await?;
     match step {
         Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "key rotation is waiting"),

@@ -7,7 +7,7 @@ use fluvial_model::kinds::{
     BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, OperationKind, OperationPhase, Storage,
 };
 use fluvial_model::meta::ObjectMeta;
-use fluvial_model::offer::operation::{Offered, OperationOffer, TakenOperation, Target, key};
+use fluvial_model::offer::operation::{Offered, OperationOffer, RegisteredOperation, Target, key};
 use fluvial_model::offer::{SHARED_WITH, Taken, cluster_of, is_shared_with};
 use fluvial_model::resource::{Kind, Resource};
 use fluvial_model::store::{Compare, Op, Txn};
@@ -18,7 +18,7 @@ use super::{Offers, no_json, valid};
 use crate::admission;
 use crate::api::delete::{How, Preconditions, delete_object};
 use crate::api::status::{ApiError, Subject};
-use crate::api::write::{ROUNDS, refused};
+use crate::api::write::{MAX_ATTEMPTS, refused};
 use crate::clock::begin;
 use crate::objects::Stored;
 use crate::quota;
@@ -44,10 +44,10 @@ impl Offers<'_> {
             offer.object(self.cluster).map_err(|error| ApiError::BadRequest(error.to_string()))
         };
         let (key, offered) = (key(self.cluster, &offer.namespace, &offer.name), offer.digest());
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ATTEMPTS {
             let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
             let known = record.and_then(|record| {
-                let taken: TakenOperation = serde_json::from_slice(&record.value).ok()?;
+                let taken: RegisteredOperation = serde_json::from_slice(&record.value).ok()?;
                 Some((taken, record.mod_revision))
             });
             let Some((taken, known_at)) = known else {
@@ -67,11 +67,11 @@ impl Offers<'_> {
             valid(&next, Some(&there))?;
             let mut txn = Txn::replace(next.key(), revision, self.objects.encode(&next)?);
             txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: known_at });
-            let taken = TakenOperation { offered: offered.clone(), ..taken };
+            let taken = RegisteredOperation { offered: offered.clone(), ..taken };
             txn.ops.push(Op::Put { key: key.clone(), value: serde_json::to_vec(&taken).map_err(no_json)? });
             self.objects.store.txn(txn).await?;
         }
-        let message = format!("the object changed {ROUNDS} times during this update; try again");
+        let message = format!("the object changed {MAX_ATTEMPTS} times during this update; try again");
         Err(ApiError::Conflict { subject: Subject::new(&O::INFO, &offer.name), message })
     }
 
@@ -130,7 +130,7 @@ impl Offers<'_> {
         let operation = O::from_value(&object).map_err(|error| ApiError::BadRequest(error.to_string()))?;
         let counted = quota::admit(self.objects, &O::INFO, namespace, name).await?;
         let taken = Taken { name: name.clone(), uid: uid.clone() };
-        let taken = TakenOperation { taken, kind: O::KIND, offered: offered.to_owned() };
+        let taken = RegisteredOperation { taken, kind: O::KIND, offered: offered.to_owned() };
         let mut txn = Txn::create(operation.key(), self.objects.encode(&operation)?);
         let first = Compare::Absent { key: key.to_owned() };
         txn.compares.extend([first, there].into_iter().chain(admitted.compares).chain(counted.0));
@@ -141,7 +141,7 @@ impl Offers<'_> {
     }
 
     /// Deletes a registered operation, which stops it.
-    pub(super) async fn end_operation(&self, namespace: &str, taken: &TakenOperation) -> Result<(), ApiError> {
+    pub(super) async fn end_operation(&self, namespace: &str, taken: &RegisteredOperation) -> Result<(), ApiError> {
         match taken.kind {
             OperationKind::DataLoad => self.end::<DataLoad>(namespace, &taken.taken).await,
             OperationKind::DataMigrate => self.end::<DataMigrate>(namespace, &taken.taken).await,

@@ -10,8 +10,8 @@ use fluvial_raft::StoreError;
 use tracing::debug;
 
 use super::context::PlannerContext;
-use super::mirror::{self, At, Mirror};
-use crate::audit::{Act, Origin};
+use super::informer::{self, At, InformerCache};
+use crate::audit::{AuditAction, Origin};
 use crate::objects::ObjectError;
 
 /// A transaction builder.
@@ -28,12 +28,12 @@ impl Change {
     }
 
     /// Adds an audit entry attributed to the planner.
-    pub(super) fn record(&mut self, context: &PlannerContext, act: &Act) {
+    pub(super) fn record(&mut self, context: &PlannerContext, act: &AuditAction) {
         self.txn.audit.push(Origin::system("planner").entry(act, 200, context.clock.now()));
     }
 
     /// Adds the precondition that `key` is at `revision`, or absent if `None`.
-    pub(super) fn rests_on(&mut self, key: String, revision: Option<Revision>) {
+    pub(super) fn require_revision(&mut self, key: String, revision: Option<Revision>) {
         if !self.compared.insert(key.clone()) {
             return;
         }
@@ -44,12 +44,12 @@ impl Change {
     }
 
     pub(super) fn put_bytes(&mut self, key: String, revision: Option<Revision>, value: Vec<u8>) {
-        self.rests_on(key.clone(), revision);
+        self.require_revision(key.clone(), revision);
         self.txn.ops.push(Op::Put { key, value });
     }
 
     pub(super) fn delete(&mut self, key: String, revision: Revision) {
-        self.rests_on(key.clone(), Some(revision));
+        self.require_revision(key.clone(), Some(revision));
         self.txn.ops.push(Op::Delete { key });
     }
 
@@ -68,7 +68,7 @@ impl Change {
     pub(super) fn cancel(
         &mut self,
         context: &PlannerContext,
-        operation: &dyn mirror::AnyOperation,
+        operation: &dyn informer::AnyOperation,
         revision: Revision,
     ) -> Result<(), ObjectError> {
         if let Some(cancelled) = operation.cancelled(&context.objects)? {
@@ -85,21 +85,21 @@ impl Change {
         self.put_work(cluster, work, known.map(|at| at.revision))
     }
 
-    /// Makes `desired` the only work of `owner`: see [`Mirror::work_of`].
+    /// Makes `desired` the only work of `owner`: see [`InformerCache::work_of`].
     pub(super) fn set_work(
         &mut self,
-        mirror: &Mirror,
+        informer: &InformerCache,
         owner: &str,
         desired: &[(String, Work)],
     ) -> Result<(), ObjectError> {
         let mut kept = HashSet::new();
         for (cluster, work) in desired {
             let key = (cluster.clone(), work.id());
-            self.assign(cluster, work, mirror.assignments.get(&key))?;
+            self.assign(cluster, work, informer.assignments.get(&key))?;
             kept.insert(key);
         }
-        for (cluster, id) in mirror.work_keys(owner).filter(|key| !kept.contains(*key)) {
-            self.withdraw(mirror, cluster, id);
+        for (cluster, id) in informer.work_keys(owner).filter(|key| !kept.contains(*key)) {
+            self.unassign(informer, cluster, id);
         }
         Ok(())
     }
@@ -118,18 +118,18 @@ impl Change {
     }
 
     /// Deletes an assignment and its report.
-    pub(super) fn withdraw(&mut self, mirror: &Mirror, cluster: &str, id: &str) {
-        if let Some(revision) = mirror.assigned_at(cluster, id) {
+    pub(super) fn unassign(&mut self, informer: &InformerCache, cluster: &str, id: &str) {
+        if let Some(revision) = informer.assigned_at(cluster, id) {
             self.delete(assignment_key(cluster, id), revision);
         }
-        if mirror.has_report(cluster, id) {
+        if informer.has_report(cluster, id) {
             // No precondition: a concurrent report is for work that has ended.
             self.txn.ops.push(Op::Delete { key: report_key(cluster, id) });
         }
     }
 
     /// Commits, and returns the conflicting key if there was a conflict.
-    pub(super) async fn commit_or_tell(self, context: &PlannerContext) -> Result<Option<String>, ObjectError> {
+    pub(super) async fn commit_or_conflict(self, context: &PlannerContext) -> Result<Option<String>, ObjectError> {
         if self.is_empty() {
             return Ok(None);
         }

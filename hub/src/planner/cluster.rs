@@ -21,8 +21,8 @@ use tracing::{info, warn};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::mirror::{At, Mirror, Named};
-use crate::audit::Act;
+use super::informer::{At, InformerCache, Named};
+use crate::audit::AuditAction;
 use crate::enrol::{self, Revocation};
 use crate::objects::ObjectError;
 use crate::offers::Offers;
@@ -43,16 +43,20 @@ const JUDGE_TRIES: usize = 5;
 const WITHDRAW_BATCH: usize = 100;
 
 /// Updates every cluster's liveness state. `leading` is how long this hub has been the leader.
-pub(super) async fn judge(context: &PlannerContext, mirror: &Mirror, leading: Duration) -> Result<(), ObjectError> {
+pub(super) async fn judge(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    leading: Duration,
+) -> Result<(), ObjectError> {
     let now = context.clock.now();
-    let mut changed: Vec<Judged<'_>> = Vec::new();
-    let mut refreshed: Vec<Judged<'_>> = Vec::new();
-    for (name, cluster) in &mirror.clusters {
-        let Some(revision) = mirror.cluster_revisions.get(name) else { continue };
+    let mut changed: Vec<LivenessUpdate<'_>> = Vec::new();
+    let mut refreshed: Vec<LivenessUpdate<'_>> = Vec::new();
+    for (name, cluster) in &informer.clusters {
+        let Some(revision) = informer.cluster_revisions.get(name) else { continue };
         let (previous, silence) = (cluster.state(), context.liveness.silence(name));
         let leaving = cluster.metadata.deletion_timestamp.is_some();
         let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
-        let judged = Judged { cluster, revision: *revision, state, silence };
+        let judged = LivenessUpdate { cluster, revision: *revision, state, silence };
         let seen = cluster.status.as_ref().and_then(|s| s.last_seen);
         let heard = silence.is_some_and(|silence| silence < liveness::SUSPECT_AFTER);
         if state != previous {
@@ -64,10 +68,10 @@ pub(super) async fn judge(context: &PlannerContext, mirror: &Mirror, leading: Du
     }
     // Those that became stale together are spread, so that a fleet does not write all at once.
     refreshed.sort_by_key(|judged| judged.cluster.status.as_ref().and_then(|s| s.last_seen));
-    refreshed.truncate((mirror.clusters.len() / LAST_SEEN_SPREAD).max(JUDGE_BATCH));
+    refreshed.truncate((informer.clusters.len() / LAST_SEEN_SPREAD).max(JUDGE_BATCH));
     changed.append(&mut refreshed);
     for batch in changed.chunks(JUDGE_BATCH) {
-        let mut batch: Vec<&Judged<'_>> = batch.iter().collect();
+        let mut batch: Vec<&LivenessUpdate<'_>> = batch.iter().collect();
         for _ in 0..JUDGE_TRIES {
             // A cluster that its agent updated concurrently is left to the next tick, so that it does not delay the
             // others.
@@ -79,7 +83,7 @@ pub(super) async fn judge(context: &PlannerContext, mirror: &Mirror, leading: Du
 }
 
 /// A pending liveness update for one cluster.
-struct Judged<'a> {
+struct LivenessUpdate<'a> {
     cluster: &'a Cluster,
     revision: Revision,
     state: ClusterState,
@@ -89,11 +93,11 @@ struct Judged<'a> {
 /// Writes all the states atomically, or returns the conflicting key.
 async fn write(
     context: &PlannerContext,
-    judged: &[&Judged<'_>],
+    judged: &[&LivenessUpdate<'_>],
     now: Timestamp,
 ) -> Result<Option<String>, ObjectError> {
     let mut change = Change::default();
-    for Judged { cluster, revision, state, silence } in judged {
+    for LivenessUpdate { cluster, revision, state, silence } in judged {
         let mut object = (*cluster).clone();
         let mut status = object.status.take().unwrap_or_default();
         if status.state != *state {
@@ -106,12 +110,16 @@ async fn write(
         object.status = Some(status);
         change.put(context, &object, Some(*revision))?;
     }
-    change.commit_or_tell(context).await
+    change.commit_or_conflict(context).await
 }
 
 /// Finalizes a cluster that is being deleted.
-pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, name: &str) -> Result<(), ObjectError> {
-    let (Some(cluster), Some(revision)) = (mirror.clusters.get(name), mirror.cluster_revisions.get(name)) else {
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    name: &str,
+) -> Result<(), ObjectError> {
+    let (Some(cluster), Some(revision)) = (informer.clusters.get(name), informer.cluster_revisions.get(name)) else {
         return Ok(());
     };
     let Some(since) = cluster.metadata.deletion_timestamp else {
@@ -119,8 +127,8 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
     };
     let waited = context.clock.now().duration_since(since).unsigned_abs();
     // Request cleanup immediately: an agent whose caches are still in use finishes it after being cut off.
-    let has_left = has_left(context, mirror, cluster).await?;
-    if waited < LEAVE_WITHIN && (may_still_clean(mirror, name, cluster) || !has_left) {
+    let has_left = has_left(context, informer, cluster).await?;
+    if waited < LEAVE_WITHIN && (may_still_clean(informer, name, cluster) || !has_left) {
         return Ok(());
     }
     let others: Vec<&String> = cluster.metadata.finalizers.iter().filter(|f| *f != CLUSTER_FINALIZER).collect();
@@ -128,9 +136,9 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
         return Ok(());
     }
     let (revision, key) = (*revision, cluster.key());
-    let operations = mirror.assignments.keys().chain(mirror.reports.keys()).filter(|(cluster, _)| cluster == name);
+    let operations = informer.assignments.keys().chain(informer.reports.keys()).filter(|(cluster, _)| cluster == name);
     let operations = operations.map(|(_, id)| id.clone());
-    let left: BTreeSet<String> = mirror.upkeep.in_cluster(name).map(str::to_owned).chain(operations).collect();
+    let left: BTreeSet<String> = informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
     let left = Vec::from_iter(left);
     if !has_left || !left.iter().all(|id| id.starts_with("leave/")) {
         warn!(cluster = name, assignments = left.len(), "the cluster is being removed before its agent has cleaned up");
@@ -138,7 +146,7 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
     for batch in left.chunks(WITHDRAW_BATCH) {
         let mut change = Change::default();
         for id in batch {
-            change.withdraw(mirror, name, id);
+            change.unassign(informer, name, id);
         }
         change.commit(context).await?;
     }
@@ -151,9 +159,9 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, nam
     }
     let mut change = Change::default();
     change.delete(key, revision);
-    change.record(context, &Act::of_fleet("delete", Cluster::INFO.plural, name));
+    change.record(context, &AuditAction::of_fleet("delete", Cluster::INFO.plural, name));
     let revoked = Identity::Cluster { name: name.to_owned() }.path();
-    change.record(context, &Act::of_fleet("revoke", "certificates", &revoked));
+    change.record(context, &AuditAction::of_fleet("revoke", "certificates", &revoked));
     let (revocation, value) = enrol::revocation(name, context.clock.now());
     let known = context
         .objects
@@ -180,8 +188,8 @@ async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Rev
             continue;
         }
         let mut change = Change::default();
-        change.rests_on(cluster.key(), Some(revision));
-        change.record(context, &Act::of_fleet("revoke", "certificates", &identity.path()));
+        change.require_revision(cluster.key(), Some(revision));
+        change.record(context, &AuditAction::of_fleet("revoke", "certificates", &identity.path()));
         let value = Revocation { before: *until }.to_bytes();
         change.put_bytes(key, known.map(|kv| kv.mod_revision), value);
         if change.commit(context).await? {
@@ -192,7 +200,7 @@ async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Rev
 }
 
 /// Asks a Kubernetes cluster's agent to remove Fluvial's objects from its API server. Returns whether none remain.
-async fn has_left(context: &PlannerContext, mirror: &Mirror, cluster: &Cluster) -> Result<bool, ObjectError> {
+async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &Cluster) -> Result<bool, ObjectError> {
     let status = cluster.status.clone().unwrap_or_default();
     if status.platform != KUBERNETES || status.last_seen.is_none() {
         return Ok(true);
@@ -201,21 +209,21 @@ async fn has_left(context: &PlannerContext, mirror: &Mirror, cluster: &Cluster) 
     let work = Work::Leave(LeaveWork { cluster: DatasetKey { namespace: String::new(), name: name.clone(), uid } });
     let key = (name, work.id());
     let mut change = Change::default();
-    change.assign(&key.0, &work, mirror.assignments.get(&key))?;
+    change.assign(&key.0, &work, informer.assignments.get(&key))?;
     change.commit(context).await?;
-    Ok(matches!(mirror.reports.get(&key).map(|stored| &stored.report), Some(Report::Leave(leave)) if leave.left))
+    Ok(matches!(informer.reports.get(&key).map(|stored| &stored.report), Some(Report::Leave(leave)) if leave.left))
 }
 
 /// Whether the agent has connected and still has something to clean up.
-fn may_still_clean(mirror: &Mirror, name: &str, cluster: &Cluster) -> bool {
+fn may_still_clean(informer: &InformerCache, name: &str, cluster: &Cluster) -> bool {
     let status = cluster.status.clone().unwrap_or_default();
     if status.last_seen.is_none() {
         return false;
     }
     // The dataset controller unassigns caches once the cluster is Leaving; migrations end on their own.
-    let assigned = |id: &str| mirror.upkeep.get(name, id).is_some_and(|piece| piece.assigned.is_some());
+    let assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
     let has_work = |((at, _), work): (&Named, &At<Work>)| at == name && !matches!(work.value, Work::Leave(_));
-    let busy = mirror.assignments.iter().any(has_work)
-        || mirror.upkeep.in_cluster(name).any(|id| !id.starts_with("scan/") && assigned(id));
+    let busy = informer.assignments.iter().any(has_work)
+        || informer.dataset_work.in_cluster(name).any(|id| !id.starts_with("scan/") && assigned(id));
     busy || status.used_bytes > 0 || status.state != ClusterState::Leaving
 }

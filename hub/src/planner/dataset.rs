@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use fluvial_model::dataset_controller::{self, Inputs, Plan};
 use fluvial_model::kinds::{CacheLocation, Dataset, DatasetMount, DatasetMountStatus, Placement};
 use fluvial_model::placement::{Decision, chooses};
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::KeyValue;
-use fluvial_model::upkeep::{self, Facts, Next};
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 
 use super::apply::Change;
 use super::context::PlannerContext;
 use super::gather;
-use super::mirror::{At, DatasetName, Mirror, Named};
+use super::informer::{At, DatasetName, InformerCache, Named};
 use crate::clock::fresh_uid;
 use crate::objects::{ObjectError, Stored};
 
@@ -26,14 +26,14 @@ const AT_ONCE: usize = 8;
 /// Reconciles independent datasets. Returns those with more locations to write once the informer cache has caught up.
 pub(super) async fn reconcile(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     mut names: Vec<DatasetName>,
 ) -> Result<Vec<DatasetName>, ObjectError> {
     names.sort_unstable();
     let keys: Vec<String> = names.iter().map(DatasetName::key).collect();
     let mut stored = gather::read(&context.objects, &Dataset::INFO.prefix(), &keys).await?;
     let looks: Vec<_> =
-        names.into_iter().zip(&keys).map(|(name, key)| look(context, mirror, name, stored.remove(key))).collect();
+        names.into_iter().zip(&keys).map(|(name, key)| look(context, informer, name, stored.remove(key))).collect();
     let untold: Vec<Option<DatasetName>> = futures::stream::iter(looks).buffer_unordered(AT_ONCE).try_collect().await?;
     Ok(untold.into_iter().flatten().collect())
 }
@@ -41,27 +41,27 @@ pub(super) async fn reconcile(
 /// Reconciles one dataset. Returns its name if it must be requeued.
 async fn look(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     name: DatasetName,
     stored: Option<KeyValue>,
 ) -> Result<Option<DatasetName>, ObjectError> {
     let is_told = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
-        Some(Ok(dataset)) => plan(context, mirror, &name, dataset).await?,
+        Some(Ok(dataset)) => plan(context, informer, &name, dataset).await?,
         // Skip it: the informer cache has already logged the decode error.
         Some(Err(_)) => true,
-        None => forget(context, mirror, &name).await?,
+        None => forget(context, informer, &name).await?,
     };
     Ok((!is_told).then_some(name))
 }
 
 /// Cleans up after a deleted dataset.
-async fn forget(context: &PlannerContext, mirror: &Mirror, name: &DatasetName) -> Result<bool, ObjectError> {
+async fn forget(context: &PlannerContext, informer: &InformerCache, name: &DatasetName) -> Result<bool, ObjectError> {
     let mut change = Change::default();
-    for (cluster, id, _) in mirror.upkeep.of(name.as_str()) {
-        change.withdraw(mirror, cluster, id);
+    for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
+        change.unassign(informer, cluster, id);
     }
-    retire_locations(&mut change, mirror, name, &BTreeSet::new());
-    for at in mounts_of(mirror, name) {
+    retire_locations(&mut change, informer, name, &BTreeSet::new());
+    for at in mounts_of(informer, name) {
         let message = format!("there is no dataset \"{}\" in namespace \"{}\"", name.name(), name.namespace());
         let observed_generation = at.value.metadata.generation;
         let status = DatasetMountStatus { observed_generation, message, ..Default::default() };
@@ -74,39 +74,39 @@ async fn forget(context: &PlannerContext, mirror: &Mirror, name: &DatasetName) -
 /// Writes a dataset's assignments, status and locations. Returns false if more locations remain.
 async fn plan(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     name: &DatasetName,
     Stored { object: mut dataset, revision }: Stored<Dataset>,
 ) -> Result<bool, ObjectError> {
-    let next = decide(context, mirror, name, &dataset);
+    let next = decide(context, informer, name, &dataset);
     let mut change = Change::default();
     if next.status != dataset.status.clone().unwrap_or_default() {
         dataset.status = Some(next.status.clone());
         change.put(context, &dataset, Some(revision))?;
     } else {
-        change.rests_on(dataset.key(), Some(revision));
+        change.require_revision(dataset.key(), Some(revision));
     }
     let mut wanted: HashSet<(&str, String)> = HashSet::new();
     for (cluster, work) in &next.assignments {
         let id = work.0.id();
-        let assigned = mirror.upkeep.get(cluster, &id).and_then(|piece| piece.assigned.as_ref());
-        if assigned.is_none_or(|assigned| !mirror.upkeep.is(assigned, &work.0)) {
+        let assigned = informer.dataset_work.get(cluster, &id).and_then(|piece| piece.assigned.as_ref());
+        if assigned.is_none_or(|assigned| !informer.dataset_work.is(assigned, &work.0)) {
             change.put_work(cluster, &work.0, assigned.map(|assigned| assigned.revision))?;
         }
         wanted.insert((cluster, id));
     }
-    for (cluster, id, _) in mirror.upkeep.of(name.as_str()) {
+    for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
         if !wanted.contains(&(cluster, id.to_owned())) {
-            change.withdraw(mirror, cluster, id);
+            change.unassign(informer, cluster, id);
         }
     }
-    for at in mounts_of(mirror, name) {
+    for at in mounts_of(informer, name) {
         if let Some(status) = next.mounts.get(&at.value.metadata.name) {
             put_mount(context, &mut change, at, status.clone())?;
         }
     }
     change.commit_for(context, name.key(), Some(revision)).await?;
-    tell(context, mirror, name, next.cache_locations).await
+    tell(context, informer, name, next.cache_locations).await
 }
 
 /// Writes the dataset's CacheLocations. Returns false if more remain.
@@ -115,27 +115,27 @@ async fn plan(
 /// newer requests must not wait behind them.
 async fn tell(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     name: &DatasetName,
     locations: Vec<CacheLocation>,
 ) -> Result<bool, ObjectError> {
     let located: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
     let is_news = |location: &CacheLocation| {
-        let known = mirror.locations.get(name.namespace(), &location.metadata.name);
-        known.is_none_or(|known| !mirror.locations.says(known, location.status.as_ref()))
+        let known = informer.locations.get(name.namespace(), &location.metadata.name);
+        known.is_none_or(|known| !informer.locations.says(known, location.status.as_ref()))
     };
     let mut news: Vec<CacheLocation> = locations.into_iter().filter(is_news).collect();
     let is_all = news.len() <= LOCATIONS_AT_ONCE;
     news.truncate(LOCATIONS_AT_ONCE);
     news.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     let is_known =
-        |location: &&CacheLocation| mirror.locations.get(name.namespace(), &location.metadata.name).is_some();
+        |location: &&CacheLocation| informer.locations.get(name.namespace(), &location.metadata.name).is_some();
     let keys: Vec<String> = news.iter().filter(is_known).map(Resource::key).collect();
     let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
     let mut told = Change::default();
     for mut location in news {
         let known = stored.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
-        if known.as_ref().is_some_and(|known| mirror.locations.are_alike(&known.object, &location)) {
+        if known.as_ref().is_some_and(|known| informer.locations.are_alike(&known.object, &location)) {
             continue;
         }
         match &known {
@@ -148,30 +148,30 @@ async fn tell(
         }
         told.put(context, &location, known.map(|known| known.revision))?;
     }
-    retire_locations(&mut told, mirror, name, &located);
+    retire_locations(&mut told, informer, name, &located);
     told.commit_alone(context).await?;
     Ok(is_all)
 }
 
-fn decide(context: &PlannerContext, mirror: &Mirror, name: &DatasetName, dataset: &Dataset) -> Next {
-    let placements: Vec<(&Placement, &Decision)> = mirror
+fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName, dataset: &Dataset) -> Plan {
+    let placements: Vec<(&Placement, &Decision)> = informer
         .placements
         .range((name.namespace().to_owned(), String::new())..)
         .take_while(|(named, _)| named.0 == name.namespace())
         .filter(|(_, p)| chooses(&p.value.spec.datasets, dataset))
-        .filter_map(|(named, p)| Some((&p.value, mirror.decisions.get(named)?)))
+        .filter_map(|(named, p)| Some((&p.value, informer.decisions.get(named)?)))
         .collect();
-    let reports = mirror.upkeep.of(name.as_str());
+    let reports = informer.dataset_work.of(name.as_str());
     let reports: BTreeMap<Named, &StoredReport> = reports
         .filter_map(|(cluster, id, piece)| Some(((cluster.to_owned(), id.to_owned()), piece.report.as_deref()?)))
         .collect();
     let migrations: Vec<String> =
-        mirror.migrations_of(name).into_iter().filter(|m| !m.spec.dry_run).map(|m| m.metadata.name.clone()).collect();
-    let mounts: Vec<&DatasetMount> = mounts_of(mirror, name).map(|at| &at.value).collect();
-    upkeep::plan(&Facts {
+        informer.migrations_of(name).into_iter().filter(|m| !m.spec.dry_run).map(|m| m.metadata.name.clone()).collect();
+    let mounts: Vec<&DatasetMount> = mounts_of(informer, name).map(|at| &at.value).collect();
+    dataset_controller::plan(&Inputs {
         dataset,
-        storages: &mirror.storages,
-        clusters: &mirror.clusters,
+        storages: &informer.storages,
+        clusters: &informer.clusters,
         placements: &placements,
         reports: &reports,
         migrations: &migrations,
@@ -180,8 +180,8 @@ fn decide(context: &PlannerContext, mirror: &Mirror, name: &DatasetName, dataset
     })
 }
 
-fn mounts_of<'a>(mirror: &'a Mirror, name: &'a DatasetName) -> impl Iterator<Item = &'a At<DatasetMount>> {
-    let from = mirror.mounts.range((name.namespace().to_owned(), String::new())..);
+fn mounts_of<'a>(informer: &'a InformerCache, name: &'a DatasetName) -> impl Iterator<Item = &'a At<DatasetMount>> {
+    let from = informer.mounts.range((name.namespace().to_owned(), String::new())..);
     let there = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
     there.filter(|at| at.value.spec.dataset == name.name())
 }
@@ -201,8 +201,8 @@ fn put_mount(
 }
 
 /// Deletes the dataset's locations that are not in `keep`.
-fn retire_locations(change: &mut Change, mirror: &Mirror, dataset: &DatasetName, keep: &BTreeSet<String>) {
-    for (name, located) in mirror.locations.of(dataset).filter(|(name, _)| !keep.contains(*name)) {
+fn retire_locations(change: &mut Change, informer: &InformerCache, dataset: &DatasetName, keep: &BTreeSet<String>) {
+    for (name, located) in informer.locations.of(dataset).filter(|(name, _)| !keep.contains(*name)) {
         change.delete(CacheLocation::INFO.key(dataset.namespace(), name), located.revision);
     }
 }

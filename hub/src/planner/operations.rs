@@ -28,7 +28,7 @@ pub(super) use self::expire::expire;
 use self::handler::Handler;
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::mirror::{CachedOperation, Decoder, Mirror, Named};
+use super::informer::{CachedOperation, Decoder, InformerCache, Named};
 use crate::objects::{ObjectError, Objects, Stored};
 
 /// Every kind of operation, in the order in which they are reconciled.
@@ -41,7 +41,8 @@ pub(super) const KINDS: &[Registration] = &[
     Registration::of::<kinds::DataProcess>(),
 ];
 
-type Reconcile = for<'a> fn(&'a PlannerContext, &'a mut Mirror, &'a Named) -> BoxFuture<'a, Result<(), ObjectError>>;
+type Reconcile =
+    for<'a> fn(&'a PlannerContext, &'a mut InformerCache, &'a Named) -> BoxFuture<'a, Result<(), ObjectError>>;
 
 /// The controller, instantiated for one kind.
 pub(super) struct Registration {
@@ -63,7 +64,7 @@ impl Registration {
                     revision,
                 })
             },
-            reconcile: |context, mirror, name| Box::pin(controller::reconcile::<O>(context, mirror, name)),
+            reconcile: |context, informer, name| Box::pin(controller::reconcile::<O>(context, informer, name)),
         }
     }
 }
@@ -76,21 +77,21 @@ pub(super) fn decoders(kinds: &[Registration]) -> Vec<Decoder> {
 /// Reconciles the operations in the work queue, and unassigns the work of deleted ones.
 pub(super) async fn reconcile(
     context: &PlannerContext,
-    mirror: &mut Mirror,
+    informer: &mut InformerCache,
     kinds: &[Registration],
 ) -> Result<(), ObjectError> {
-    for uid in mirror.dirty.take_orphans() {
-        if mirror.operations.key_of(&uid).is_none() {
+    for uid in informer.work_queue.take_orphans() {
+        if informer.operations.key_of(&uid).is_none() {
             let mut change = Change::default();
-            change.set_work(mirror, &uid, &[])?;
+            change.set_work(informer, &uid, &[])?;
             change.commit(context).await?;
         }
     }
-    let queued = mirror.dirty.take_operations();
+    let queued = informer.work_queue.take_operations();
     for registration in kinds {
         for (kind, name) in &queued {
             if *kind == registration.info.kind {
-                (registration.reconcile)(context, mirror, name).await?;
+                (registration.reconcile)(context, informer, name).await?;
             }
         }
     }

@@ -5,22 +5,26 @@ use fluvial_model::placement::{Failover, place};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::mirror::{Mirror, Named};
+use super::informer::{InformerCache, Named};
 use crate::objects::ObjectError;
 
 /// Maximum reasons in the status: at about 80 bytes each, 20 KB in an object rewritten on every change.
 const REASONS: usize = 256;
 
-pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, key: &Named) -> Result<(), ObjectError> {
-    let Some(at) = mirror.placements.get(key).cloned() else {
-        mirror.decisions.remove(key);
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    key: &Named,
+) -> Result<(), ObjectError> {
+    let Some(at) = informer.placements.get(key).cloned() else {
+        informer.decisions.remove(key);
         return Ok(());
     };
     let mut placement = at.value;
     let previous = placement.status.clone().unwrap_or_default();
     let failover = placement.failover_after().map(|after| Failover { after, now: context.clock.now() });
-    let decision = place(&placement.spec.clusters, mirror.clusters.values(), &previous.clusters, failover);
-    let chosen = mirror.datasets.chosen(&key.0, &placement.spec.datasets);
+    let decision = place(&placement.spec.clusters, informer.clusters.values(), &previous.clusters, failover);
+    let chosen = informer.datasets.chosen(&key.0, &placement.spec.datasets);
     let status = PlacementStatus {
         observed_generation: placement.metadata.generation,
         clusters: decision.clusters.clone(),
@@ -28,10 +32,10 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, key
         reasons: decision.told(REASONS),
         conditions: previous.conditions.clone(),
     };
-    if mirror.decisions.get(key).is_none_or(|old| old.clusters != decision.clusters) {
-        mirror.dirty.datasets(chosen.names());
+    if informer.decisions.get(key).is_none_or(|old| old.clusters != decision.clusters) {
+        informer.work_queue.datasets(chosen.names());
     }
-    mirror.decisions.insert(key.clone(), decision);
+    informer.decisions.insert(key.clone(), decision);
     if status != previous {
         placement.status = Some(status);
         let mut change = Change::default();

@@ -6,18 +6,22 @@ use fluvial_model::kinds::{BackupRepository, DataBackup};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::mirror::{Mirror, assignments, repository_owner};
+use super::informer::{InformerCache, assignments, repository_owner};
 use crate::objects::ObjectError;
 
-pub(super) async fn reconcile(context: &PlannerContext, mirror: &Mirror, name: &str) -> Result<(), ObjectError> {
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &InformerCache,
+    name: &str,
+) -> Result<(), ObjectError> {
     let owner = repository_owner(name);
     let (mut change, mut work) = (Change::default(), None);
-    if let Some(current) = mirror.repositories.get(name) {
-        let assigned = assignments!(mirror, &owner, Repository).next();
-        let backups = mirror.operations.of_kind::<DataBackup>().filter(|backup| backup.spec.repository == name);
-        let next = repository::step(&repository::Facts {
+    if let Some(current) = informer.repositories.get(name) {
+        let assigned = assignments!(informer, &owner, Repository).next();
+        let backups = informer.operations.of_kind::<DataBackup>().filter(|backup| backup.spec.repository == name);
+        let next = repository::step(&repository::Inputs {
             repository: &current.value,
-            clusters: &mirror.clusters,
+            clusters: &informer.clusters,
             last_backup: backups.filter_map(|backup| backup.status.as_ref()?.operation.finished_time).max(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
@@ -29,7 +33,7 @@ pub(super) async fn reconcile(context: &PlannerContext, mirror: &Mirror, name: &
         }
         work = next.assignment.map(|(cluster, work)| (cluster, Work::Repository(work)));
     }
-    change.set_work(mirror, &owner, work.as_slice())?;
+    change.set_work(informer, &owner, work.as_slice())?;
     change.commit(context).await?;
     Ok(())
 }

@@ -4,15 +4,19 @@ use fluvial_model::kinds::StorageStatus;
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::mirror::Mirror;
+use super::informer::InformerCache;
 use crate::objects::ObjectError;
 
-pub(super) async fn reconcile(context: &PlannerContext, mirror: &mut Mirror, name: &str) -> Result<(), ObjectError> {
-    let (Some(storage), Some(revision)) = (mirror.storages.get(name), mirror.storage_revisions.get(name)) else {
+pub(super) async fn reconcile(
+    context: &PlannerContext,
+    informer: &mut InformerCache,
+    name: &str,
+) -> Result<(), ObjectError> {
+    let (Some(storage), Some(revision)) = (informer.storages.get(name), informer.storage_revisions.get(name)) else {
         return Ok(());
     };
     let previous = storage.status.clone().unwrap_or_default();
-    let (homes, used_bytes) = mirror.datasets.usage(name);
+    let (homes, used_bytes) = informer.datasets.usage(name);
     let status =
         StorageStatus { observed_generation: storage.metadata.generation, used_bytes, homes, ..previous.clone() };
     if status != previous {

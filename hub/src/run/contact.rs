@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use zeroize::Zeroizing;
 
 use super::RunError;
-use super::home::{Home, HubRecord};
+use super::data_dir::{Home, HubRecord};
 use super::setup::advertised;
 use super::store::EtcdOptions;
 use crate::peers::{dial, split_address};

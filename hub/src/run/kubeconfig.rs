@@ -10,7 +10,7 @@ use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use super::RunError;
-use super::home::Home;
+use super::data_dir::Home;
 use crate::clock::{Clock as _, SystemClock};
 
 /// One year. The admin certificate is issued on a hub's machine and renewed by issuing another.

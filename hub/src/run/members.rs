@@ -18,7 +18,7 @@ use futures::stream::FuturesUnordered;
 use thiserror::Error;
 
 use super::HubStore;
-use crate::audit::{Act, Origin};
+use crate::audit::{AuditAction, Origin};
 use crate::clock::SharedClock;
 use crate::enrol::join::{AdmittedHub, admitted_hubs, hub_key};
 use crate::enrol::revocations::{Revocation, revocation_key};
@@ -26,7 +26,7 @@ use crate::objects::Objects;
 use crate::peers::{DialError, Dialler};
 
 /// Reconcile interval.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for one leadership transfer attempt.
 const HAND_OVER: Duration = Duration::from_secs(3);
 
@@ -61,7 +61,7 @@ pub(super) async fn keep(own: u64, store: HubStore, objects: Objects, dialler: D
         if let Err(error) = once(own, &store, &objects, &dialler, &clock).await {
             tracing::debug!(error = &error as &dyn std::error::Error, "membership is not yet in the desired state");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -137,7 +137,7 @@ async fn cancel_removal(objects: &Objects, clock: &SharedClock, hub: &AdmittedHu
     let stays = AdmittedHub { leaving: false, removal_deadline: None, ..hub.clone() };
     let value = serde_json::to_vec(&stays).map_err(corrupt)?;
     let mut txn = Txn::replace(key, stored.mod_revision, value);
-    let act = Act::of_fleet("cancel", "hubs", &hub.id.to_string());
+    let act = AuditAction::of_fleet("cancel", "hubs", &hub.id.to_string());
     txn.audit.push(Origin::system("members").entry(&act, 200, clock.now()));
     if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
         tracing::warn!(id = hub.id, "the removal of a hub could not begin before its deadline and is cancelled");
@@ -172,7 +172,7 @@ async fn remove(
     for (verb, resource, name) in
         [("delete", "hubs", id.to_string()), ("revoke", "certificates", Identity::Hub { id }.path())]
     {
-        let act = Act::of_fleet(verb, resource, &name);
+        let act = AuditAction::of_fleet(verb, resource, &name);
         txn.audit.push(Origin::system("members").entry(&act, 200, clock.now()));
     }
     // A conflict is retried in the next round.

@@ -9,13 +9,13 @@ use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, due};
 use jiff::{SignedDuration, Timestamp};
 
 use super::RunError;
-use super::home::{Home, HubRecord};
+use super::data_dir::{Home, HubRecord};
 use crate::clock::SharedClock;
 use crate::enrol::issuer::server_names;
 use crate::keys::{Keys, Trust};
 
 /// The longest sleep: after a suspend or a clock jump, nobody can connect until the hub has noticed.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause after a renewal that failed, for example because the disk is full.
 const RETRY: Duration = Duration::from_secs(60);
 /// The fixed jitter used at startup: the middle of the renewal window.
@@ -114,7 +114,7 @@ impl OwnCertificate {
         loop {
             let verified = self.credentials.current().bundle.verified(self.keys.trust_domain());
             let wait = match verified.map(|v| due(v.issued_at, v.not_after, self.clock.now(), jitter)) {
-                Ok(Due::In(wait)) => wait.min(LOOK_EVERY),
+                Ok(Due::In(wait)) => wait.min(POLL_INTERVAL),
                 Ok(Due::Now) | Err(_) => Duration::ZERO,
             };
             tokio::select! {

@@ -20,9 +20,9 @@ use tokio::time::Instant;
 use super::{Hub, HubConfig, RunError, RunningHub};
 
 /// Free space needed to restart after a full disk: the maximum size of the larger write-ahead log.
-const ROOM: u64 = 16 << 20;
+const MIN_FREE_BYTES: u64 = 16 << 20;
 /// Poll interval for disk recovery.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum and maximum restart backoff. It doubles each time, so that an undersized disk is not refilled in a tight
 /// loop.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
@@ -65,7 +65,7 @@ pub async fn run(
                 hub.shutdown().await;
                 return Ok(());
             }
-            () = well_again(&hub, &data_dir, failure.kind, pause) => {}
+            () = wait_for_disk_recovery(&hub, &data_dir, failure.kind, pause) => {}
         }
         hub.shutdown().await;
         tracing::info!(after = failure.reason, "the hub starts anew");
@@ -88,17 +88,17 @@ pub async fn run(
 }
 
 /// Waits until a failed hub can restart.
-async fn well_again(hub: &RunningHub, data_dir: &Path, kind: FailureKind, pause: Duration) {
+async fn wait_for_disk_recovery(hub: &RunningHub, data_dir: &Path, kind: FailureKind, pause: Duration) {
     tokio::time::sleep(pause).await;
     loop {
         let well = match kind {
-            FailureKind::DiskFull => free_bytes(data_dir).is_none_or(|free| free >= ROOM),
+            FailureKind::DiskFull => free_bytes(data_dir).is_none_or(|free| free >= MIN_FREE_BYTES),
             FailureKind::DiskStalled | FailureKind::Broken => hub.store.disk_is_idle(),
         };
         if well {
             return;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -11,7 +11,7 @@ use fluvial_raft::{Consistency, StoreError};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::home::{Home, HubRecord};
+use super::data_dir::{Home, HubRecord};
 use super::store::EtcdOptions;
 use super::{RunError, renewal};
 use crate::api::defaults::{ensure_defaults, ensure_roles};
@@ -84,7 +84,7 @@ pub(crate) fn advertised(advertise: Option<String>, listen: SocketAddr) -> Resul
 
 /// Why bootstrapping the store failed.
 #[derive(Debug, Error)]
-enum FillError {
+enum BootstrapError {
     #[error("writing the first keys")]
     Store(#[source] StoreError),
     #[error("writing the first objects")]
@@ -94,14 +94,14 @@ enum FillError {
 }
 
 /// Writes the initial store contents, retrying until it succeeds. Idempotent.
-pub(super) async fn fill_store(objects: Objects, record: HubRecord, clock: SharedClock) {
+pub(super) async fn bootstrap_store(objects: Objects, record: HubRecord, clock: SharedClock) {
     while let Err(error) = try_fill(&objects, &record, &clock).await {
         tracing::debug!(error = &error as &dyn std::error::Error, "the store is not set up yet");
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) -> Result<(), FillError> {
+async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) -> Result<(), BootstrapError> {
     let own = AdmittedHub {
         id: record.node_id,
         address: record.advertise.clone(),
@@ -109,15 +109,15 @@ async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) ->
         leaving: false,
         removal_deadline: None,
     };
-    let own = serde_json::to_vec(&own).map_err(FillError::Encode)?;
-    ensure_defaults(objects, &**clock).await.map_err(FillError::Defaults)?;
-    ensure_roles(objects, &**clock).await.map_err(FillError::Defaults)?;
+    let own = serde_json::to_vec(&own).map_err(BootstrapError::Encode)?;
+    ensure_defaults(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
+    ensure_roles(objects, &**clock).await.map_err(BootstrapError::Defaults)?;
     // One transaction: if the counter exists, the first hub was already registered and may have left since.
     let mut first = Txn::create(NEXT_HUB_KEY, (FIRST_HUB + 1).to_string().into_bytes());
     first.ops.extend(Txn::create(hub_key(record.node_id), own).ops);
-    objects.store.txn(first).await.map_err(FillError::Store)?;
+    objects.store.txn(first).await.map_err(BootstrapError::Store)?;
     // Written last: the epoch marks the bootstrap as complete.
-    objects.store.txn(Txn::create(EPOCH_KEY, b"1".to_vec())).await.map_err(FillError::Store)?;
+    objects.store.txn(Txn::create(EPOCH_KEY, b"1".to_vec())).await.map_err(BootstrapError::Store)?;
     Ok(())
 }
 
@@ -130,7 +130,7 @@ pub(super) async fn keep_roles(objects: Objects, clock: SharedClock) {
 }
 
 /// Whether the store is bootstrapped; `None` if it is unavailable.
-pub(super) async fn is_filled(objects: &Objects) -> Option<bool> {
+pub(super) async fn is_bootstrapped(objects: &Objects) -> Option<bool> {
     let found = objects.store.get(EPOCH_KEY, Consistency::Linearizable).await;
     found.ok().map(|epoch| epoch.is_some())
 }

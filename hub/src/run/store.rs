@@ -20,7 +20,7 @@ use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::home::{Home, HubRecord};
+use super::data_dir::{Home, HubRecord};
 use super::{LogLimits, RunError};
 use crate::catalog::CatalogSource;
 use crate::peers::{Dialler, Hub as HubMember, Membership};

@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
 use super::feed::{Feed, Queue};
-use super::rates::Telling;
-use super::registry::Place;
+use super::rates::RateSender;
+use super::registry::SessionEntry;
 use super::reports::{Inbox, Writer};
 use super::{Outgoing, SessionContext, claim, epoch, object_status, store_status};
 use crate::recovery;
@@ -51,7 +51,7 @@ pub(super) struct Session {
 
 /// Pending outgoing messages other than assignments.
 #[derive(Default)]
-struct Talk {
+struct ControlMessages {
     heartbeat: Option<u64>,
     /// Unsent requests; at most [`MAX_ASKED`] including those in `asked`.
     questions: Vec<v1::Ask>,
@@ -59,7 +59,7 @@ struct Talk {
     last_ask: u64,
     /// Unsent deny list updates.
     denied: Vec<v1::Denied>,
-    rates: Telling,
+    rates: RateSender,
     /// Asks the agent to renew its certificate after this many milliseconds.
     renew_after_ms: Option<u64>,
 }
@@ -157,7 +157,7 @@ impl Session {
         &self,
         mut inbound: Streaming<v1::AgentMessage>,
         feed: Feed,
-        (mut secrets, mut place): (broadcast::Receiver<Option<Arc<str>>>, Place),
+        (mut secrets, mut place): (broadcast::Receiver<Option<Arc<str>>>, SessionEntry),
         caught_up: impl Future<Output = ()>,
     ) -> Result<End, End> {
         let Feed { mut watch, mut queue, .. } = feed;
@@ -165,7 +165,7 @@ impl Session {
         let writer =
             Writer { context: &self.context, cluster: &self.cluster, inbox: &inbox, outbound: self.outbound.clone() };
         let mut writing = std::pin::pin!(writer.run());
-        let mut talk = Talk::default();
+        let mut talk = ControlMessages::default();
         let mut denied_changed = self.context.denied_changed.clone();
         denied_changed.mark_unchanged();
         let mut denied = self.context.denied.current();
@@ -236,7 +236,7 @@ impl Session {
         rand::random_range(0..=sessions.saturating_mul(RENEWAL_MS))
     }
 
-    fn hear(&self, said: v1::AgentMessage, inbox: &Inbox, talk: &mut Talk) -> Result<(), Status> {
+    fn hear(&self, said: v1::AgentMessage, inbox: &Inbox, talk: &mut ControlMessages) -> Result<(), Status> {
         let unreadable =
             |what, error: serde_json::Error| Status::invalid_argument(format!("{what} cannot be read: {error}"));
         match said.message {
@@ -282,7 +282,7 @@ fn taken_over() -> End {
     End::Refused(Status::aborted("a newer session of this agent took over"))
 }
 
-async fn next_message(talk: &mut Talk, queue: &mut Queue, at: Revision) -> Result<Option<ToAgent>, Status> {
+async fn next_message(talk: &mut ControlMessages, queue: &mut Queue, at: Revision) -> Result<Option<ToAgent>, Status> {
     if let Some(next) = talk.next() {
         return Ok(Some(next));
     }
@@ -293,7 +293,7 @@ fn message(message: ToAgent) -> v1::HubMessage {
     v1::HubMessage { message: Some(message) }
 }
 
-impl Talk {
+impl ControlMessages {
     fn has_work(&self) -> bool {
         self.heartbeat.is_some()
             || !self.questions.is_empty()

@@ -130,7 +130,7 @@ impl HubService for HubCalls {
 }
 
 /// Forwards cluster heartbeats to the leader, forever.
-pub async fn tell_beats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
+pub async fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
     let mut tick = tokio::time::interval(BEAT_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -141,7 +141,7 @@ pub async fn tell_beats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
         if beats.is_empty() {
             continue;
         }
-        if let Err(status) = peers.tell_leader(beats).await {
+        if let Err(status) = peers.send_beats_to_leader(beats).await {
             tracing::debug!(%status, "failed to tell the leader about heartbeats from agents");
         }
     }

@@ -36,7 +36,7 @@ type Shares = BTreeMap<String, Option<u64>>;
 
 /// The most recently computed rate allocations.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Reckoned {
+pub(super) struct Allocations {
     /// By the cluster whose agent moves the bytes.
     shares: Arc<BTreeMap<String, Shares>>,
     /// The start of the leases; `None` before the first computation.
@@ -46,20 +46,20 @@ pub(super) struct Reckoned {
 /// Publishes rate allocations to this hub's sessions. Shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct Rates {
-    reckoned: watch::Sender<Reckoned>,
+    reckoned: watch::Sender<Allocations>,
 }
 
 /// One session's latest allocations, and whether they are still unsent.
 #[derive(Debug, Default)]
-pub(super) struct Telling {
+pub(super) struct RateSender {
     told: (Shares, Option<Instant>),
     waiting: bool,
 }
 
-impl Telling {
+impl RateSender {
     /// Schedules a message if the cluster's allocations changed or were renewed. An agent without transfers gets no
     /// renewals.
-    pub(super) fn note(&mut self, reckoned: &Reckoned, cluster: &str) {
+    pub(super) fn note(&mut self, reckoned: &Allocations, cluster: &str) {
         let own = reckoned.shares.get(cluster).cloned().unwrap_or_default();
         let news = own != self.told.0 || (!own.is_empty() && reckoned.confirmed != self.told.1);
         self.told = (own, reckoned.confirmed);
@@ -85,7 +85,7 @@ impl Telling {
 }
 
 impl Rates {
-    pub(super) fn subscribe(&self) -> watch::Receiver<Reckoned> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<Allocations> {
         self.reckoned.subscribe()
     }
 
@@ -106,14 +106,14 @@ impl Rates {
         // Take the revision before listing, so that a concurrent change is seen twice rather than missed.
         let since = objects.store.revision();
         let asked = Instant::now();
-        let mut known = Known::load(objects).await?;
+        let mut known = RateInputs::load(objects).await?;
         let watch = async |prefix: String| -> Result<Watch, ObjectError> {
             objects.store.watch(&prefix, since).await.map_err(|source| ObjectError::Store { key: prefix, source })
         };
         let mut links = watch(Link::INFO.prefix()).await?;
         let mut clusters = watch(Cluster::INFO.prefix()).await?;
         let mut migrates = watch(DataMigrate::INFO.prefix()).await?;
-        self.reckoned.send_replace(Reckoned { shares: known.shares(clock.now()), confirmed: Some(asked) });
+        self.reckoned.send_replace(Allocations { shares: known.shares(clock.now()), confirmed: Some(asked) });
         let mut renew = tokio::time::interval_at(asked + RENEW, RENEW);
         renew.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
@@ -143,14 +143,14 @@ impl Rates {
 
 /// The inputs to rate allocation.
 #[derive(Default)]
-struct Known {
+struct RateInputs {
     links: BTreeMap<String, Link>,
     clusters: BTreeMap<String, Cluster>,
     /// By the operation's key.
     transfers: BTreeMap<String, Transfer>,
 }
 
-impl Known {
+impl RateInputs {
     async fn load(objects: &Objects) -> Result<Self, ObjectError> {
         let mut known = Self::default();
         for link in list::<Link>(objects).await? {
@@ -247,14 +247,14 @@ fn decode<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<R> {
 mod tests {
     use super::*;
 
-    fn reckoned(shares: &[(&str, Option<u64>)], confirmed: Option<Instant>) -> Reckoned {
+    fn reckoned(shares: &[(&str, Option<u64>)], confirmed: Option<Instant>) -> Allocations {
         let own: Shares = shares.iter().map(|&(operation, share)| (operation.to_owned(), share)).collect();
-        Reckoned { shares: Arc::new(BTreeMap::from([("a".to_owned(), own)])), confirmed }
+        Allocations { shares: Arc::new(BTreeMap::from([("a".to_owned(), own)])), confirmed }
     }
 
     #[tokio::test(start_paused = true)]
     async fn agent_gets_its_own_rate_changes_and_renewals_with_remaining_lease() {
-        let mut telling = Telling::default();
+        let mut telling = RateSender::default();
         let start = Instant::now();
         telling.note(&reckoned(&[("m", Some(7))], Some(start)), "b");
         assert_eq!(telling.take(), None, "another cluster's shares are no news");

@@ -51,7 +51,7 @@ pub struct Registry {
 }
 
 /// A session's registry entry, removed on drop.
-pub(super) struct Place {
+pub(super) struct SessionEntry {
     registry: Arc<Registry>,
     cluster: String,
     number: u64,
@@ -60,7 +60,7 @@ pub(super) struct Place {
     pub(super) replaced: CancellationToken,
 }
 
-impl Drop for Place {
+impl Drop for SessionEntry {
     fn drop(&mut self) {
         let mut table = self.registry.table();
         if table.live.get(&self.cluster).is_some_and(|live| live.number == self.number) {
@@ -76,7 +76,7 @@ impl Registry {
 
     /// Registers a session, replacing any older one: an agent may reconnect before the hub notices that its old
     /// connection is dead.
-    pub(super) fn enter(self: &Arc<Self>, cluster: &str, instance: &str) -> Place {
+    pub(super) fn enter(self: &Arc<Self>, cluster: &str, instance: &str) -> SessionEntry {
         let (sender, questions) = mpsc::channel(QUESTIONS);
         let replaced = CancellationToken::new();
         let mut table = self.table();
@@ -86,7 +86,7 @@ impl Registry {
         if let Some(old) = table.live.insert(cluster.to_owned(), live) {
             old.replaced.cancel();
         }
-        Place { registry: self.clone(), cluster: cluster.to_owned(), number, questions, replaced }
+        SessionEntry { registry: self.clone(), cluster: cluster.to_owned(), number, questions, replaced }
     }
 
     /// Which installation of the cluster's agent has a session here.

@@ -135,12 +135,12 @@ impl Seal {
 }
 
 /// A writer that hashes its output.
-struct Digesting<W> {
+struct HashingWriter<W> {
     to: W,
     digest: blake3::Hasher,
 }
 
-impl<W: Write> Digesting<W> {
+impl<W: Write> HashingWriter<W> {
     fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.digest.update(bytes);
         self.to.write_all(bytes)
@@ -154,13 +154,13 @@ impl<W: Write> Digesting<W> {
 }
 
 /// Buffers a piece and encrypts it once more data follows.
-struct Sealing<W> {
-    to: Digesting<W>,
+struct EncryptingWriter<W> {
+    to: HashingWriter<W>,
     seal: Seal,
     piece: Vec<u8>,
 }
 
-impl<W: Write> Write for Sealing<W> {
+impl<W: Write> Write for EncryptingWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.piece.len() == PIECE {
             let sealed = self.seal.seal(&self.piece, None)?;
@@ -179,7 +179,7 @@ impl<W: Write> Write for Sealing<W> {
 
 /// Writes a snapshot, record by record.
 pub struct Writer<W: Write> {
-    to: zstd::Encoder<'static, Sealing<W>>,
+    to: zstd::Encoder<'static, EncryptingWriter<W>>,
     bytes: u64,
 }
 
@@ -189,12 +189,12 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If writing to `to` fails.
     pub fn begin(to: W, header: &Header, key: &Zeroizing<[u8; KEY_BYTES]>) -> io::Result<Self> {
-        let mut to = Digesting { to, digest: blake3::Hasher::new() };
+        let mut to = HashingWriter { to, digest: blake3::Hasher::new() };
         to.put(MAGIC)?;
         to.put(&FORMAT.to_le_bytes())?;
         to.put_with_length(&serde_json::to_vec(header)?)?;
         let seal = Seal::new(key, header, to.digest.finalize()).map_err(io::Error::other)?;
-        let sealing = Sealing { to, seal, piece: Vec::with_capacity(PIECE) };
+        let sealing = EncryptingWriter { to, seal, piece: Vec::with_capacity(PIECE) };
         Ok(Self { to: zstd::Encoder::new(sealing, LEVEL)?, bytes: 0 })
     }
 
@@ -215,7 +215,7 @@ impl<W: Write> Writer<W> {
     /// If the write fails.
     pub fn finish(self, footer: Footer) -> io::Result<W> {
         let footer = serde_json::to_vec(&Footer { bytes: self.bytes, ..footer })?;
-        let Sealing { mut to, mut seal, piece } = self.to.finish()?;
+        let EncryptingWriter { mut to, mut seal, piece } = self.to.finish()?;
         let sealed = seal.seal(&piece, Some(&footer))?;
         to.put_with_length(&sealed)?;
         to.put(&0_u32.to_le_bytes())?;
@@ -249,13 +249,13 @@ pub fn header(
 }
 
 /// A reader that hashes its input.
-struct Taking<R> {
+struct HashingReader<R> {
     from: R,
     digest: blake3::Hasher,
     bytes: u64,
 }
 
-impl<R: Read> Taking<R> {
+impl<R: Read> HashingReader<R> {
     fn new(from: R) -> Self {
         Self { from, digest: blake3::Hasher::new(), bytes: 0 }
     }
@@ -327,10 +327,10 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> SnapshotError + '_ {
 /// If the file is not a snapshot, has a newer format, or is truncated or corrupt.
 pub fn inspect(path: &Path) -> Result<Contents, SnapshotError> {
     let file = File::open(path).map_err(|source| SnapshotError::Read { path: path.to_owned(), source })?;
-    read_all(&mut Taking::new(BufReader::new(file))).map_err(failed(path))
+    read_all(&mut HashingReader::new(BufReader::new(file))).map_err(failed(path))
 }
 
-fn read_all(file: &mut Taking<impl Read>) -> io::Result<Contents> {
+fn read_all(file: &mut HashingReader<impl Read>) -> io::Result<Contents> {
     let (format, header) = file.head()?;
     while file.piece()?.is_some() {}
     let footer_text = file.text("footer")?;
@@ -348,8 +348,8 @@ fn read_all(file: &mut Taking<impl Read>) -> io::Result<Contents> {
 }
 
 /// A reader that decrypts pieces.
-struct Opening<R> {
-    from: Taking<R>,
+struct DecryptingReader<R> {
+    from: HashingReader<R>,
     seal: Seal,
     footer: Vec<u8>,
     /// The piece after the one in `open`, still encrypted.
@@ -358,7 +358,7 @@ struct Opening<R> {
     read: usize,
 }
 
-impl<R: Read> Opening<R> {
+impl<R: Read> DecryptingReader<R> {
     fn advance(&mut self) -> io::Result<bool> {
         let Some(sealed) = self.next.take() else { return Ok(false) };
         self.next = self.from.piece()?;
@@ -378,7 +378,7 @@ impl<R: Read> Opening<R> {
     }
 }
 
-impl<R: Read> Read for Opening<R> {
+impl<R: Read> Read for DecryptingReader<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.read == self.open.len() {
             if !self.advance()? {
@@ -394,7 +394,7 @@ impl<R: Read> Read for Opening<R> {
 
 /// Reads the records of a snapshot that [`inspect`] has verified.
 pub struct Reader {
-    from: BufReader<zstd::Decoder<'static, BufReader<Opening<BufReader<File>>>>>,
+    from: BufReader<zstd::Decoder<'static, BufReader<DecryptingReader<BufReader<File>>>>>,
     path: std::path::PathBuf,
 }
 
@@ -405,7 +405,7 @@ impl Reader {
     /// A wrong key or an I/O error.
     pub fn open(path: &Path, contents: &Contents, key: &Zeroizing<[u8; KEY_BYTES]>) -> Result<Self, SnapshotError> {
         let open = || {
-            let mut from = Taking::new(BufReader::new(File::open(path)?));
+            let mut from = HashingReader::new(BufReader::new(File::open(path)?));
             let (_, header) = from.head()?;
             if header != contents.header {
                 return Err(damaged("it was changed while it was read"));
@@ -413,7 +413,7 @@ impl Reader {
             let seal = Seal::new(key, &header, from.digest.finalize()).map_err(io::Error::other)?;
             let next = from.piece()?;
             let footer = contents.footer_text.clone();
-            let mut opening = Opening { from, seal, footer, next, open: Vec::new(), read: 0 };
+            let mut opening = DecryptingReader { from, seal, footer, next, open: Vec::new(), read: 0 };
             // Decrypt eagerly, to detect a wrong password before anything is created.
             opening.advance()?;
             Ok(BufReader::new(zstd::Decoder::new(opening)?))

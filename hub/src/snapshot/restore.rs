@@ -26,12 +26,12 @@ use std::time::Duration;
 
 use fluvial_certs::Authority;
 use fluvial_certs::authority::LEAF_LIFETIME;
+use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::{Dataset, JoinToken};
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::rotation::{Phase, Rotation, SharedKey};
 use fluvial_model::store::Revision;
-use fluvial_model::upkeep::rescan;
 use fluvial_proto::v1;
 use fluvial_proto::v1::snapshot_record::Record;
 use fluvial_raft::{Seed, Seeding};
@@ -48,7 +48,7 @@ use crate::enrol::join::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
 use crate::enrol::revocations::{HUBS_BELOW, hubs_below};
 use crate::keys::{HELD, rotation_key};
 use crate::recovery::{RECOVERY_KEY, Recovery};
-use crate::run::home::{Home, HubRecord};
+use crate::run::data_dir::{Home, HubRecord};
 use crate::run::{self, RunError};
 use crate::sessions::EPOCH_KEY;
 
@@ -114,13 +114,13 @@ pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> 
 
 /// New values for the monotonic counters, above any used before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Above {
+struct RestoredCounters {
     revision: u64,
     epoch: u64,
     hub: u64,
 }
 
-impl Above {
+impl RestoredCounters {
     fn snapshot(revision: u64, epoch: u64, now: Timestamp) -> Self {
         let at = |number: i64| u64::try_from(number).unwrap_or_default();
         Self {
@@ -132,7 +132,7 @@ impl Above {
 }
 
 struct Restoring {
-    above: Above,
+    above: RestoredCounters,
     now: Timestamp,
     home: Home,
     cluster: String,
@@ -145,7 +145,7 @@ struct Restoring {
 impl Restoring {
     fn begin(contents: &Contents, staging: &Path, advertise: String) -> Result<Self, SnapshotError> {
         let now = SystemClock.now();
-        let above = Above::snapshot(contents.header.revision, contents.header.epoch, now);
+        let above = RestoredCounters::snapshot(contents.header.revision, contents.header.epoch, now);
         let (home, cluster) = (Home::new(staging), fresh_uid());
         let seed = Seed {
             dir: home.store(),
@@ -210,7 +210,7 @@ impl Restoring {
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
         }
         let value = if key.starts_with(&Dataset::INFO.prefix()) {
-            listed_again(&object.value, self.above.epoch)
+            with_rescan_request(&object.value, self.above.epoch)
                 .ok_or_else(|| SnapshotError::damaged(format!("the dataset at {key} cannot be read")))?
         } else {
             object.value.to_vec()
@@ -224,7 +224,7 @@ impl Restoring {
         certificates: &str,
         options: &RestoreOptions,
     ) -> Result<(HubRecord, u64, u64), SnapshotError> {
-        let Above { revision, epoch, hub } = self.above;
+        let RestoredCounters { revision, epoch, hub } = self.above;
         if self.next_hub > hub {
             return Err(SnapshotError::damaged(format!(
                 "its hubs are numbered up to {}, which is ahead of this machine's clock: correct the clock",
@@ -264,7 +264,7 @@ fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, SnapshotError> {
 }
 
 /// Adds a rescan request to a dataset that was ever scanned. `None` if it cannot be decoded.
-fn listed_again(stored: &[u8], epoch: u64) -> Option<Vec<u8>> {
+fn with_rescan_request(stored: &[u8], epoch: u64) -> Option<Vec<u8>> {
     let mut dataset: Value = serde_json::from_slice(stored).ok()?;
     if dataset.pointer("/status/root").is_none_or(Value::is_null) {
         return Some(stored.to_vec());
@@ -287,13 +287,16 @@ mod tests {
     #[test]
     fn counters_exceed_all_earlier_values_even_when_restored_twice() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();
-        let first = Above::snapshot(500, 1, at(0));
-        assert_eq!(first, Above { revision: 1_800_000_000_000_000, epoch: 1_800_000_000_000, hub: 1_800_000_000 });
-        let second = Above::snapshot(500, 1, at(1));
+        let first = RestoredCounters::snapshot(500, 1, at(0));
+        assert_eq!(
+            first,
+            RestoredCounters { revision: 1_800_000_000_000_000, epoch: 1_800_000_000_000, hub: 1_800_000_000 }
+        );
+        let second = RestoredCounters::snapshot(500, 1, at(1));
         assert!(second.revision > first.revision && second.epoch > first.epoch && second.hub > first.hub);
-        let of_the_second = Above::snapshot(second.revision + 7, second.epoch, at(2));
+        let of_the_second = RestoredCounters::snapshot(second.revision + 7, second.epoch, at(2));
         assert!(of_the_second.revision > second.revision + 7 && of_the_second.epoch > second.epoch);
-        let wrong_clock = Above::snapshot(second.revision, second.epoch, Timestamp::UNIX_EPOCH);
+        let wrong_clock = RestoredCounters::snapshot(second.revision, second.epoch, Timestamp::UNIX_EPOCH);
         assert_eq!(wrong_clock.revision, second.revision + LEAST_JUMP);
         assert_eq!(wrong_clock.epoch, second.epoch + 1);
     }
@@ -301,12 +304,12 @@ mod tests {
     #[test]
     fn scanned_dataset_only_gains_a_rescan_request() {
         let never = br#"{"metadata":{"name":"d"},"spec":{}}"#;
-        assert_eq!(listed_again(never, 7).unwrap(), never);
+        assert_eq!(with_rescan_request(never, 7).unwrap(), never);
         let once = br#"{"metadata":{"name":"d","annotations":{"a":"b"}},"status":{"root":"x"}}"#;
-        let again: Value = serde_json::from_slice(&listed_again(once, 7).unwrap()).unwrap();
+        let again: Value = serde_json::from_slice(&with_rescan_request(once, 7).unwrap()).unwrap();
         let mut expected: Value = serde_json::from_slice(once).unwrap();
         expected["metadata"]["annotations"][rescan::REQUESTED] = "restored-7".into();
         assert_eq!(again, expected);
-        assert!(listed_again(b"no json", 7).is_none());
+        assert!(with_rescan_request(b"no json", 7).is_none());
     }
 }

@@ -32,7 +32,7 @@ use crate::blocks::keep::below;
 use crate::clock::SharedClock;
 use crate::keys::Keys;
 use crate::objects::Objects;
-use crate::run::home::HomeError;
+use crate::run::data_dir::DataDirError;
 use crate::sessions::epoch;
 use crate::vault::{Vault, VaultError};
 
@@ -52,7 +52,7 @@ pub enum SaveError {
     #[error("reading the store")]
     Store(#[from] StoreError),
     #[error("reading the hub's keys")]
-    Keys(#[source] Box<HomeError>),
+    Keys(#[source] Box<DataDirError>),
     #[error("sealing a Secret for the snapshot")]
     Vault(#[from] VaultError),
     #[error("writing the snapshot")]
@@ -96,7 +96,7 @@ impl Saver {
         let (chunks, taken) = mpsc::channel(CHUNKS);
         let (saver, runtime) = (self.clone(), Handle::current());
         tokio::task::spawn_blocking(move || {
-            let outlet = Outlet { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
+            let outlet = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
             if let Err(error) = saver.write(outlet, (derivation, key), epoch, first, &runtime, turn) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot breaks off");
                 // The client may be gone, and detects the truncation in any case.
@@ -109,7 +109,7 @@ impl Saver {
     /// Runs on the blocking pool.
     fn write(
         &self,
-        outlet: Outlet,
+        outlet: ChunkWriter,
         (derivation, key): (Derivation, Zeroizing<[u8; KEY_BYTES]>),
         epoch: u64,
         first: Listing,
@@ -180,7 +180,7 @@ impl Saver {
     fn write_blocks(
         &self,
         roots: Vec<BlockHash>,
-        writer: &mut Writer<Outlet>,
+        writer: &mut Writer<ChunkWriter>,
         footer: &mut Footer,
     ) -> Result<(), SaveError> {
         let get = self.blocks.getter();
@@ -201,13 +201,13 @@ impl Saver {
 }
 
 /// Streams bytes to the client.
-struct Outlet {
+struct ChunkWriter {
     chunks: mpsc::Sender<io::Result<Bytes>>,
     runtime: Handle,
     waiting: BytesMut,
 }
 
-impl Outlet {
+impl ChunkWriter {
     fn send(&mut self) -> io::Result<()> {
         let chunk = self.waiting.split().freeze();
         let sent = self.runtime.block_on(self.chunks.send_timeout(Ok(chunk), TAKEN_WITHIN));
@@ -222,7 +222,7 @@ impl Outlet {
     }
 }
 
-impl Write for Outlet {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.waiting.extend_from_slice(bytes);
         if self.waiting.len() >= CHUNK {

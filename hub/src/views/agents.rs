@@ -15,7 +15,7 @@ const PATIENCE: std::time::Duration = std::time::Duration::from_secs(35);
 
 /// Why a request to an agent failed.
 #[derive(Debug, Error)]
-pub(super) enum Unanswered {
+pub(super) enum AgentRequestError {
     #[error("no connected agent can read it")]
     NoAgent,
     #[error("the agent of cluster \"{cluster}\" could not read it: {}: {}", .problem.reason, .problem.message)]
@@ -25,14 +25,14 @@ pub(super) enum Unanswered {
 }
 
 /// Asks the agent of a cluster.
-pub(super) async fn ask(state: &ViewsState, cluster: &str, question: Question) -> Result<Bytes, Unanswered> {
-    let failed = |status| Unanswered::Ask { cluster: cluster.to_owned(), status };
+pub(super) async fn ask(state: &ViewsState, cluster: &str, question: Question) -> Result<Bytes, AgentRequestError> {
+    let failed = |status| AgentRequestError::Ask { cluster: cluster.to_owned(), status };
     let ask = Ask { id: 0, question: Some(question) };
     let reply: AskReply = match state.registry.ask(cluster, ask.clone()).await {
         Ok(reply) => reply,
         Err(AskError::NotHere { .. }) => match state.peers.ask_agent(cluster, &ask, PATIENCE).await {
             Ok(Some(reply)) => reply,
-            Ok(None) => return Err(Unanswered::NoAgent),
+            Ok(None) => return Err(AgentRequestError::NoAgent),
             Err(status) => return Err(failed(status)),
         },
         Err(error) => return Err(failed(error.into())),
@@ -42,5 +42,5 @@ pub(super) async fn ask(state: &ViewsState, cluster: &str, question: Question) -
     }
     let unreadable = |error| failed(Status::new(Code::Internal, format!("cannot read its error response: {error}")));
     let problem = serde_json::from_slice(&reply.problem).map_err(unreadable)?;
-    Err(Unanswered::Problem { cluster: cluster.to_owned(), problem })
+    Err(AgentRequestError::Problem { cluster: cluster.to_owned(), problem })
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{ViewsState, subject};
 use crate::api::options::Options;
 use crate::api::status::ApiError;
-use crate::audit::{Act, Origin};
+use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
 
 /// `DELETE datasets/NAME/copies?storage=&cluster=&dryRun=`. Each copy leaves `status.homes` when its files are gone.
@@ -40,7 +40,7 @@ pub(super) async fn remove(
         }
     }
     if !options.dry_run()? && !chosen.is_empty() {
-        let act = Act::of_fleet("delete", "datasets/copies", &name);
+        let act = AuditAction::of_fleet("delete", "datasets/copies", &name);
         let objects = state.objects.recorded(&Origin::of(&extensions), act, 202, &state.issuer.clock);
         let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {

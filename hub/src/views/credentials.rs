@@ -22,9 +22,9 @@ use serde_json::json;
 
 use super::ViewsState;
 use crate::api::caller;
-use crate::api::grants::may_act_as;
+use crate::api::grants::authorize_impersonation;
 use crate::api::status::{ApiError, Subject};
-use crate::audit::{Act, Origin};
+use crate::audit::{AuditAction, Origin};
 use crate::clock::begin;
 use crate::enrol::issuer::IssueError;
 use crate::enrol::revocations::user_revocation;
@@ -39,7 +39,7 @@ const LIFETIME_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// The request body.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct Wish {
+struct CredentialRequest {
     /// A signing request in PEM, for a certificate.
     csr: Option<String>,
     /// A bearer token.
@@ -47,7 +47,7 @@ struct Wish {
     ttl_seconds: Option<u64>,
 }
 
-impl Wish {
+impl CredentialRequest {
     fn lifetime(&self) -> Result<Duration, ApiError> {
         let life = self.ttl_seconds.map_or(LIFETIME, Duration::from_secs);
         if (Duration::from_secs(1)..=LIFETIME_MAX).contains(&life) {
@@ -73,13 +73,13 @@ pub(super) async fn create(
     if body.len() > MAX_BODY {
         return Err(ApiError::TooLarge { limit: MAX_BODY });
     }
-    let wish: Wish = serde_json::from_slice(&body)
+    let wish: CredentialRequest = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("expected {{\"csr\": PEM}} or {{\"token\": true}}: {error}")))?;
     let life = wish.lifetime()?;
     let user = user(&state, &name).await?;
     let origin = Origin::of(&extensions);
     let (caller, rights) = caller(&extensions);
-    may_act_as(&rights, &caller, &name, &user.object.spec.groups)?;
+    authorize_impersonation(&rights, &caller, &name, &user.object.spec.groups)?;
     match (&wish.csr, wish.token) {
         (Some(csr), false) => certificate(&state, &user, csr, life, &origin).await,
         (None, true) => token(&state, &user, life, &origin).await,
@@ -130,7 +130,7 @@ async fn token(state: &ViewsState, user: &Stored<User>, life: Duration, origin: 
     object.metadata.owner_references = vec![user.object.as_owner()];
     let mut txn = Txn::create(object.key(), state.objects.encode(&object)?);
     txn.compares.push(Compare::UnchangedSince { key: user.object.key(), revision: user.revision });
-    let mut entry = origin.entry(&Act::of_fleet("create", "usertokens", secret.id()), 201, now);
+    let mut entry = origin.entry(&AuditAction::of_fleet("create", "usertokens", secret.id()), 201, now);
     entry.add(&format!("user/{}", owner.name));
     txn.audit.push(entry);
     match state.objects.store.txn(txn).await? {
@@ -163,7 +163,8 @@ pub(super) async fn revoke(
     ops.extend(own.map(|token| Op::Delete { key: token.object.key() }));
     let taken = ops.len() - 1;
     let origin = Origin::of(request.extensions());
-    let entry = origin.entry(&Act::of_fleet("revoke", "certificates", &identity.path()), 200, state.issuer.clock.now());
+    let entry =
+        origin.entry(&AuditAction::of_fleet("revoke", "certificates", &identity.path()), 200, state.issuer.clock.now());
     // Transactions are limited in size, so delete many tokens in batches.
     for part in ops.chunks(fluvial_raft::store::COMMON_TXN_OPS) {
         state.objects.store.txn(Txn { ops: part.to_vec(), audit: vec![entry.clone()], ..Txn::default() }).await?;

@@ -20,7 +20,7 @@ use futures::TryStreamExt as _;
 use serde::Deserialize;
 use thiserror::Error;
 
-use super::agents::{Unanswered, ask};
+use super::agents::{AgentRequestError, ask};
 use super::{ViewsState, dataset, path, tree, version};
 use crate::api::status::ApiError;
 
@@ -37,7 +37,7 @@ pub(super) struct FileQuery {
 #[derive(Debug, Error)]
 enum FileError {
     #[error(transparent)]
-    Agent(#[from] Unanswered),
+    Agent(#[from] AgentRequestError),
     #[error("the source is shorter than recorded in the version: it ends after {read} of {size} bytes")]
     Short { read: u64, size: u64 },
     #[error("the agent sent more bytes than it was asked for")]
@@ -76,7 +76,7 @@ pub(super) async fn read(
     if file.size == 0 {
         return Ok((headers, Body::empty()).into_response());
     }
-    let mut last = FileError::Agent(Unanswered::NoAgent);
+    let mut last = FileError::Agent(AgentRequestError::NoAgent);
     for from in readable(&state, &dataset, root).await? {
         let path = path.as_str().to_owned();
         let mut reading = Reading { state: state.clone(), from, path, file, read: 0, hasher: blake3::Hasher::new() };
@@ -177,7 +177,7 @@ impl Reading {
         Ok(data)
     }
 
-    async fn ask(&self, length: u32) -> Result<Bytes, Unanswered> {
+    async fn ask(&self, length: u32) -> Result<Bytes, AgentRequestError> {
         let question = Question::ReadFile(v1::ReadFile {
             sources: self.from.endpoints.clone().into(),
             secrets: self.from.secrets.clone(),

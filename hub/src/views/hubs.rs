@@ -13,7 +13,7 @@ use serde_json::json;
 use super::ViewsState;
 use crate::api::options::Options;
 use crate::api::status::ApiError;
-use crate::audit::{Act, Origin};
+use crate::audit::{AuditAction, Origin};
 use crate::enrol::join::{AdmittedHub, admitted_hubs, hub_key};
 
 /// How long a removal may take to begin, unless the request says otherwise.
@@ -75,7 +75,7 @@ pub(super) async fn leave(
     hub.removal_deadline = Some(deadline);
     let value = serde_json::to_vec(&hub).map_err(unreadable)?;
     let Extension(origin) = origin.unwrap_or_default();
-    let act = Act::of_fleet("delete", "hubs", &id.to_string());
+    let act = AuditAction::of_fleet("delete", "hubs", &id.to_string());
     let objects = state.objects.recorded(&origin, act, 202, &state.issuer.clock);
     match objects.store.txn(Txn::replace(key, stored.mod_revision, value)).await? {
         TxnOutcome::Committed { .. } => {

@@ -39,7 +39,7 @@ impl Action {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Wish {
+struct RotationRequest {
     action: Action,
     /// For `finish`: do not wait until all machines have replaced their certificates from the former CA.
     #[serde(default)]
@@ -83,7 +83,7 @@ pub(super) async fn change(
     }
     let key = SharedKey::named(&key)
         .ok_or_else(|| ApiError::BadRequest(format!("key \"{}\": must be authority or secrets", printable(&key))))?;
-    let wish: Wish = serde_json::from_slice(&body).map_err(|error| {
+    let wish: RotationRequest = serde_json::from_slice(&body).map_err(|error| {
         ApiError::BadRequest(format!("expected {{\"action\": \"rotate\"}}, \"finish\" or \"undo\": {error}"))
     })?;
     let origin = Origin::of(&extensions);

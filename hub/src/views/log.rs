@@ -15,13 +15,13 @@ use fluvial_raft::Consistency;
 use serde::Deserialize;
 
 use super::ViewsState;
-use super::agents::{Unanswered, ask};
+use super::agents::{AgentRequestError, ask};
 use crate::api::status::{ApiError, Subject};
 
 /// Bytes per request: the agents' maximum. For pods, each request rereads the log from its start.
 const CHUNK: u32 = 1024 * 1024;
 /// Poll interval when following.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 pub(super) struct LogQuery {
@@ -87,7 +87,7 @@ async fn find(
 
 impl Reading {
     /// The next chunk; `None` at the end.
-    async fn next(&mut self) -> Result<Option<Bytes>, Unanswered> {
+    async fn next(&mut self) -> Result<Option<Bytes>, AgentRequestError> {
         loop {
             // Check before reading, so that output written just before the end is not missed.
             let goes_on = self.follow && !self.has_ended().await;
@@ -104,7 +104,7 @@ impl Reading {
             if !goes_on {
                 return Ok(None);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::ViewsState;
-use crate::catalog::{Format, QueryEngine, QueryError, Sight};
+use crate::catalog::{Format, QueryEngine, QueryError, RowFilter};
 use crate::metrics::RequestMetrics;
 
 /// Each query has a column for every label of its family, and the value as `n`.
@@ -69,7 +69,7 @@ fn own(state: &ViewsState, scrape: &mut Scrape) {
 
 async fn fleet(catalog: &QueryEngine, scrape: &mut Scrape) -> Result<(), QueryError> {
     for (family, sql) in FLEET {
-        let answer = catalog.query(sql, Format::Json, &Sight::All).await?;
+        let answer = catalog.query(sql, Format::Json, &RowFilter::All).await?;
         let rows: Vec<Value> = serde_json::from_slice(&answer.bytes)
             .map_err(|error| QueryError::Encode { format: "metrics", source: error.into() })?;
         for row in rows {

@@ -6,7 +6,7 @@ use axum::extract::Request;
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::access::On;
+use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::{DATA_GROUP, FLUVIAL_GROUP};
 use fluvial_model::names::printable;
 
@@ -33,11 +33,21 @@ fn may(request: &Request) -> Result<(), ApiError> {
 }
 
 /// The permission that a request requires.
-fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, On<'a>)> {
-    let of_fleet =
-        |resource, name| On::Resource { group: FLUVIAL_GROUP, resource, subresource: "", namespace: "", name };
-    let part =
-        |subresource| On::Resource { group: FLUVIAL_GROUP, resource: "hubs", subresource, namespace: "", name: "" };
+fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
+    let of_fleet = |resource, name| ActionTarget::Resource {
+        group: FLUVIAL_GROUP,
+        resource,
+        subresource: "",
+        namespace: "",
+        name,
+    };
+    let part = |subresource| ActionTarget::Resource {
+        group: FLUVIAL_GROUP,
+        resource: "hubs",
+        subresource,
+        namespace: "",
+        name: "",
+    };
     match (method, segments) {
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "tokens"]) => Some((Verb::Create, of_fleet("tokens", ""))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "hubs"]) => Some((Verb::List, of_fleet("hubs", ""))),
@@ -52,7 +62,8 @@ fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, On<'a>)> {
         (&Method::DELETE, ["apis", FLUVIAL_GROUP, _, "hubs", id]) => Some((Verb::Delete, of_fleet("hubs", id))),
         (&Method::POST | &Method::DELETE, ["apis", FLUVIAL_GROUP, _, "users", name, subresource @ "credentials"]) => {
             let verb = if *method == Method::POST { Verb::Create } else { Verb::Delete };
-            let on = On::Resource { group: FLUVIAL_GROUP, resource: "users", subresource, namespace: "", name };
+            let on =
+                ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "users", subresource, namespace: "", name };
             Some((verb, on))
         }
         (
@@ -67,22 +78,25 @@ fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, On<'a>)> {
                 name,
                 subresource @ ("tree" | "diff" | "file"),
             ],
-        ) => Some((Verb::Get, On::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name })),
+        ) => Some((
+            Verb::Get,
+            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name },
+        )),
         (
             &Method::GET | &Method::HEAD,
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "dataprocesses", name, subresource @ "log"],
-        ) => Some((Verb::Get, On::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
+        ) => Some((Verb::Get, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
         (
             &Method::DELETE,
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
-        ) => Some((Verb::Delete, On::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
-        (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, On::Path("/metrics"))),
+        ) => Some((Verb::Delete, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
+        (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),
         (
             &Method::GET | &Method::HEAD,
             ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "clusters"],
         ) => Some((
             Verb::Get,
-            On::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
+            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
         )),
         (&Method::POST, ["apis", FLUVIAL_GROUP, _, "storages", name, "check"]) => {
             Some((Verb::Update, of_fleet("storages", name)))

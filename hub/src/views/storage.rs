@@ -12,7 +12,7 @@ use fluvial_raft::Consistency;
 use serde_json::{Value, json};
 
 use super::ViewsState;
-use super::agents::{Unanswered, ask};
+use super::agents::{AgentRequestError, ask};
 use super::file::secrets;
 use crate::api::status::{ApiError, Subject};
 
@@ -28,9 +28,11 @@ pub(super) async fn check(State(state): State<ViewsState>, Path(name): Path<Stri
     let (writable, message) = match ask(&state, cluster, Question::CheckStorage(question)).await {
         Ok(_) => (Some(true), String::new()),
         // Older agents do not know the question.
-        Err(Unanswered::Problem { problem, .. }) if problem.reason == "Unsupported" => (None, problem.message),
-        Err(Unanswered::Problem { problem, .. }) => (Some(false), format!("{}: {}", problem.reason, problem.message)),
-        Err(Unanswered::NoAgent) => (None, format!("the agent of cluster \"{cluster}\" is not connected")),
+        Err(AgentRequestError::Problem { problem, .. }) if problem.reason == "Unsupported" => (None, problem.message),
+        Err(AgentRequestError::Problem { problem, .. }) => {
+            (Some(false), format!("{}: {}", problem.reason, problem.message))
+        }
+        Err(AgentRequestError::NoAgent) => (None, format!("the agent of cluster \"{cluster}\" is not connected")),
         Err(error) => (None, error.to_string()),
     };
     Ok(Json(json!({ "writable": writable, "message": message })))

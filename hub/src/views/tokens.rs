@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_model::access::On;
+use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::FLUVIAL_GROUP;
 use http::Extensions;
 use secrecy::ExposeSecret as _;
@@ -14,7 +14,7 @@ use super::ViewsState;
 use crate::api::body;
 use crate::api::status::ApiError;
 use crate::api::{Verb, allowed};
-use crate::audit::{Act, Origin};
+use crate::audit::{AuditAction, Origin};
 use crate::enrol::tokens::TokenError;
 use crate::enrol::{TokenRequest, mint};
 
@@ -36,10 +36,16 @@ pub(super) async fn create(
     })?;
     if request.hub {
         // A hub receives the fleet's keys, so hub tokens need a separate permission.
-        let on = On::Resource { group: FLUVIAL_GROUP, resource: "tokens", subresource: "hub", namespace: "", name: "" };
+        let on = ActionTarget::Resource {
+            group: FLUVIAL_GROUP,
+            resource: "tokens",
+            subresource: "hub",
+            namespace: "",
+            name: "",
+        };
         allowed(&extensions, Verb::Create, on, None)?;
     }
-    let (origin, act) = (Origin::of(&extensions), Act::of_fleet("create", "jointokens", ""));
+    let (origin, act) = (Origin::of(&extensions), AuditAction::of_fleet("create", "jointokens", ""));
     let objects = state.objects.recorded(&origin, act, 201, &state.issuer.clock);
     let pin = state.issuer.keys.trust().issuing.spki_pin();
     let minted = mint(&objects, &state.issuer.clock, pin, &request).await.map_err(refused)?;

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{TREE_TURN, ViewsState, dataset, path, version};
+use super::{TREE_PERMIT_TIMEOUT, ViewsState, dataset, path, version};
 use crate::api::status::ApiError;
 
 /// Default and maximum entries per response.
@@ -40,7 +40,7 @@ pub(super) struct DiffQuery {
 }
 
 async fn turn(state: &ViewsState) -> Result<OwnedSemaphorePermit, ApiError> {
-    let waiting = tokio::time::timeout(TREE_TURN, state.turns.clone().acquire_owned()).await;
+    let waiting = tokio::time::timeout(TREE_PERMIT_TIMEOUT, state.turns.clone().acquire_owned()).await;
     let busy = || ApiError::TooManyRequests { message: "too many trees are being read: try again".to_owned() };
     waiting.map_err(|_| busy())?.map_err(|_| busy())
 }

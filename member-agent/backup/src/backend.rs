@@ -11,7 +11,7 @@ use fluvial_transfer::TransferError;
 use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticResult, WriteBackend};
 use tokio::runtime::Handle;
 
-use crate::files::{Files, Folder, Located};
+use crate::files::{Files, Folder, RepositoryPath};
 use crate::stop::Stop;
 
 /// Packs that are written at once: with packs of at most 64 MiB, 256 MiB at the very most, 64 MiB as a rule.
@@ -42,13 +42,13 @@ impl Writes {
 }
 
 /// The permit for one pack write. Dropping it unfinished, as at runtime shutdown, records a failure.
-struct Turn {
+struct WritePermit {
     writes: Arc<Writes>,
     stop: Stop,
     done: bool,
 }
 
-impl Drop for Turn {
+impl Drop for WritePermit {
     fn drop(&mut self) {
         if !self.done {
             self.stop.fail(TransferError::Cancelled { op: "write a pack" }.into());
@@ -66,17 +66,17 @@ impl Backend {
     fn tell<T>(&self, result: Result<T, TransferError>) -> RusticResult<T> {
         result.map_err(|error| {
             self.stop.fail(error.into());
-            Stop::stand_in()
+            Stop::placeholder_error()
         })
     }
 
     fn behind(&self, id: &Id, parts: Vec<Bytes>) {
         self.writes.wait(WRITES, true);
-        let mut turn = Turn { writes: self.writes.clone(), stop: self.stop.clone(), done: false };
+        let mut turn = WritePermit { writes: self.writes.clone(), stop: self.stop.clone(), done: false };
         let (files, name) = (self.files.clone(), name_of(id));
         let write = move || {
             if !turn.stop.stopped()
-                && let Err(error) = files.write(Located::In(Folder::Data, &name), &parts)
+                && let Err(error) = files.write(RepositoryPath::In(Folder::Data, &name), &parts)
             {
                 turn.stop.fail(error.into());
             }
@@ -100,8 +100,8 @@ const fn folder(kind: FileType) -> Option<Folder> {
     }
 }
 
-fn located(kind: FileType, name: &str) -> Located<'_> {
-    folder(kind).map_or(Located::Config, |folder| Located::In(folder, name))
+fn located(kind: FileType, name: &str) -> RepositoryPath<'_> {
+    folder(kind).map_or(RepositoryPath::Config, |folder| RepositoryPath::In(folder, name))
 }
 
 impl ReadBackend for Backend {
@@ -144,7 +144,7 @@ impl WriteBackend for Backend {
         }
         self.writes.wait(1, false);
         if self.stop.stopped() {
-            return Err(Stop::stand_in());
+            return Err(Stop::placeholder_error());
         }
         self.tell(self.files.write(located(kind, &name_of(id)), content.slice()))
     }
@@ -152,7 +152,7 @@ impl WriteBackend for Backend {
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
         self.writes.wait(1, false);
         if self.stop.stopped() {
-            return Err(Stop::stand_in());
+            return Err(Stop::placeholder_error());
         }
         self.tell(self.files.remove(located(kind, &name_of(id))))
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, Place};
+use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, StorageBackend};
 use fluvial_transfer::{Location, TransferError};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -59,7 +59,7 @@ pub(crate) struct Files {
 
 enum At {
     Directory(PathBuf),
-    Store { root: Arc<dyn Place>, folders: Vec<Arc<dyn Place>>, handle: Handle },
+    Store { root: Arc<dyn StorageBackend>, folders: Vec<Arc<dyn StorageBackend>>, handle: Handle },
 }
 
 impl Files {
@@ -131,7 +131,7 @@ impl Files {
     }
 
     /// A whole file.
-    pub(crate) fn read(&self, path: Located<'_>) -> Result<Bytes, TransferError> {
+    pub(crate) fn read(&self, path: RepositoryPath<'_>) -> Result<Bytes, TransferError> {
         let path = path.text();
         match &self.at {
             At::Directory(root) => fs::read(root.join(&path)).map(Bytes::from).map_err(self.failed("read", &path)),
@@ -140,7 +140,12 @@ impl Files {
     }
 
     /// `length` bytes from `offset`: all of them, or it is an error.
-    pub(crate) fn read_range(&self, path: Located<'_>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+    pub(crate) fn read_range(
+        &self,
+        path: RepositoryPath<'_>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
         let path = path.text();
         let size = usize::try_from(length).unwrap_or(usize::MAX);
         let bytes = match &self.at {
@@ -160,7 +165,7 @@ impl Files {
     }
 
     /// Writes a file, replacing one of the same name.
-    pub(crate) fn write(&self, path: Located<'_>, parts: &[Bytes]) -> Result<(), TransferError> {
+    pub(crate) fn write(&self, path: RepositoryPath<'_>, parts: &[Bytes]) -> Result<(), TransferError> {
         let path = path.text();
         match &self.at {
             At::Directory(root) => write_file(&root.join(&path), parts).map_err(self.failed("write", &path)),
@@ -176,7 +181,7 @@ impl Files {
     }
 
     /// Removes a file; it is no error when there is none.
-    pub(crate) fn remove(&self, path: Located<'_>) -> Result<(), TransferError> {
+    pub(crate) fn remove(&self, path: RepositoryPath<'_>) -> Result<(), TransferError> {
         let path = path.text();
         match &self.at {
             At::Directory(root) => match fs::remove_file(root.join(&path)) {
@@ -190,12 +195,12 @@ impl Files {
 
 /// A file of a repository.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Located<'a> {
+pub(crate) enum RepositoryPath<'a> {
     Config,
     In(Folder, &'a str),
 }
 
-impl Located<'_> {
+impl RepositoryPath<'_> {
     fn text(self) -> String {
         match self {
             Self::Config => CONFIG.to_owned(),
@@ -227,7 +232,7 @@ fn list_directory(directory: &Path, spread: bool) -> io::Result<Vec<(String, u64
     Ok(found)
 }
 
-fn list_store(place: &Arc<dyn Place>, handle: &Handle) -> Result<Vec<(String, u64)>, TransferError> {
+fn list_store(place: &Arc<dyn StorageBackend>, handle: &Handle) -> Result<Vec<(String, u64)>, TransferError> {
     let (sender, mut receiver) = mpsc::channel::<Found>(LISTING_QUEUE);
     handle.block_on(async {
         let mut found = Vec::new();
@@ -278,7 +283,7 @@ mod tests {
         let files = Files::open(&location, runtime.handle().clone()).unwrap();
         files.create().unwrap();
         assert_eq!(files.config_size().unwrap(), None);
-        let at = Located::In(Folder::Data, "abcd");
+        let at = RepositoryPath::In(Folder::Data, "abcd");
         files.write(at, &[Bytes::from_static(b"one"), Bytes::from_static(b"two")]).unwrap();
         assert_eq!(fs::read(directory.path().join("data/ab/abcd")).unwrap(), b"onetwo");
         assert_eq!(files.list(Folder::Data).unwrap(), [("abcd".to_owned(), 6)]);

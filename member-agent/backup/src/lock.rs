@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::BackupError;
-use crate::files::{Files, Folder, Located};
+use crate::files::{Files, Folder, RepositoryPath};
 use crate::stop::Stop;
 
 /// Lock renewal interval.
@@ -169,7 +169,7 @@ impl Shared {
             if size == 0 || name == own || hex::decode(&name).is_err() {
                 continue;
             }
-            let sealed = match self.files.read(Located::In(Folder::Locks, &name)) {
+            let sealed = match self.files.read(RepositoryPath::In(Folder::Locks, &name)) {
                 Ok(sealed) => sealed,
                 // Released since it was listed.
                 Err(fluvial_transfer::TransferError::NotFound { .. }) => continue,
@@ -180,7 +180,7 @@ impl Shared {
                 return Err(BackupError::Damaged { place: self.files.place().to_owned(), what });
             };
             if content.is_abandoned(&name, now) {
-                self.files.remove(Located::In(Folder::Locks, &name))?;
+                self.files.remove(RepositoryPath::In(Folder::Locks, &name))?;
             } else if self.exclusive || content.exclusive {
                 return Err(BackupError::Locked { place: self.files.place().to_owned(), holder: content.holder() });
             }
@@ -194,7 +194,7 @@ impl Shared {
         let name = hex::encode(Sha256::digest(&sealed));
         // Register before writing, so that other tasks in this process do not consider the lock stale.
         HELD.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
-        match self.files.write(Located::In(Folder::Locks, &name), &[sealed.into()]) {
+        match self.files.write(RepositoryPath::In(Folder::Locks, &name), &[sealed.into()]) {
             Ok(()) => Ok(name),
             Err(error) => {
                 HELD.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
@@ -207,7 +207,7 @@ impl Shared {
         if name.is_empty() {
             return;
         }
-        if let Err(error) = self.files.remove(Located::In(Folder::Locks, name)) {
+        if let Err(error) = self.files.remove(RepositoryPath::In(Folder::Locks, name)) {
             // The lock becomes stale when this process exits, or after half an hour.
             tracing::warn!(lock = name, error = &error as &dyn std::error::Error, "a lock could not be removed");
         }

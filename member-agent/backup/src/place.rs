@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
-use fluvial_transfer::place::{Detail, Found, PartLimits, Place, Tag, TargetState};
+use fluvial_transfer::place::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::{Access, TransferError};
 use rustic_core::TreeId;
 use rustic_core::repofile::Node;
@@ -21,7 +21,7 @@ const DIRECTORIES: usize = 64;
 
 /// A snapshot's files, below one of its trees.
 #[derive(Clone)]
-pub(crate) struct SnapshotPlace {
+pub(crate) struct SnapshotBackend {
     inner: Arc<Inner>,
 }
 
@@ -34,7 +34,7 @@ struct Inner {
     directories: Mutex<HashMap<TreeId, Arc<HashMap<String, Node>>>>,
 }
 
-impl SnapshotPlace {
+impl SnapshotBackend {
     pub(crate) fn new(name: String, repository: Arc<Indexed>, tree: TreeId, selection: Selection, stop: Stop) -> Self {
         let directories = Mutex::default();
         Self { inner: Arc::new(Inner { name, repository, tree, selection, stop, directories }) }
@@ -142,7 +142,7 @@ fn read_only<T>(place: &str) -> Result<T, TransferError> {
 }
 
 #[async_trait]
-impl Place for SnapshotPlace {
+impl StorageBackend for SnapshotBackend {
     fn name(&self) -> &str {
         &self.inner.name
     }

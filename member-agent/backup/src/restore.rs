@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::BackupError;
 use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
-use crate::place::SnapshotPlace;
+use crate::place::SnapshotBackend;
 use crate::repository::{Repository, Snapshot, Target, entry, tell};
 use crate::save::SavedDigests;
 use crate::tree::{Selection, Walk, entry_of};
@@ -87,7 +87,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
 }
 
 struct Opened {
-    place: SnapshotPlace,
+    place: SnapshotBackend,
     snapshot: Snapshot,
     entry: Option<Entry>,
     root: Option<Root>,
@@ -118,7 +118,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         let what = format!("snapshot {} has manifest root {root}, but its entry records {}", snapshot.id, entry.root);
         return Err(BackupError::Damaged { place: at.to_owned(), what });
     }
-    let place = SnapshotPlace::new(place, indexed, top, selection, repository.stop.clone());
+    let place = SnapshotBackend::new(place, indexed, top, selection, repository.stop.clone());
     Ok(Opened { place, snapshot: told, entry, root, lock })
 }
 

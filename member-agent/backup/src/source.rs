@@ -314,7 +314,7 @@ impl ReadSourceOpen for Opened {
         let told = |catalog: &Catalog, result: Result<Box<dyn Read + Send>, BackupError>| {
             result.map_err(|error| {
                 catalog.shared.stop.fail(error);
-                Stop::stand_in()
+                Stop::placeholder_error()
             })
         };
         match self {

@@ -47,7 +47,7 @@ impl Stop {
     }
 
     /// A placeholder error of the type that the library requires.
-    pub(crate) fn stand_in() -> Box<RusticError> {
+    pub(crate) fn placeholder_error() -> Box<RusticError> {
         RusticError::new(ErrorKind::Backend, "the work has ended; its reason is told elsewhere")
     }
 }

@@ -21,6 +21,7 @@
 
 mod fill;
 mod index;
+mod maintenance;
 mod open;
 mod order;
 mod pagecache;
@@ -29,7 +30,6 @@ mod replay;
 pub mod share;
 mod store;
 mod through;
-mod upkeep;
 mod warm;
 
 use std::collections::HashMap;
@@ -47,10 +47,10 @@ use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{Semaphore, watch};
 
 use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, WarmRequest, Warmed};
+use maintenance::Upkeep;
 use partial::Partials;
 use share::{Peers, Proofs, SharedRange};
 use store::Store;
-use upkeep::Upkeep;
 
 /// Files of one dataset that are fetched at a time.
 pub const PARALLEL_FILES: usize = 8;
@@ -277,7 +277,7 @@ impl Engine for NodeCache {
 
     async fn prepare(&self, request: &CacheRequest) -> Result<(), EngineError> {
         let request = request.clone();
-        upkeep::begin(&self.shared);
+        maintenance::begin(&self.shared);
         self.blocking("prepare", move |shared| {
             let mounts = fill::mounts(&request);
             let mut inner = shared.store.lock();
@@ -316,7 +316,7 @@ impl Engine for NodeCache {
             let begun = shared.partials.bytes_there();
             let (held, partial) = {
                 let inner = shared.store.lock();
-                (upkeep::held(&inner, &uid, begun)?, inner.partial.contains_key(&uid))
+                (maintenance::held(&inner, &uid, begun)?, inner.partial.contains_key(&uid))
             };
             let Some(held) = held else { return Ok(None) };
             let complete = held.cached_files == held.total_files;
@@ -343,7 +343,7 @@ impl Engine for NodeCache {
     async fn usage(&self) -> Result<Vec<NodeUsage>, EngineError> {
         self.blocking("usage", |shared| {
             let begun = shared.partials.bytes_there();
-            let begun = upkeep::begun(&shared.store.lock(), begun)?;
+            let begun = maintenance::begun(&shared.store.lock(), begun)?;
             let begun: Vec<_> = begun.into_iter().map(|(_, tier, bytes)| (tier, bytes)).collect();
             Ok(vec![NodeUsage { media: shared.store.media(&begun), ..shared.node.clone() }])
         })
@@ -372,9 +372,9 @@ impl Engine for NodeCache {
 
     async fn stop(&self) {
         self.shared.stopped.send_replace(true);
-        upkeep::end(&self.shared).await;
+        maintenance::end(&self.shared).await;
         let last = |shared: &Shared| {
-            upkeep::note(shared)?;
+            maintenance::note(shared)?;
             replay::write(shared)?;
             shared.store.sync(true)
         };

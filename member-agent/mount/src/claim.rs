@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// The lock file directory, in the agent's data directory.
 const FOLDER: &str = "mounts";
 /// How long to wait for an exiting process to release the lock.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Lock poll interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -33,7 +33,7 @@ impl Claim {
     pub(crate) async fn take(data_dir: &Path, mount: &str) -> io::Result<Self> {
         std::fs::create_dir_all(data_dir.join(FOLDER))?;
         let path = path(data_dir, mount);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let file = OpenOptions::new().create(true).append(true).open(&path)?;
             match file.try_lock() {

@@ -20,11 +20,11 @@ use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;
 
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
-use crate::fs::MOST_READ;
+use crate::fs::MAX_READ_BYTES;
 use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};
 
 /// How long a reader waits for an agent that is gone.
-const AGENT_PATIENCE: Duration = Duration::from_secs(300);
+const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Granularity for tracking cached ranges.
 const PART_BYTES: u64 = 1 << 20;
 /// Initial readahead window for a sequential reader.
@@ -166,7 +166,7 @@ impl Client {
     /// Waits for a connection.
     async fn link(&self) -> io::Result<Link> {
         let mut link = self.link.subscribe();
-        let found = tokio::time::timeout(AGENT_PATIENCE, link.wait_for(Option::is_some)).await;
+        let found = tokio::time::timeout(AGENT_TIMEOUT, link.wait_for(Option::is_some)).await;
         match found {
             Ok(Ok(link)) => link.clone().ok_or_else(|| io::ErrorKind::NotConnected.into()),
             _ => Err(io::Error::from_raw_os_error(nix::libc::EIO)),
@@ -198,7 +198,7 @@ impl Client {
         }
     }
 
-    async fn open(&self, root: Root, path: &RelativePath) -> io::Result<Held> {
+    async fn open(&self, root: Root, path: &RelativePath) -> io::Result<AgentFileHandle> {
         loop {
             let link = self.link().await?;
             let path = path.clone();
@@ -206,7 +206,7 @@ impl Client {
                 Some(Answer::Opened { handle, opened, file }) => {
                     let file = file.map(|file| Arc::new(File::from(file)));
                     let (link, complete) = (link.number, opened == OpenedAs::Complete);
-                    return Ok(Held { link, handle, opened, file, there: Vec::new(), complete });
+                    return Ok(AgentFileHandle { link, handle, opened, file, there: Vec::new(), complete });
                 }
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
                 // Yield, so that the disconnect can propagate.
@@ -217,7 +217,7 @@ impl Client {
 }
 
 /// A file that the agent has open.
-struct Held {
+struct AgentFileHandle {
     link: u64,
     handle: u64,
     opened: OpenedAs,
@@ -227,7 +227,7 @@ struct Held {
     complete: bool,
 }
 
-impl Held {
+impl AgentFileHandle {
     fn has(&self, offset: u64, end: u64) -> bool {
         let there = |part: u64| {
             let word = usize::try_from(part / 64).unwrap_or(usize::MAX);
@@ -288,7 +288,7 @@ struct Remote {
     root: Root,
     path: RelativePath,
     size: u64,
-    held: Mutex<Held>,
+    held: Mutex<AgentFileHandle>,
     /// Serializes reopening.
     opening: tokio::sync::Mutex<()>,
     ahead: Mutex<Ahead>,
@@ -302,7 +302,7 @@ struct RemoteHandle {
 }
 
 impl Remote {
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, AgentFileHandle> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -388,11 +388,11 @@ impl Remote {
 #[async_trait]
 impl ReadAt for Arc<Remote> {
     async fn read_at(&self, offset: u64, length: u32) -> io::Result<Bytes> {
-        let end = offset.saturating_add(u64::from(length.min(MOST_READ))).min(self.size);
+        let end = offset.saturating_add(u64::from(length.min(MAX_READ_BYTES))).min(self.size);
         if end <= offset {
             return Ok(Bytes::new());
         }
-        let length = u32::try_from(end - offset).unwrap_or(MOST_READ);
+        let length = u32::try_from(end - offset).unwrap_or(MAX_READ_BYTES);
         if self.held().opened == OpenedAs::Filling {
             let ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner).step(offset, end, self.size);
             if let Some((from, to)) = ahead {
@@ -543,8 +543,14 @@ mod tests {
 
     #[test]
     fn cached_parts_are_tracked() {
-        let mut held =
-            Held { link: 1, handle: 1, opened: OpenedAs::Filling, file: None, there: Vec::new(), complete: false };
+        let mut held = AgentFileHandle {
+            link: 1,
+            handle: 1,
+            opened: OpenedAs::Filling,
+            file: None,
+            there: Vec::new(),
+            complete: false,
+        };
         held.note(70 * MIB, 72 * MIB);
         assert!(held.has(70 * MIB, 72 * MIB) && held.has(71 * MIB + 5, 71 * MIB + 6));
         assert!(!held.has(69 * MIB, 71 * MIB) && !held.has(71 * MIB, 72 * MIB + 1));

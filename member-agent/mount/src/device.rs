@@ -17,7 +17,7 @@ use nix::sys::socket::sockopt::ReceiveTimeout;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use nix::sys::time::TimeVal;
 
-use crate::fs::MOST_READ;
+use crate::fs::MAX_READ_BYTES;
 use crate::raw;
 
 const DEVICE: &str = "/dev/fuse";
@@ -63,7 +63,7 @@ impl Device {
         let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
         let by_modes = if access == Access::WriteForAll { "" } else { ",default_permissions" };
         let options = format!(
-            "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{by_modes},max_read={MOST_READ}",
+            "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{by_modes},max_read={MAX_READ_BYTES}",
             file.as_raw_fd()
         );
         let read_only = if access == Access::Read { MsFlags::MS_RDONLY } else { MsFlags::empty() };
@@ -107,7 +107,7 @@ impl Device {
         if self.fresh {
             nix::unistd::write(&self.file, &answer[..length])?;
         }
-        raw::take_place(&self.file, session.as_fd().as_raw_fd())?;
+        raw::replace_fd(&self.file, session.as_fd().as_raw_fd())?;
         if !self.fresh {
             self.resend();
         }

@@ -44,9 +44,9 @@ const ROOT: u64 = 1;
 /// TTL of kernel entry and attribute caches. Versions are immutable, and a version switch invalidates the entries.
 const TTL: Duration = Duration::from_secs(24 * 3600);
 /// Maximum size of a kernel read request.
-pub const MOST_READ: u32 = 1 << 20;
+pub const MAX_READ_BYTES: u32 = 1 << 20;
 /// Maximum background (readahead) requests: 64 × 1 MiB.
-const MOST_BACKGROUND: u16 = 64;
+const MAX_BACKGROUND: u16 = 64;
 /// The preferred I/O size reported to programs.
 const BLOCK_SIZE: u32 = 256 << 10;
 const LINK_MODE: u16 = 0o777;
@@ -494,9 +494,9 @@ impl Filesystem for DatasetFs {
             | InitFlags::FUSE_EXPLICIT_INVAL_DATA;
         // Skip features that this kernel lacks.
         let _ = config.add_capabilities(wanted & config.capabilities());
-        let _ = config.set_max_background(MOST_BACKGROUND);
-        let _ = config.set_max_write(MOST_READ);
-        let _ = config.set_max_readahead(MOST_READ);
+        let _ = config.set_max_background(MAX_BACKGROUND);
+        let _ = config.set_max_write(MAX_READ_BYTES);
+        let _ = config.set_max_readahead(MAX_READ_BYTES);
         if config.add_capabilities(InitFlags::FUSE_PASSTHROUGH).is_err() {
             self.shared.passthrough().unsupported = Some("the kernel does not support FUSE passthrough");
         } else if config.set_max_stack_depth(1).is_err() {

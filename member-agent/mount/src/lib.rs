@@ -44,4 +44,4 @@ pub mod wire;
 pub mod write;
 
 pub use process::ProcessError;
-pub use raw::bound_heaps;
+pub use raw::limit_malloc_arenas;

@@ -1,7 +1,7 @@
 //! The mount process's lifecycle: connect to the agent, mount or take over, serve, and exit cleanly.
 //!
 //! It exits when the mount is gone: on the agent's request, after an external unmount, or when no file is open and the
-//! agent has been absent for [`ALONE`].
+//! agent has been absent for [`ORPHAN_TIMEOUT`].
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -29,14 +29,14 @@ use crate::fs::{DatasetFs, Kernel, Mode, Probe};
 use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
+use crate::write::debounce::WriteNotifier;
 use crate::write::fs::{HomeFs, HomeProbe};
 use crate::write::homes::Homes;
-use crate::write::news::News;
 use crate::write::spec::{self, HomeSpec, StagingSpec};
 use crate::write::staging::Staging;
 
 /// How long a mount without an agent and without open files stays.
-pub const ALONE: Duration = Duration::from_secs(60);
+pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the first connection may take.
 const CONNECT: Duration = Duration::from_secs(10);
 /// Interval for releasing closed files.
@@ -103,12 +103,12 @@ struct Process {
 #[derive(Clone)]
 enum Served {
     Versions(Probe),
-    Homes(HomeProbe, Arc<News>, Staging),
+    Homes(HomeProbe, Arc<WriteNotifier>, Staging),
 }
 
 /// A list of homes being received from the agent.
 #[derive(Default)]
-struct Told {
+struct PendingHomes {
     count: usize,
     specs: Vec<HomeSpec>,
 }
@@ -130,7 +130,7 @@ impl Served {
 }
 
 /// A running FUSE session.
-struct Begun {
+struct RunningSession {
     device: Device,
     notifier: Notifier,
     end: oneshot::Receiver<io::Result<()>>,
@@ -179,12 +179,12 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             let (homes, staging) = match open_homes(&connection, count, &staging).await {
                 Ok(opened) => opened,
                 Err(error) => {
-                    ended_at_once(&connection, chain(&error)).await;
+                    report_startup_failure(&connection, chain(&error)).await;
                     return Err(error);
                 }
             };
             let serve = move |_: &Device| {
-                let news = Arc::new(News::default());
+                let news = Arc::new(WriteNotifier::default());
                 let fs = HomeFs::new(homes, news.clone(), runtime);
                 let served = Served::Homes(fs.probe(), news, staging);
                 Ok((fs, served))
@@ -206,10 +206,10 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             };
             begin(at, taken_over, serve).await
         };
-        let (Begun { device, notifier, end, serving }, served) = match begun {
+        let (RunningSession { device, notifier, end, serving }, served) = match begun {
             Ok(begun) => begun,
             Err(error) => {
-                ended_at_once(&connection, format!("mount {}: {error}", directory.display())).await;
+                report_startup_failure(&connection, format!("mount {}: {error}", directory.display())).await;
                 return Err(ProcessError::Mount { directory: directory.display().to_string(), source: error });
             }
         };
@@ -238,7 +238,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
 }
 
 /// Reports a startup failure to the agent. Best effort, since the exit status shows it too.
-async fn ended_at_once(connection: &UnixSeqpacket, problem: String) {
+async fn report_startup_failure(connection: &UnixSeqpacket, problem: String) {
     let _ = wire::send(connection, &FromMount::Ended { problem }, None::<&File>).await;
 }
 
@@ -270,7 +270,7 @@ async fn begin<F: Filesystem + 'static>(
     at: Where,
     taken_over: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
-) -> io::Result<(Begun, Served)> {
+) -> io::Result<(RunningSession, Served)> {
     let begun = tokio::task::spawn_blocking(move || begin_session(&at, taken_over, serve)).await;
     let (device, session, served) = begun.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))?;
     let notifier = session.notifier();
@@ -278,7 +278,7 @@ async fn begin<F: Filesystem + 'static>(
     let serving = std::thread::Builder::new().name("session".to_owned()).spawn(move || {
         let _ = ended.send(session.run());
     })?;
-    Ok((Begun { device, notifier, end, serving }, served))
+    Ok((RunningSession { device, notifier, end, serving }, served))
 }
 
 fn begin_session<F: Filesystem>(
@@ -356,9 +356,9 @@ impl Process {
                 ended = &mut end => return self.ended(None, ended).await,
                 connected = reconnect => connection = connected.ok(),
             }
-            if connection.is_none() && alone_since.elapsed() > ALONE && self.served.open_files() == 0 {
+            if connection.is_none() && alone_since.elapsed() > ORPHAN_TIMEOUT && self.served.open_files() == 0 {
                 tracing::warn!(directory = %self.directory.display(), "no agent came back; the mount is taken away");
-                self.take_away().await;
+                self.remove_mount().await;
                 alone_since = Instant::now();
             }
         }
@@ -380,7 +380,7 @@ impl Process {
 
     /// Handles the agent's messages until the connection breaks.
     async fn listen(&mut self, socket: &UnixSeqpacket) {
-        let mut told = Told::default();
+        let mut told = PendingHomes::default();
         loop {
             let received = match wire::receive::<FromAgent>(socket).await {
                 Ok(Some(received)) => received,
@@ -394,16 +394,16 @@ impl Process {
                 Some(FromAgent::Version(version)) => self.show(version),
                 Some(FromAgent::Welcome { versions, homes, .. }) => {
                     versions.into_iter().for_each(|version| self.show(version));
-                    told = Told { count: homes.map_or(0, |(_, count)| count), specs: Vec::new() };
+                    told = PendingHomes { count: homes.map_or(0, |(_, count)| count), specs: Vec::new() };
                 }
-                Some(FromAgent::Homes(count)) => told = Told { count, specs: Vec::new() },
+                Some(FromAgent::Homes(count)) => told = PendingHomes { count, specs: Vec::new() },
                 Some(FromAgent::Home(spec)) => {
                     told.specs.push(spec);
                     if told.specs.len() == told.count {
                         self.write_to(&std::mem::take(&mut told).specs).await;
                     }
                 }
-                Some(FromAgent::Unmount) => self.take_away().await,
+                Some(FromAgent::Unmount) => self.remove_mount().await,
                 _ => {}
             }
         }
@@ -432,12 +432,12 @@ impl Process {
         // Invalidation can block on FUSE requests to this process, so use another thread.
         tokio::task::spawn_blocking(move || {
             if let Some((_, tree)) = before {
-                forget_names(&notifier, &tree);
+                invalidate_root_entries(&notifier, &tree);
             }
         });
     }
 
-    async fn take_away(&self) {
+    async fn remove_mount(&self) {
         let directory = self.directory.clone();
         let unmounted = tokio::task::spawn_blocking(move || device::unmount(&directory)).await;
         if let Ok(Err(error)) = unmounted {
@@ -475,7 +475,7 @@ async fn sweep(probe: Probe) {
 }
 
 /// Forwards debounced write notifications, until aborted.
-async fn gather(news: Arc<News>, written: Arc<Notify>) {
+async fn gather(news: Arc<WriteNotifier>, written: Arc<Notify>) {
     loop {
         written.notify_one();
         news.next().await;
@@ -495,7 +495,7 @@ async fn tell(written: &Notify, socket: &UnixSeqpacket) {
 }
 
 /// Invalidates the kernel's cached entries for a tree's root directory.
-fn forget_names(notifier: &Notifier, tree: &Tree) {
+fn invalidate_root_entries(notifier: &Notifier, tree: &Tree) {
     let root = INodeNo(1);
     let forgotten = notifier.inval_inode(root, 0, 0);
     let Ok(Some(place)) = tree.place(0) else { return };

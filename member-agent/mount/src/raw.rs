@@ -11,7 +11,7 @@ use fuser::{BackingId, ReplyOpen};
 ///
 /// # Errors
 /// If `dup3` fails.
-pub(crate) fn take_place(file: &File, number: i32) -> io::Result<()> {
+pub(crate) fn replace_fd(file: &File, number: i32) -> io::Result<()> {
     // SAFETY: `number` is open and owned by the live session, and the socket it refers to is no longer used. `dup3`
     // replaces it atomically, and the session keeps ownership of the descriptor.
     let made = unsafe { nix::libc::dup3(file.as_raw_fd(), number, nix::libc::O_CLOEXEC) };
@@ -43,7 +43,7 @@ pub(crate) fn unregister(device: &File, number: u32) {
 /// Limits malloc to one arena per CPU instead of eight. Multi-MiB buffers are freed on other threads than allocated
 /// them, and each arena retains its peak size. Call before spawning threads. On two CPUs this cut an S3 backup from 520
 /// to 310 MiB, with no slowdown.
-pub fn bound_heaps() {
+pub fn limit_malloc_arenas() {
     #[cfg(target_env = "gnu")]
     {
         let processors = std::thread::available_parallelism().map_or(2, std::num::NonZero::get).max(2);

@@ -1,6 +1,6 @@
 //! The agent's side of the socket: serves a mount process from the engine.
 //!
-//! Transient errors, such as an unreachable or overloaded source, are retried for [`SOURCE_PATIENCE`], so readers block
+//! Transient errors, such as an unreachable or overloaded source, are retried for [`SOURCE_TIMEOUT`], so readers block
 //! instead of failing. A mount process's files stay open in the engine until it closes them or disconnects.
 
 use std::any::Any;
@@ -25,12 +25,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
-use crate::fs::{MOST_READ, Mode};
+use crate::fs::{MAX_READ_BYTES, Mode};
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, Received};
 use crate::write::spec::{HomeSpec, StagingSpec};
 
 /// How long a reader waits for a source.
-pub const SOURCE_PATIENCE: Duration = Duration::from_secs(300);
+pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// Maximum retry backoff.
@@ -44,7 +44,7 @@ const AHEAD_AT_ONCE: usize = 32;
 
 /// What a mount exposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Shows {
+pub enum MountContent {
     /// A version of the dataset, read-only.
     Version(Root),
     /// The dataset's homes (replicas of record), writable.
@@ -81,12 +81,12 @@ pub struct Slot {
     /// The mount's status.
     state: watch::Sender<SlotState>,
     /// What a successor of the process needs.
-    estate: Mutex<Estate>,
+    estate: Mutex<TakeoverState>,
 }
 
 /// The state that a successor needs to take over a mount.
 #[derive(Default)]
-struct Estate {
+struct TakeoverState {
     /// The open-file table.
     table: Option<OwnedFd>,
     /// The FUSE device and its INIT request.
@@ -111,10 +111,17 @@ pub struct SlotState {
 impl Slot {
     /// A mount that nobody serves yet.
     #[must_use]
-    pub fn new(id: String, uid: String, directory: PathBuf, source: String, blocks: PathBuf, shows: Shows) -> Self {
+    pub fn new(
+        id: String,
+        uid: String,
+        directory: PathBuf,
+        source: String,
+        blocks: PathBuf,
+        shows: MountContent,
+    ) -> Self {
         let (versions, homes, writes) = match shows {
-            Shows::Version(root) => (vec![NumberedVersion { number: 1, root }], Vec::new(), None),
-            Shows::Homes { homes, staging, for_all } => (Vec::new(), homes, Some((staging, for_all))),
+            MountContent::Version(root) => (vec![NumberedVersion { number: 1, root }], Vec::new(), None),
+            MountContent::Homes { homes, staging, for_all } => (Vec::new(), homes, Some((staging, for_all))),
         };
         Self {
             id,
@@ -138,10 +145,10 @@ impl Slot {
     }
 
     /// Switches the mount's content. Returns false if that would change its access mode.
-    pub fn show(&self, shows: &Shows) -> bool {
+    pub fn show(&self, shows: &MountContent) -> bool {
         match (&self.writes, shows) {
-            (None, Shows::Version(root)) => self.show_version(*root),
-            (Some((_, for_whom)), Shows::Homes { homes, for_all, .. }) if for_whom == for_all => {
+            (None, MountContent::Version(root)) => self.show_version(*root),
+            (Some((_, for_whom)), MountContent::Homes { homes, for_all, .. }) if for_whom == for_all => {
                 self.homes.send_if_modified(|known| {
                     let changed = known != homes;
                     known.clone_from(homes);
@@ -165,7 +172,7 @@ impl Slot {
     }
 
     /// Requests an unmount.
-    pub fn take_away(&self) {
+    pub fn remove_mount(&self) {
         self.unwanted.send_replace(true);
     }
 
@@ -183,29 +190,29 @@ impl Slot {
         });
     }
 
-    fn estate(&self) -> MutexGuard<'_, Estate> {
+    fn estate(&self) -> MutexGuard<'_, TakeoverState> {
         self.estate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drops the takeover state, so the mount can no longer be taken over.
     pub fn drop_device(&self) {
-        *self.estate() = Estate::default();
+        *self.estate() = TakeoverState::default();
     }
 
     /// Whether a successor could take the mount over.
     #[must_use]
     pub fn has_device(&self) -> bool {
-        self.can_go_on(&self.estate())
+        self.can_take_over(&self.estate())
     }
 
     /// Whether takeover is possible. Writable mounts need no open-file table: their handles die with the process.
-    fn can_go_on(&self, estate: &Estate) -> bool {
+    fn can_take_over(&self, estate: &TakeoverState) -> bool {
         estate.device.is_some() && (estate.table.is_some() || self.is_writable())
     }
 }
 
 /// A file opened by a mount process.
-struct Held {
+struct ServedFile {
     /// The content source, or `None` for a complete file, which the process reads directly.
     contents: Option<Contents>,
     _lease: Option<Arc<dyn Any + Send + Sync>>,
@@ -216,7 +223,7 @@ struct Connection {
     slot: Arc<Slot>,
     engine: Arc<dyn Engine>,
     socket: Arc<UnixSeqpacket>,
-    files: Mutex<HashMap<u64, Arc<Held>>>,
+    files: Mutex<HashMap<u64, Arc<ServedFile>>>,
     handles: AtomicU64,
     turns: Semaphore,
 }
@@ -298,7 +305,7 @@ impl Connection {
                 Ok(()) = homes.changed() => {
                     let now = homes.borrow_and_update().clone();
                     self.say(&FromAgent::Homes(now.len())).await?;
-                    self.tell_homes(&now).await?;
+                    self.send_homes(&now).await?;
                 }
                 () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !told => {
                     told = true;
@@ -330,7 +337,7 @@ impl Connection {
         }
     }
 
-    fn files(&self) -> MutexGuard<'_, HashMap<u64, Arc<Held>>> {
+    fn files(&self) -> MutexGuard<'_, HashMap<u64, Arc<ServedFile>>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -338,7 +345,7 @@ impl Connection {
         wire::send(&self.socket, message, None::<&File>).await
     }
 
-    async fn tell_homes(&self, homes: &[HomeSpec]) -> io::Result<()> {
+    async fn send_homes(&self, homes: &[HomeSpec]) -> io::Result<()> {
         for home in homes {
             self.say(&FromAgent::Home(home.clone())).await?;
         }
@@ -350,7 +357,7 @@ impl Connection {
         let (device, table, init) = {
             let estate = slot.estate();
             match &estate.device {
-                Some((device, init)) if !serving && slot.can_go_on(&estate) => {
+                Some((device, init)) if !serving && slot.can_take_over(&estate) => {
                     let table = estate.table.as_ref().map(OwnedFd::try_clone).transpose()?;
                     (Some(device.try_clone()?), table, init.clone())
                 }
@@ -370,7 +377,7 @@ impl Connection {
         if let Some(table) = table {
             wire::send(&self.socket, &FromAgent::OpenFiles, Some(&table)).await?;
         }
-        self.tell_homes(homes).await
+        self.send_homes(homes).await
     }
 
     async fn request(&self, message: FromMount) {
@@ -403,7 +410,7 @@ impl Connection {
         };
         let handle = self.handles.fetch_add(1, Ordering::Relaxed);
         let contents = (opened != OpenedAs::Complete).then_some(open.contents);
-        self.files().insert(handle, Arc::new(Held { contents, _lease: open.lease }));
+        self.files().insert(handle, Arc::new(ServedFile { contents, _lease: open.lease }));
         self.answer(FromAgent::Opened { request, handle, opened }, file.as_deref()).await;
         Ok(())
     }
@@ -414,7 +421,7 @@ impl Connection {
             return self.lost(request).await;
         };
         let handle = self.handles.fetch_add(1, Ordering::Relaxed);
-        self.files().insert(handle, Arc::new(Held { contents: None, _lease: open.lease }));
+        self.files().insert(handle, Arc::new(ServedFile { contents: None, _lease: open.lease }));
         self.answer(FromAgent::Opened { request, handle, opened: OpenedAs::Complete }, None).await;
         Ok(())
     }
@@ -425,9 +432,9 @@ impl Connection {
     where
         F: Future<Output = Result<T, EngineError>>,
     {
-        let deadline = Instant::now() + SOURCE_PATIENCE;
+        let deadline = Instant::now() + SOURCE_TIMEOUT;
         loop {
-            let opened = patiently(&mut open).await;
+            let opened = with_retries(&mut open).await;
             let current = self.slot.versions.borrow().last().is_some_and(|version| version.root == root);
             match opened {
                 Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. })
@@ -450,7 +457,7 @@ impl Connection {
         futures::stream::iter(paths).for_each_concurrent(AHEAD_AT_ONCE, fetch).await;
     }
 
-    fn open_file(&self, handle: u64) -> Option<Arc<Held>> {
+    fn open_file(&self, handle: u64) -> Option<Arc<ServedFile>> {
         self.files().get(&handle).cloned()
     }
 
@@ -459,7 +466,7 @@ impl Connection {
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
         let complete = match &open.contents {
             None | Some(Contents::Complete(_)) => true,
-            Some(Contents::Filling(_, filling)) => match patiently(|| filling.fill(offset, length)).await {
+            Some(Contents::Filling(_, filling)) => match with_retries(|| filling.fill(offset, length)).await {
                 Ok(()) => filling.is_complete(),
                 Err(error @ EngineError::TierFailed { .. }) => {
                     tracing::warn!(error = &error as &dyn std::error::Error, "a reader is served from elsewhere");
@@ -476,13 +483,13 @@ impl Connection {
     async fn read(&self, request: u64, handle: u64, offset: u64, length: u32) -> Result<(), EngineError> {
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
         let Some(Contents::Through(through)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
-        let length = u64::from(length.min(MOST_READ));
-        let data = patiently(|| through.read(offset, length)).await?;
+        let length = u64::from(length.min(MAX_READ_BYTES));
+        let data = with_retries(|| through.read(offset, length)).await?;
         let io = |source| EngineError::Io { op: "pass on", file: "contents".to_owned(), source };
         let memory = memfd_create("contents", MFdFlags::MFD_CLOEXEC).map_err(|error| io(error.into()))?;
         let mut file = File::from(memory);
         file.write_all(&data).map_err(io)?;
-        let length = u32::try_from(data.len()).unwrap_or(MOST_READ);
+        let length = u32::try_from(data.len()).unwrap_or(MAX_READ_BYTES);
         self.answer(FromAgent::Contents { request, length }, Some(&file)).await;
         Ok(())
     }
@@ -528,12 +535,12 @@ fn local(op: &'static str, errno: i32) -> EngineError {
     EngineError::Io { op, file: "of a mount".to_owned(), source: io::Error::from_raw_os_error(errno) }
 }
 
-/// Retries transient errors with backoff, for up to `SOURCE_PATIENCE`.
-async fn patiently<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, EngineError>
+/// Retries transient errors with backoff, for up to `SOURCE_TIMEOUT`.
+async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, EngineError>
 where
     F: Future<Output = Result<T, EngineError>>,
 {
-    let deadline = Instant::now() + SOURCE_PATIENCE;
+    let deadline = Instant::now() + SOURCE_TIMEOUT;
     let mut pause = RETRY_FIRST;
     loop {
         match attempt().await {

@@ -26,7 +26,7 @@ const DAEMON: u64 = 1;
 const PASSTHROUGH: u64 = 2;
 const REGISTERED: u64 = 3;
 /// Set in the id of a resent request (`FUSE_UNIQUE_RESEND` in linux/fuse.h).
-const SAID_AGAIN: u64 = 1 << 63;
+const RESEND_FLAG: u64 = 1 << 63;
 
 /// An open file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(crate) struct Table {
 
 /// Returns a request's original id, and whether it is a resend.
 pub(crate) fn request(number: u64) -> (u64, bool) {
-    (number & !SAID_AGAIN, number & SAID_AGAIN != 0)
+    (number & !RESEND_FLAG, number & RESEND_FLAG != 0)
 }
 
 impl Table {
@@ -240,6 +240,6 @@ mod tests {
     #[test]
     fn resent_request_keeps_its_id() {
         assert_eq!(request(12), (12, false));
-        assert_eq!(request(SAID_AGAIN | 12), (12, true));
+        assert_eq!(request(RESEND_FLAG | 12), (12, true));
     }
 }

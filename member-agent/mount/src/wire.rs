@@ -20,7 +20,7 @@ use crate::fs::Mode;
 use crate::write::spec::{HomeSpec, StagingSpec};
 
 /// Maximum message size: a 4 KiB path with sixfold JSON escaping, plus a margin.
-const MOST_BYTES: usize = 32 << 10;
+const MAX_BYTES: usize = 32 << 10;
 /// Ancillary buffer size, enough for one descriptor.
 const ANCILLARY_BYTES: usize = 64;
 
@@ -225,7 +225,7 @@ pub async fn send<T: Serialize>(
     file: Option<&(impl AsFd + Sync)>,
 ) -> io::Result<()> {
     let bytes = serde_json::to_vec(message)?;
-    if bytes.len() > MOST_BYTES {
+    if bytes.len() > MAX_BYTES {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "the message is too long"));
     }
     let mut buffer = [0; ANCILLARY_BYTES];
@@ -241,7 +241,7 @@ pub async fn send<T: Serialize>(
 /// # Errors
 /// If the socket fails or the message is malformed.
 pub async fn receive<T: DeserializeOwned>(socket: &UnixSeqpacket) -> io::Result<Option<Received<T>>> {
-    let mut bytes = vec![0; MOST_BYTES];
+    let mut bytes = vec![0; MAX_BYTES];
     let mut buffer = [0; ANCILLARY_BYTES];
     let (info, ancillary): (_, AncillaryMessageReader<'_>) =
         socket.recv_vectored_with_ancillary(&mut [IoSliceMut::new(&mut bytes)], &mut buffer).await?;

@@ -10,8 +10,8 @@
 //! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged, and uploaded whole on close |
 //! | [`homes`] | combines several homes, each at its path |
 //! | [`nodes`] | the inode table |
-//! | [`fs`], `answers` | FUSE request dispatch and handlers |
-//! | [`news`] | debounced write notifications |
+//! | [`fs`], `handlers` | FUSE request dispatch and handlers |
+//! | [`debounce`] | debounced write notifications |
 //! | [`spec`] | validates and opens the configured homes |
 //!
 //! Invariants: a successfully closed file is at the home; nothing outside a home is reachable; entries that a dataset
@@ -19,12 +19,12 @@
 //! attributes, cross-machine locks, and takeover of open files. Handles die with the process; its successor keeps the
 //! mount, and programs must reopen their files.
 
-mod answers;
+pub mod debounce;
 pub mod directory;
 pub mod fs;
+mod handlers;
 pub mod home;
 pub mod homes;
-pub mod news;
 pub mod nodes;
 pub mod s3;
 pub mod spec;

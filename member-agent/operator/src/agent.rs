@@ -31,7 +31,7 @@ pub enum Refusal {
 
 /// A dataset's status in the cluster.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Standing {
+pub struct DatasetState {
     /// The cache assignment, once the sources have been scanned.
     pub cache: Option<CacheWork>,
     /// What the cache holds.
@@ -66,7 +66,7 @@ pub trait Agent: Send + Sync + 'static {
     async fn keep_offers(&self, names: &[Named], operations: &[Named]) -> Result<(), Refusal>;
 
     /// The status of each dataset assigned to the cluster, by hub name; `None` before the first contact with a hub.
-    fn standings(&self) -> Option<BTreeMap<Named, Standing>>;
+    fn standings(&self) -> Option<BTreeMap<Named, DatasetState>>;
 
     /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
     fn note_adopted(&self, dataset: Named, said: Option<Adopted>);

@@ -14,7 +14,7 @@ use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::controller::{Context, Error, by_us, claimed_by, now};
+use crate::controller::{Context, Error, apply_params, claimed_by, now};
 use crate::dataset::{self, Binding, MANAGER};
 
 /// Changed on a pending claim. After a write conflict Kubernetes' volume controller waits for a change, or for 15 s.
@@ -65,7 +65,7 @@ impl Context {
             (Some("Available"), None) => {
                 let wanted = Patch::Apply(dataset::claim(dataset, &volume.name_any()));
                 self.claims_api(dataset)
-                    .patch(&meta.name, &by_us(), &wanted)
+                    .patch(&meta.name, &apply_params(), &wanted)
                     .await
                     .map_err(Error::api("create the claim"))?;
             }

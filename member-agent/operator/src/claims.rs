@@ -14,7 +14,7 @@ use kube::api::{Api, DynamicObject, Patch};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::controller::{Context, Error, OFFER_AGAIN, by_us, read};
+use crate::controller::{Context, Error, REREGISTER_INTERVAL, apply_params, read};
 use crate::dataset::{MANAGED_BY, MANAGER, is_from_hub};
 use crate::inventory::delete;
 use crate::webhook::sidecar::{GIVEN, Sidecar};
@@ -26,7 +26,7 @@ const NOBODY: i64 = 65532;
 const PORT: u16 = 7462;
 
 /// The name of a Dataset's exporter Deployment.
-pub(crate) fn giver(dataset: &str) -> String {
+pub(crate) fn exporter_name(dataset: &str) -> String {
     format!("fluvial-claims-{dataset}")
 }
 
@@ -36,11 +36,11 @@ fn named(mounts: &[Mount]) -> BTreeSet<Uri> {
 }
 
 /// Whether a Dataset has or had PVC sources.
-pub(crate) fn has_some(object: &DynamicObject) -> bool {
-    read(object).is_ok_and(|dataset| !named(&dataset.spec.mounts).is_empty() || had_some(&dataset))
+pub(crate) fn has_pvc_sources(object: &DynamicObject) -> bool {
+    read(object).is_ok_and(|dataset| !named(&dataset.spec.mounts).is_empty() || had_pvc_sources(&dataset))
 }
 
-fn had_some(dataset: &Dataset) -> bool {
+fn had_pvc_sources(dataset: &Dataset) -> bool {
     dataset.status.as_ref().is_some_and(|status| !named(&status.mounts).is_empty())
 }
 
@@ -72,7 +72,7 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Valu
     json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": {
-            "namespace": meta.namespace, "name": giver(&meta.name), "labels": { MANAGED_BY: MANAGER, CLAIMS_OF: meta.name },
+            "namespace": meta.namespace, "name": exporter_name(&meta.name), "labels": { MANAGED_BY: MANAGER, CLAIMS_OF: meta.name },
             "ownerReferences": [{
                 "apiVersion": Dataset::INFO.api_version(), "kind": Dataset::INFO.kind, "name": meta.name, "uid": meta.uid,
             }],
@@ -112,7 +112,7 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Valu
 impl Context {
     /// Applies the exporter for a locally created Dataset's PVCs, or deletes it if there are none left. Datasets from
     /// the hub get no exporter, since their authors may have no permissions in this cluster.
-    pub(crate) async fn give_claims(&self, dataset: &Dataset) -> Result<(), Error> {
+    pub(crate) async fn reconcile_pvc_exporter(&self, dataset: &Dataset) -> Result<(), Error> {
         if is_from_hub(dataset) {
             return Ok(());
         }
@@ -121,20 +121,24 @@ impl Context {
         let (folders, key) = (named(&dataset.spec.mounts), (meta.namespace.clone(), meta.name.clone()));
         let givers = || self.givers.lock().unwrap_or_else(PoisonError::into_inner);
         if folders.is_empty() {
-            if had_some(dataset) {
+            if had_pvc_sources(dataset) {
                 givers().remove(&key);
-                delete(&deployments, &giver(&meta.name), "delete the Deployment for claims that are not read any more")
-                    .await?;
+                delete(
+                    &deployments,
+                    &exporter_name(&meta.name),
+                    "delete the Deployment for claims that are not read any more",
+                )
+                .await?;
             }
             return Ok(());
         }
         let Some(pod) = self.agent.sidecar() else { return Ok(()) };
         let wanted = deployment(dataset, &folders, &pod);
-        let is_there = |(known, at): &(Value, Instant)| *known == wanted && at.elapsed() < OFFER_AGAIN;
+        let is_there = |(known, at): &(Value, Instant)| *known == wanted && at.elapsed() < REREGISTER_INTERVAL;
         if givers().get(&key).is_some_and(is_there) {
             return Ok(());
         }
-        let applied = deployments.patch(&giver(&meta.name), &by_us(), &Patch::Apply(&wanted)).await;
+        let applied = deployments.patch(&exporter_name(&meta.name), &apply_params(), &Patch::Apply(&wanted)).await;
         applied.map_err(Error::api("apply the Deployment for the claims of a Dataset"))?;
         givers().insert(key, (wanted, Instant::now()));
         Ok(())

@@ -31,12 +31,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::Service;
-use crate::agent::{Agent, Named, Refusal, Standing};
-use crate::dataset::{self, Binding, FROM_HUB, Facts, MANAGER, is_from_hub};
-use crate::follow::{Known, Touched, reference};
+use crate::agent::{Agent, DatasetState, Named, Refusal};
+use crate::dataset::{self, Binding, FROM_HUB, Inputs, MANAGER, is_from_hub};
+use crate::follow::{Informer, Touched, reference};
 use crate::operations::Operations;
 use crate::runtime::{self, Runtime};
-use crate::shared::{self, Showing};
+use crate::shared::{self, DatasetReference};
 
 /// The runtimes that a Dataset may have: the first one found serves it.
 pub(crate) const RUNTIMES: [&KindInfo; 8] = [
@@ -53,11 +53,11 @@ pub(crate) const RUNTIMES: [&KindInfo; 8] = [
 /// Datasets reconciled concurrently.
 pub(crate) const AT_ONCE: u16 = 16;
 /// Interval for re-registering an unchanged dataset.
-pub(crate) const OFFER_AGAIN: Duration = Duration::from_secs(600);
+pub(crate) const REREGISTER_INTERVAL: Duration = Duration::from_secs(600);
 /// How long the informer cache may take to show a status write.
 const MOMENT: Duration = Duration::from_secs(2);
 /// The number of remembered status writes at which expired ones are pruned.
-const MOST_SAID: usize = 1000;
+const MAX_RECENT_WRITES: usize = 1000;
 /// Retry delay after a hub or API server error.
 pub(crate) const RETRY: Duration = Duration::from_secs(5);
 /// How often a cause that no watch reports is checked again: a refusal, a claim in use, a dataset that the hub has lost.
@@ -114,19 +114,19 @@ pub(crate) struct Context {
     pub(crate) driver: String,
     pub(crate) service: Service,
     pub(crate) kind: ApiResource,
-    pub(crate) datasets: Known<DynamicObject>,
-    pub(crate) runtimes: Vec<(ApiResource, Known<DynamicObject>)>,
+    pub(crate) datasets: Informer<DynamicObject>,
+    pub(crate) runtimes: Vec<(ApiResource, Informer<DynamicObject>)>,
     pub(crate) operations: Operations,
-    pub(crate) volumes: Known<PersistentVolume>,
-    pub(crate) claims: Known<PersistentVolumeClaim>,
+    pub(crate) volumes: Informer<PersistentVolume>,
+    pub(crate) claims: Informer<PersistentVolumeClaim>,
     /// Dataset status by hub name; `None` before the first contact with a hub.
-    pub(crate) standings: watch::Sender<Option<Arc<BTreeMap<Named, Standing>>>>,
+    pub(crate) standings: watch::Sender<Option<Arc<BTreeMap<Named, DatasetState>>>>,
     /// Registrations by the Dataset's name in the cluster.
     offers: Mutex<HashMap<Named, Offered>>,
     /// Each Dataset's exporter Deployment, and when it was applied.
     pub(crate) givers: Mutex<HashMap<Named, (Value, Instant)>>,
     /// Datasets that reference others, with their targets.
-    showings: Mutex<BTreeMap<Named, Showing>>,
+    showings: Mutex<BTreeMap<Named, DatasetReference>>,
     /// Recent status writes by uid, which the informer cache may not show yet.
     said: Mutex<HashMap<String, (Value, Instant)>>,
     /// Wakes the controller.
@@ -145,10 +145,10 @@ impl Context {
     pub(crate) fn new(
         (client, agent, driver, service): (Client, Arc<dyn Agent>, String, Service),
         kind: ApiResource,
-        datasets: Known<DynamicObject>,
-        runtimes: Vec<(ApiResource, Known<DynamicObject>)>,
+        datasets: Informer<DynamicObject>,
+        runtimes: Vec<(ApiResource, Informer<DynamicObject>)>,
         operations: Operations,
-        (volumes, claims): (Known<PersistentVolume>, Known<PersistentVolumeClaim>),
+        (volumes, claims): (Informer<PersistentVolume>, Informer<PersistentVolumeClaim>),
         news: mpsc::Sender<ObjectRef<DynamicObject>>,
     ) -> Self {
         let (standings, offers, givers, showings, said, offering) = Default::default();
@@ -196,7 +196,7 @@ impl Context {
         let is_fresh = |known: &Offered| {
             // With a runtime it has a scan or a cache here, unless it was deleted on the hub.
             let is_lost = runtime.is_some() && !standings.contains_key(&(named.0.clone(), known.name.clone()));
-            known.at.elapsed() < if is_lost { RETRY } else { OFFER_AGAIN }
+            known.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
         };
         let known = |offers: &HashMap<Named, Offered>| {
             let known = offers.get(&named).filter(|known| known.offer == offer && is_fresh(known));
@@ -215,7 +215,7 @@ impl Context {
         self.offers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn showings(&self) -> std::sync::MutexGuard<'_, BTreeMap<Named, Showing>> {
+    pub(crate) fn showings(&self) -> std::sync::MutexGuard<'_, BTreeMap<Named, DatasetReference>> {
         self.showings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -224,7 +224,7 @@ impl Context {
         self.offers().retain(|named, _| kept.binary_search(named).is_ok());
     }
 
-    pub(crate) fn standings(&self) -> Arc<BTreeMap<Named, Standing>> {
+    pub(crate) fn standings(&self) -> Arc<BTreeMap<Named, DatasetState>> {
         self.standings.borrow().clone().unwrap_or_default()
     }
 
@@ -256,17 +256,17 @@ impl Context {
     }
 
     /// Waits for the informer caches to sync, so that unlisted objects are not mistaken for deleted ones.
-    async fn has_listed(&self) -> bool {
+    async fn wait_for_sync(&self) -> bool {
         for (_, runtimes) in &self.runtimes {
-            if !runtimes.has_listed().await {
+            if !runtimes.wait_for_sync().await {
                 return false;
             }
         }
-        self.volumes.has_listed().await && self.claims.has_listed().await
+        self.volumes.wait_for_sync().await && self.claims.wait_for_sync().await
     }
 
     async fn reconcile(&self, object: &DynamicObject) -> Result<Action, Error> {
-        if !self.has_listed().await {
+        if !self.wait_for_sync().await {
             return Ok(Action::requeue(RETRY));
         }
         let dataset = read(object)?;
@@ -277,10 +277,10 @@ impl Context {
         match shared::refers_to(&dataset) {
             Some(_) if self.service == Service::Fluids => return Ok(Action::await_change()),
             Some(other) => return self.show(object, &dataset, other).await,
-            None if self.service == Service::Fluids => return Ok(self.make_known(&dataset).await),
+            None if self.service == Service::Fluids => return Ok(self.register_adopted(&dataset).await),
             None => {}
         }
-        let gives = self.give_claims(&dataset).await;
+        let gives = self.reconcile_pvc_exporter(&dataset).await;
         for (kind, runtime) in self.runtimes_named(&meta.namespace, &meta.name) {
             self.adopt(kind, &runtime, &meta.name).await;
         }
@@ -294,12 +294,12 @@ impl Context {
         let served = showing.iter().filter(|(_, is_served)| *is_served);
         let shown_by: Vec<String> = served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
         let (known, shown_by) = (known_as.as_deref(), shown_by.as_slice());
-        let facts =
-            Facts { dataset: &dataset, runtime, known_as: known, standing, shown_by, binding: &Binding::Pending, now };
+        let inputs =
+            Inputs { dataset: &dataset, runtime, known_as: known, standing, shown_by, binding: &Binding::Pending, now };
         let mut binding = Binding::Pending;
-        let mut again = known_as.as_ref().err().map_or(OFFER_AGAIN, offer_again);
+        let mut again = known_as.as_ref().err().map_or(REREGISTER_INTERVAL, offer_again);
         if let Ok(name) = &known_as
-            && facts.is_served()
+            && inputs.is_served()
         {
             binding = self.serve(&dataset, &format!("{}/{name}", meta.namespace)).await?;
             again = check_again(&binding);
@@ -309,11 +309,11 @@ impl Context {
         } else {
             self.withdraw(&dataset).await?;
         }
-        let facts = Facts { binding: &binding, ..facts };
-        if let Some(pause) = facts.may_wait() {
+        let inputs = Inputs { binding: &binding, ..inputs };
+        if let Some(pause) = inputs.may_wait() {
             return Ok(Action::requeue(pause.min(again)));
         }
-        let status = dataset::status(&facts);
+        let status = dataset::status(&inputs);
         if dataset.status.as_ref() != Some(&status) {
             self.tell(&self.kind, object, &status).await?;
         }
@@ -333,7 +333,7 @@ impl Context {
         kind: &ApiResource,
         object: &DynamicObject,
         status: &DatasetStatus,
-        standing: Option<&Standing>,
+        standing: Option<&DatasetState>,
     ) -> Result<(), Error> {
         let runtime = Runtime {
             kind: &kind.kind,
@@ -348,15 +348,15 @@ impl Context {
     }
 
     /// Registers a Fluid-served Dataset with the hub and passes Fluid's status to the agent.
-    async fn make_known(&self, dataset: &Dataset) -> Action {
+    async fn register_adopted(&self, dataset: &Dataset) -> Action {
         let meta = &dataset.metadata;
         let served_by = self.runtime(&meta.namespace, &meta.name).map(|(kind, _)| kind.kind.as_str());
         let runtime = served_by.map(runtime::adopted);
         let refusal = match self.offer(dataset, runtime.as_ref()).await {
             Ok(known_as) => {
-                let said = served_by.map(|kind| runtime::said_by_fluid(dataset, kind));
+                let said = served_by.map(|kind| runtime::fluid_status(dataset, kind));
                 self.agent.note_adopted((meta.namespace.clone(), known_as), said);
-                return Action::requeue(OFFER_AGAIN);
+                return Action::requeue(REREGISTER_INTERVAL);
             }
             Err(refusal) => refusal,
         };
@@ -365,14 +365,14 @@ impl Context {
     }
 
     /// Whether this status was just written to the object.
-    fn was_said(&self, uid: &str, status: &Value) -> bool {
+    fn recently_written(&self, uid: &str, status: &Value) -> bool {
         let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         said.get(uid).is_some_and(|(last, at)| last == status && at.elapsed() < MOMENT)
     }
 
-    fn note_said(&self, uid: String, status: Value) {
+    fn record_status_write(&self, uid: String, status: Value) {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if said.len() >= MOST_SAID {
+        if said.len() >= MAX_RECENT_WRITES {
             said.retain(|_, (_, at)| at.elapsed() < MOMENT);
         }
         said.insert(uid, (status, Instant::now()));
@@ -387,7 +387,7 @@ impl Context {
     ) -> Result<(), Error> {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let (uid, status) = (object.uid().unwrap_or_default(), serde_json::to_value(status)?);
-        if self.was_said(&uid, &status) {
+        if self.recently_written(&uid, &status) {
             return Ok(());
         }
         // First, so that whoever sees the status finds its event.
@@ -397,12 +397,12 @@ impl Context {
             "apiVersion": kind.api_version, "kind": kind.kind,
             "metadata": { "namespace": namespace, "name": name }, "status": status,
         });
-        match objects.patch_status(&name, &by_us(), &Patch::<Value>::Apply(said)).await {
+        match objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(said)).await {
             // Deleted concurrently.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             told => told.map_err(Error::api("say how it stands"))?,
         };
-        self.note_said(uid, status);
+        self.record_status_write(uid, status);
         Ok(())
     }
 }
@@ -415,7 +415,7 @@ fn offer_again(refusal: &Refusal) -> Duration {
 /// When a Dataset is reconciled again whose claim is in this state.
 pub(crate) fn check_again(binding: &Binding) -> Duration {
     match binding {
-        Binding::Bound => OFFER_AGAIN,
+        Binding::Bound => REREGISTER_INTERVAL,
         Binding::Pending => Duration::from_secs(1),
         Binding::Terminating | Binding::Refused(_) => RECHECK,
     }
@@ -428,7 +428,7 @@ pub(crate) fn now() -> Timestamp {
 
 /// Forced server-side apply with our field manager.
 #[must_use]
-pub fn by_us() -> PatchParams {
+pub fn apply_params() -> PatchParams {
     PatchParams::apply(MANAGER).force()
 }
 

@@ -4,16 +4,16 @@
 
 use std::time::Duration;
 
+use fluvial_model::dataset_controller::{cache_states, cache_status, human_bytes};
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::report::Problem;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::upkeep::{cache_states, cache_status, human_bytes};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 
-use crate::agent::{Refusal, Standing};
+use crate::agent::{DatasetState, Refusal};
 
 /// The operator's field manager and managed-by label value.
 pub const MANAGER: &str = "fluvial";
@@ -86,20 +86,20 @@ pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
 
 /// The inputs for a Dataset's status.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct Inputs<'a> {
     pub dataset: &'a Dataset,
     /// The runtime with the same name.
     pub runtime: Option<&'a BoundRuntime>,
     /// Its hub name, or why registration failed.
     pub known_as: Result<&'a str, &'a Refusal>,
-    pub standing: Option<&'a Standing>,
+    pub standing: Option<&'a DatasetState>,
     /// The Datasets that reference this one, as `NAMESPACE/NAME`.
     pub shown_by: &'a [String],
     pub binding: &'a Binding,
     pub now: Timestamp,
 }
 
-impl Facts<'_> {
+impl Inputs<'_> {
     fn is_from_hub(&self) -> bool {
         is_from_hub(self.dataset)
     }
@@ -202,8 +202,8 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
 
 /// Computes the Dataset's status.
 #[must_use]
-pub fn status(facts: &Facts<'_>) -> DatasetStatus {
-    let Facts { dataset, runtime, known_as, standing, shown_by, binding, now } = *facts;
+pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
+    let Inputs { dataset, runtime, known_as, standing, shown_by, binding, now } = *inputs;
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
@@ -211,9 +211,9 @@ pub fn status(facts: &Facts<'_>) -> DatasetStatus {
     let held = standing.and_then(|standing| standing.held.as_ref());
     let said = |reason: &str, message: String| (reason.to_owned(), message);
     let (phase, (reason, message)) = match known_as {
-        _ if facts.is_served() => binding.obstacle(&meta.name).unwrap_or_else(|| {
+        _ if inputs.is_served() => binding.obstacle(&meta.name).unwrap_or_else(|| {
             // Another cluster may be able to scan a dataset of the hub.
-            match (problem.filter(|_| !facts.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
+            match (problem.filter(|_| !inputs.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
                 (Some(problem), _) => {
                     let phase = if problem.retrying { DatasetPhase::Bound } else { DatasetPhase::Failed };
                     (
@@ -230,7 +230,7 @@ pub fn status(facts: &Facts<'_>) -> DatasetStatus {
                 }
             }
         }),
-        _ if runtime.is_none() && !facts.is_from_hub() => {
+        _ if runtime.is_none() && !inputs.is_from_hub() => {
             let message = format!(
                 "there is no runtime called \"{}\", such as a NodeCacheRuntime (VineyardRuntime is not supported)",
                 meta.name
@@ -249,7 +249,7 @@ pub fn status(facts: &Facts<'_>) -> DatasetStatus {
                         format!("{unsupported}; for NFS and other file systems, use pvc://CLAIM or local://PATH");
                     (DatasetPhase::Failed, said("Unsupported", message))
                 }
-                None if dataset.spec.mounts.is_empty() && !facts.is_from_hub() => (
+                None if dataset.spec.mounts.is_empty() && !inputs.is_from_hub() => (
                     DatasetPhase::Failed,
                     said("NoMounts", "spec.mounts is empty: name at least one source".to_owned()),
                 ),
@@ -318,9 +318,9 @@ pub(crate) mod tests {
         }
     }
 
-    fn ready() -> Standing {
+    fn ready() -> DatasetState {
         let held = CacheReport { root: "r".into(), total_bytes: 2048, total_files: 3, ..CacheReport::default() };
-        Standing { cache: Some(cache()), held: Some(held), workers: 1, problem: None }
+        DatasetState { cache: Some(cache()), held: Some(held), workers: 1, problem: None }
     }
 
     /// Phase, and the reason of the one condition.
@@ -328,11 +328,11 @@ pub(crate) mod tests {
         dataset: &Dataset,
         runtime: Option<&BoundRuntime>,
         known_as: Result<&str, &Refusal>,
-        standing: Option<&Standing>,
+        standing: Option<&DatasetState>,
     ) -> (DatasetPhase, String) {
         let now = Timestamp::UNIX_EPOCH;
         let status =
-            status(&Facts { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now });
+            status(&Inputs { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now });
         assert_eq!(status.observed_generation, 3);
         (status.phase, status.conditions[0].reason.clone())
     }
@@ -345,11 +345,11 @@ pub(crate) mod tests {
         let mut foreign = dataset();
         foreign.spec.mounts = vec![Mount { mount_point: "ceph://10.0.0.1:6789".into(), ..Mount::default() }];
         let problem = |retrying| Problem { reason: "NotFound".into(), message: "no bucket".into(), retrying };
-        let broken = |retrying| Standing { problem: Some(problem(retrying)), ..Standing::default() };
+        let broken = |retrying| DatasetState { problem: Some(problem(retrying)), ..DatasetState::default() };
         let (away, refused) = (Refusal::Away("gone".into()), Refusal::Final("no".into()));
         let runtime = BoundRuntime { kind: Some("AlluxioRuntime".into()), ..BoundRuntime::default() };
         let alluxio = Some(&runtime);
-        let stale = |retrying| Standing { problem: Some(problem(retrying)), ..ready.clone() };
+        let stale = |retrying| DatasetState { problem: Some(problem(retrying)), ..ready.clone() };
         let mut empty = dataset();
         empty.spec.mounts.clear();
         use DatasetPhase::{Bound, Failed, NotBound};
@@ -379,7 +379,7 @@ pub(crate) mod tests {
             let standing = Some(&ready);
             let shown_by = &["a/b".to_owned()];
             let runtime = Some(&BoundRuntime::default());
-            status(&Facts { dataset, runtime, known_as: Ok("set"), standing, shown_by, binding: &Binding::Bound, now })
+            status(&Inputs { dataset, runtime, known_as: Ok("set"), standing, shown_by, binding: &Binding::Bound, now })
         };
         let said = say(&dataset, 0);
         assert_eq!((said.total_bytes, said.ufs_total.as_str()), (2048, "2.00KiB"));
@@ -394,7 +394,7 @@ pub(crate) mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         dataset.metadata.creation_timestamp = Some(at(100));
         let waits = |dataset: &Dataset, runtime, known_as, standing, now| {
-            Facts { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now: at(now) }
+            Inputs { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now: at(now) }
                 .may_wait()
         };
         let (runtime, away) = (Some(&runtime), Refusal::Away("gone".into()));

@@ -35,7 +35,7 @@ pub(crate) type Touched<K> = BoxStream<'static, watcher::Result<K>>;
 
 /// The informer cache of one kind.
 #[derive(Clone)]
-pub(crate) struct Known<K>
+pub(crate) struct Informer<K>
 where
     K: Resource + 'static,
     K::DynamicType: Eq + Hash,
@@ -45,7 +45,7 @@ where
     listed: watch::Receiver<bool>,
 }
 
-impl<K> Known<K>
+impl<K> Informer<K>
 where
     K: Resource + 'static,
     K::DynamicType: Eq + Hash,
@@ -56,12 +56,12 @@ where
     }
 
     /// Waits for the initial sync. Returns false if the watch was dropped.
-    pub(crate) async fn has_listed(&self) -> bool {
+    pub(crate) async fn wait_for_sync(&self) -> bool {
         self.listed.clone().wait_for(|listed| *listed).await.is_ok()
     }
 }
 
-impl<K> Deref for Known<K>
+impl<K> Deref for Informer<K>
 where
     K: Resource + 'static,
     K::DynamicType: Eq + Hash,
@@ -74,7 +74,7 @@ where
 }
 
 /// Watches a kind. The cache fills only while the stream is polled.
-pub(crate) fn follow<K>(api: Api<K>, kind: K::DynamicType, config: watcher::Config) -> (Known<K>, Touched<K>)
+pub(crate) fn follow<K>(api: Api<K>, kind: K::DynamicType, config: watcher::Config) -> (Informer<K>, Touched<K>)
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     K::DynamicType: Eq + Hash + Clone + Debug + Send + Sync,
@@ -88,7 +88,7 @@ fn follow_part<K>(
     kind: K::DynamicType,
     config: watcher::Config,
     strip: fn(&mut K),
-) -> (Known<K>, Touched<K>)
+) -> (Informer<K>, Touched<K>)
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     K::DynamicType: Eq + Hash + Clone + Debug + Send + Sync,
@@ -105,7 +105,7 @@ where
 fn remember<K>(
     kind: K::DynamicType,
     events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
-) -> (Known<K>, Touched<K>)
+) -> (Informer<K>, Touched<K>)
 where
     K: Resource + Clone + Send + Sync + 'static,
     K::DynamicType: Eq + Hash + Clone + Send + Sync,
@@ -113,7 +113,7 @@ where
     let name = K::plural(&kind).into_owned();
     let writer = Writer::new(kind);
     let (is_listed, listed) = watch::channel(false);
-    let known = Known { objects: writer.as_reader(), listed };
+    let known = Informer { objects: writer.as_reader(), listed };
     let events = reflector(writer, events).inspect(move |event| {
         if matches!(event, Ok(watcher::Event::InitDone)) {
             is_listed.send_replace(true);
@@ -145,19 +145,19 @@ fn ours() -> watcher::Config {
     watcher::Config::default().labels(&format!("{MANAGED_BY}={MANAGER}"))
 }
 
-pub(crate) fn volumes(client: &Client) -> (Known<PersistentVolume>, Touched<PersistentVolume>) {
+pub(crate) fn volumes(client: &Client) -> (Informer<PersistentVolume>, Touched<PersistentVolume>) {
     follow(Api::all(client.clone()), (), ours())
 }
 
 /// All nodes: their names, labels and taints.
-pub(crate) fn nodes(client: &Client) -> (Known<Node>, Touched<Node>) {
+pub(crate) fn nodes(client: &Client) -> (Informer<Node>, Touched<Node>) {
     follow_part(Api::all(client.clone()), (), watcher::Config::default(), |node: &mut Node| {
         node.status = None;
         node.metadata.annotations = None;
     })
 }
 
-pub(crate) fn claims(client: &Client) -> (Known<PersistentVolumeClaim>, Touched<PersistentVolumeClaim>) {
+pub(crate) fn claims(client: &Client) -> (Informer<PersistentVolumeClaim>, Touched<PersistentVolumeClaim>) {
     follow(Api::all(client.clone()), (), ours())
 }
 
@@ -190,7 +190,7 @@ mod tests {
         let mut waiting = JoinSet::new();
         for _ in 0..3 {
             let nodes = nodes.clone();
-            waiting.spawn(async move { nodes.has_listed().await });
+            waiting.spawn(async move { nodes.wait_for_sync().await });
         }
         // The runtime is single-threaded, so every task is waiting after this yield.
         yield_now().await;
@@ -199,13 +199,13 @@ mod tests {
         assert_eq!(all.expect("one waits for ever"), [true; 3]);
         watch.abort();
         assert!(watch.await.unwrap_err().is_cancelled());
-        assert!(nodes.has_listed().await, "what was listed stays so");
+        assert!(nodes.wait_for_sync().await, "what was listed stays so");
     }
 
     #[tokio::test]
     async fn waiting_for_sync_ends_when_the_watch_is_dropped() {
         let (nodes, touched) = remember((), stream::pending::<watcher::Result<watcher::Event<Node>>>());
         drop(touched);
-        assert!(!nodes.has_listed().await);
+        assert!(!nodes.wait_for_sync().await);
     }
 }

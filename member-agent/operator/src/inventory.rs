@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::Service;
 use crate::agent::Named;
-use crate::controller::{Context, Error, by_us, claimed_by};
+use crate::controller::{Context, Error, apply_params, claimed_by};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::follow::{reference, rest};
 use crate::offered;
@@ -31,7 +31,7 @@ type Offered = (Vec<Named>, Vec<Named>);
 /// Debounce delay.
 const GATHER: Duration = Duration::from_millis(200);
 /// Resync interval.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry delay after a failed hub call.
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -65,11 +65,11 @@ pub(crate) async fn follow(context: Arc<Context>) {
 
 /// Runs the sync loop.
 pub(crate) async fn keep(context: Arc<Context>) {
-    if !context.datasets.has_listed().await || !context.volumes.has_listed().await {
+    if !context.datasets.wait_for_sync().await || !context.volumes.wait_for_sync().await {
         return;
     }
     for operations in context.operations.offered() {
-        if !operations.has_listed().await {
+        if !operations.wait_for_sync().await {
             return;
         }
     }
@@ -85,7 +85,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
             );
         }
         let pause = rest(began, GATHER);
-        let look_again = if told.is_some() { LOOK_AGAIN } else { RETRY };
+        let look_again = if told.is_some() { RESYNC_INTERVAL } else { RETRY };
         tokio::select! {
             // The context owns the sender, so the channel cannot close.
             Ok(()) = standings.changed() => tokio::time::sleep(pause).await,
@@ -226,6 +226,6 @@ async fn make(client: &Client, context: &Context, (namespace, name): &Named, cac
         "spec": { "mounts": mounts, "accessModes": [access] },
     });
     let datasets = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &context.kind);
-    let made = datasets.patch(name, &by_us(), &Patch::Apply(wanted)).await;
+    let made = datasets.patch(name, &apply_params(), &Patch::Apply(wanted)).await;
     made.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
 }

@@ -86,9 +86,9 @@ async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<()
     for object in list(client, &kind).await? {
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let of = Api::<DynamicObject>::namespaced_with(client.clone(), &namespace, &kind);
-        if claims::has_some(&object) {
+        if claims::has_pvc_sources(&object) {
             let givers = Api::<Deployment>::namespaced(client.clone(), &namespace);
-            delete(&givers, &claims::giver(&name), "delete the Deployment for the claims of a Dataset").await?;
+            delete(&givers, &claims::exporter_name(&name), "delete the Deployment for the claims of a Dataset").await?;
         }
         if object.labels().contains_key(FROM_HUB) {
             delete(&of, &name, "delete an object of the hub").await?;

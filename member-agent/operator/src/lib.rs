@@ -49,13 +49,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 pub use self::client::{choose_proxy, client};
-pub use self::controller::{Error as ObjectError, by_us};
+pub use self::controller::{Error as ObjectError, apply_params};
 pub use self::follow::resource;
 pub use self::leave::{Remains, leave};
 
 use self::agent::Agent;
 use self::controller::{Context, RUNTIMES, Triggers};
-use self::follow::Known;
+use self::follow::Informer;
 use self::operations::Operations;
 
 /// Capacity of the queue of Datasets to reconcile after agent updates.
@@ -104,7 +104,7 @@ pub fn run<'a>(
             }
             let agent = (client.clone(), agent.clone(), driver.to_owned(), service);
             tokio::select! {
-                () = look_after(agent, webhook, &served) => return Ok(()),
+                () = run_controllers(agent, webhook, &served) => return Ok(()),
                 kinds = new_kinds(&client, &served) => tracing::info!(?kinds, "discovered more kinds in the cluster"),
             }
         }
@@ -138,7 +138,7 @@ async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
 }
 
 /// Runs the controllers for the `served` kinds.
-async fn look_after(
+async fn run_controllers(
     agent: (Client, Arc<dyn Agent>, String, Service),
     webhook: Option<&webhook::Config>,
     served: &BTreeSet<String>,
@@ -190,7 +190,7 @@ async fn look_after(
 }
 
 /// Runs the webhook, restarting it when it ends. Without a config, deregisters it.
-async fn place_pods(context: Arc<Context>, nodes: Known<Node>, config: Option<&webhook::Config>) {
+async fn place_pods(context: Arc<Context>, nodes: Informer<Node>, config: Option<&webhook::Config>) {
     loop {
         let error: Box<dyn std::error::Error + Send + Sync> = match config {
             Some(config) => match webhook::run(context.clone(), nodes.clone(), config).await {

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::controller::Context;
-use crate::follow::{Known, Touched, rest};
+use crate::follow::{Informer, Touched, rest};
 use crate::webhook::affinity::Labels;
 
 /// Debounce delay.
@@ -29,14 +29,14 @@ const PASSING: &str = "node.kubernetes.io/";
 pub(crate) const TERMS: &str = "nodeSelectorTerms";
 
 /// Keeps the agent informed, for as long as it is polled.
-pub(crate) async fn follow(context: Arc<Context>, machines: Known<Node>, touched: Touched<Node>) {
+pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: Touched<Node>) {
     let changed = Notify::new();
     let watch = touched.for_each(|_| {
         changed.notify_one();
         std::future::ready(())
     });
     let look = async {
-        if !machines.has_listed().await {
+        if !machines.wait_for_sync().await {
             return;
         }
         let mut told = context.standings.subscribe();

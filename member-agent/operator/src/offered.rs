@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::agent::{Named, Refusal};
 use crate::controller::{AT_ONCE, Context, Error, RETRY, now, waits};
-use crate::follow::{Known, Touched, resource};
+use crate::follow::{Informer, Touched, resource};
 use crate::operations::turn;
 
 /// Status poll interval.
@@ -63,7 +63,7 @@ impl Context {
         }
         let repetition = own.repetition();
         if own.phase().is_final() && repetition.is_none() {
-            return self.let_expire(&own).await;
+            return self.expire_after_ttl(&own).await;
         }
         let mut next = own.clone();
         let of_operations = |rule: &EventRule| rule.event == EventKind::OperationEnded;
@@ -76,7 +76,7 @@ impl Context {
             return Ok(Action::await_change());
         }
         let turn = turn(O::KIND, &own, |kind, name| self.known_operation(kind, &meta.namespace, name));
-        if !next.operation_status_mut().take_turn(turn.as_ref(), now()) {
+        if !next.operation_status_mut().check_dependency(turn.as_ref(), now()) {
             self.say(object, &own, next).await?;
             return Ok(Action::requeue(ASK_EVERY));
         }
@@ -136,7 +136,9 @@ impl Context {
 
 /// Runs the controller for one operation kind.
 pub(crate) async fn run<O: Offered>(context: Arc<Context>, touched: Option<Touched<DynamicObject>>) {
-    let (Some(operations), Some(touched)) = (context.operations.of(O::KIND).map(Known::store), touched) else { return };
+    let (Some(operations), Some(touched)) = (context.operations.of(O::KIND).map(Informer::store), touched) else {
+        return;
+    };
     let controller = Controller::for_stream_with(touched, operations, resource(&O::INFO));
     let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
     let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
@@ -149,7 +151,7 @@ pub(crate) async fn run<O: Offered>(context: Arc<Context>, touched: Option<Touch
 
 #[cfg(test)]
 mod tests {
-    use fluvial_model::following::{Before, Turn};
+    use fluvial_model::dependency::{DependencyState, Predecessor};
     use fluvial_model::kinds::{DataLoad, DataLoadSpec, Operation as _, OperationKind};
     use serde_json::json;
 
@@ -163,13 +165,13 @@ mod tests {
         let mut first = load("first", None);
         let second = load("second", Some(after("DataLoad")));
         let turn = |load: &DataLoad, first: Option<&DataLoad>| {
-            turn(OperationKind::DataLoad, load, |_, _| first.map(Before::of))
+            turn(OperationKind::DataLoad, load, |_, _| first.map(Predecessor::of))
         };
         assert_eq!(turn(&first, None), None);
-        assert!(matches!(turn(&second, Some(&first)), Some(Turn::Later { known: true, .. })));
+        assert!(matches!(turn(&second, Some(&first)), Some(DependencyState::Later { known: true, .. })));
         idle(&mut first, OperationPhase::Complete, "Loaded", "", Timestamp::UNIX_EPOCH);
-        assert_eq!(turn(&second, Some(&first)), Some(Turn::Now));
-        assert!(matches!(turn(&load("other", Some(after("DataMigrate"))), None), Some(Turn::Later { .. })));
+        assert_eq!(turn(&second, Some(&first)), Some(DependencyState::Now));
+        assert!(matches!(turn(&load("other", Some(after("DataMigrate"))), None), Some(DependencyState::Later { .. })));
     }
 
     #[test]

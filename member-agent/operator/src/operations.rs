@@ -3,31 +3,31 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fluvial_model::following::{self, Before, Turn};
+use fluvial_model::dependency::{self, DependencyState, Predecessor};
 use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Operation, OperationKind, OperationStatus};
 use jiff::Timestamp;
 use kube::api::{Api, DynamicObject};
 use kube::runtime::controller::Action;
 
 use crate::controller::{Context, Error, now};
-use crate::follow::{Known, reference, resource};
+use crate::follow::{Informer, reference, resource};
 use crate::inventory::delete;
 
 /// The informer caches of the installed operation kinds.
 #[derive(Default)]
-pub(crate) struct Operations(BTreeMap<OperationKind, Known<DynamicObject>>);
+pub(crate) struct Operations(BTreeMap<OperationKind, Informer<DynamicObject>>);
 
 impl Operations {
-    pub(crate) fn add(&mut self, kind: OperationKind, operations: Known<DynamicObject>) {
+    pub(crate) fn add(&mut self, kind: OperationKind, operations: Informer<DynamicObject>) {
         self.0.insert(kind, operations);
     }
 
-    pub(crate) fn of(&self, kind: OperationKind) -> Option<&Known<DynamicObject>> {
+    pub(crate) fn of(&self, kind: OperationKind) -> Option<&Informer<DynamicObject>> {
         self.0.get(&kind)
     }
 
     /// The kinds that the hub runs: all except processes, which run in the cluster.
-    pub(crate) fn offered(&self) -> impl Iterator<Item = &Known<DynamicObject>> {
+    pub(crate) fn offered(&self) -> impl Iterator<Item = &Informer<DynamicObject>> {
         self.0.iter().filter(|(kind, _)| **kind != OperationKind::DataProcess).map(|(_, operations)| operations)
     }
 }
@@ -43,17 +43,17 @@ pub(crate) fn expires(operation: &impl Operation) -> Option<Timestamp> {
 pub(crate) fn turn(
     kind: OperationKind,
     operation: &impl Operation,
-    find: impl Fn(OperationKind, &str) -> Option<Before>,
-) -> Option<Turn> {
+    find: impl Fn(OperationKind, &str) -> Option<Predecessor>,
+) -> Option<DependencyState> {
     let after = operation.run_after()?;
     let fresh = OperationStatus::default();
     let status = operation.operation_status().unwrap_or(&fresh);
-    Some(following::turn((kind, &operation.meta().name), after, status, find))
+    Some(dependency::turn((kind, &operation.meta().name), after, status, find))
 }
 
 impl Context {
     /// Deletes a finished operation whose TTL has expired, or requeues it until then.
-    pub(crate) async fn let_expire<O: Operation>(&self, operation: &O) -> Result<Action, Error> {
+    pub(crate) async fn expire_after_ttl<O: Operation>(&self, operation: &O) -> Result<Action, Error> {
         let Some(expires) = expires(operation) else { return Ok(Action::await_change()) };
         let left = Duration::try_from(expires.duration_since(now())).unwrap_or_default();
         if !left.is_zero() {
@@ -66,7 +66,7 @@ impl Context {
     }
 
     /// Looks up an operation as a dependency of another.
-    pub(crate) fn known_operation(&self, kind: OperationKind, namespace: &str, name: &str) -> Option<Before> {
+    pub(crate) fn known_operation(&self, kind: OperationKind, namespace: &str, name: &str) -> Option<Predecessor> {
         let store = self.operations.of(kind)?;
         match kind {
             OperationKind::DataLoad => before::<DataLoad>(store, namespace, name),
@@ -77,7 +77,7 @@ impl Context {
     }
 }
 
-fn before<O: Operation>(known: &Known<DynamicObject>, namespace: &str, name: &str) -> Option<Before> {
+fn before<O: Operation>(known: &Informer<DynamicObject>, namespace: &str, name: &str) -> Option<Predecessor> {
     let object = known.get(&reference(&resource(&O::INFO), namespace, name))?;
-    O::from_value(&serde_json::to_value(&*object).ok()?).ok().as_ref().map(Before::of)
+    O::from_value(&serde_json::to_value(&*object).ok()?).ok().as_ref().map(Predecessor::of)
 }

@@ -65,7 +65,7 @@ impl Context {
 
 /// Gives a status to the runtimes that the controller of Datasets does not reach, for as long as it is polled.
 pub(crate) async fn report_unused_runtimes(context: Arc<Context>) {
-    while context.datasets.has_listed().await {
+    while context.datasets.wait_for_sync().await {
         tokio::time::sleep(RETRY).await;
         for (kind, runtimes) in &context.runtimes {
             for runtime in runtimes.state() {

@@ -17,14 +17,14 @@ use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams
 use kube::runtime::controller::{Action, Config, Controller};
 use serde_json::json;
 
-use crate::controller::{AT_ONCE, Context, Error, RETRY, by_us, now, waits};
+use crate::controller::{AT_ONCE, Context, Error, RETRY, apply_params, now, waits};
 use crate::dataset::FROM_HUB;
-use crate::follow::{Known, Touched, resource};
+use crate::follow::{Informer, Touched, resource};
 use crate::jobs::{ended, job, job_name, result as said, without_image};
 use crate::operations::turn;
 
 /// Job status poll interval.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Context {
     async fn process(&self, object: &DynamicObject) -> Result<Action, Error> {
@@ -34,7 +34,7 @@ impl Context {
             return Ok(Action::await_change());
         }
         if process.phase().is_final() {
-            return self.let_expire(&process).await;
+            return self.expire_after_ttl(&process).await;
         }
         let (namespace, dataset) = process.dataset();
         if namespace == meta.namespace {
@@ -63,14 +63,14 @@ impl Context {
         if process.spec.cancel {
             let Some(job) = there else {
                 status.finish(Cancelled, "Cancelled", "it was stopped", now());
-                return Ok(LOOK_EVERY);
+                return Ok(POLL_INTERVAL);
             };
             if job.metadata.deletion_timestamp.is_none() {
                 // Foreground deletion keeps the Job until its pods are gone.
                 let stopped = jobs.delete(&name, &DeleteParams::foreground()).await;
                 stopped.map_err(Error::api("delete the Job of a DataProcess that is cancelled"))?;
             }
-            return Ok(LOOK_EVERY);
+            return Ok(POLL_INTERVAL);
         }
         if let Some(job) = there {
             if !matches!(status.phase, Executing | Paused) {
@@ -82,49 +82,50 @@ impl Context {
             if let Some((well, reason, message)) = ended(&job, &pods) {
                 *result = said(&pods);
                 status.finish(if well { Complete } else { Failed }, &reason, &message, now());
-                return Ok(LOOK_EVERY);
+                return Ok(POLL_INTERVAL);
             }
-            let (rests, is_to_rest) = (job.spec.and_then(|spec| spec.suspend) == Some(true), process.spec.pause);
-            if rests != is_to_rest {
-                let suspend = Patch::Merge(json!({ "spec": { "suspend": is_to_rest } }));
+            let (rests, is_pause_requested) =
+                (job.spec.and_then(|spec| spec.suspend) == Some(true), process.spec.pause);
+            if rests != is_pause_requested {
+                let suspend = Patch::Merge(json!({ "spec": { "suspend": is_pause_requested } }));
                 let told = jobs.patch(&name, &PatchParams::default(), &suspend).await;
                 told.map_err(Error::api("suspend or resume the Job of a DataProcess"))?;
             }
-            if is_to_rest {
+            if is_pause_requested {
                 status.pause(PODS_END);
             } else if status.phase == Paused {
                 status.resume();
                 status.message = format!("by Job {name}");
             }
-            return Ok(LOOK_EVERY);
+            return Ok(POLL_INTERVAL);
         }
         if status.started_time.is_some() {
             let message = format!("its Job {name} was deleted before it had ended");
             status.finish(Failed, "JobDeleted", &message, now());
-            return Ok(LOOK_EVERY);
+            return Ok(POLL_INTERVAL);
         }
         if let Some((reason, message)) = refusal(process) {
             status.finish(Failed, reason, &message, now());
-            return Ok(LOOK_EVERY);
+            return Ok(POLL_INTERVAL);
         }
         if process.spec.pause {
             status.pause("it begins when `spec.pause` is taken back");
-            return Ok(LOOK_EVERY);
+            return Ok(POLL_INTERVAL);
         }
         if status.phase == Paused {
             status.resume();
         }
         let turn =
             turn(OperationKind::DataProcess, process, |kind, name| self.known_operation(kind, &meta.namespace, name));
-        if !status.take_turn(turn.as_ref(), now()) {
-            return Ok(LOOK_EVERY);
+        if !status.check_dependency(turn.as_ref(), now()) {
+            return Ok(POLL_INTERVAL);
         }
         let (namespace, dataset) = process.dataset();
         let Some(claim) = self.claim_of(process, namespace, dataset) else {
             status.wait(format!("waiting until Dataset \"{dataset}\" in this namespace is bound"));
-            return Ok(RETRY.min(LOOK_EVERY * 2));
+            return Ok(RETRY.min(POLL_INTERVAL * 2));
         };
-        let made = jobs.patch(&name, &by_us(), &Patch::Apply(job(process, &claim))).await;
+        let made = jobs.patch(&name, &apply_params(), &Patch::Apply(job(process, &claim))).await;
         match made {
             Ok(_) => {
                 status.begin("", format!("by Job {name}"), now());
@@ -136,7 +137,7 @@ impl Context {
             }
             Err(error) => return Err(Error::api("create the Job of a DataProcess")(error)),
         }
-        Ok(LOOK_EVERY)
+        Ok(POLL_INTERVAL)
     }
 
     /// The claim by which pods read a dataset, once it is there.
@@ -173,7 +174,7 @@ fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
 /// Runs the DataProcess controller.
 pub(crate) async fn run(context: Arc<Context>, touched: Option<Touched<DynamicObject>>) {
     let (Some(processes), Some(touched)) =
-        (context.operations.of(OperationKind::DataProcess).map(Known::store), touched)
+        (context.operations.of(OperationKind::DataProcess).map(Informer::store), touched)
     else {
         return;
     };

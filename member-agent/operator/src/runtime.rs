@@ -17,7 +17,7 @@ use kube::api::DynamicObject;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::agent::{Adopted, Standing};
+use crate::agent::{Adopted, DatasetState};
 
 /// Fluid's conditions, which all mirror the dataset's readiness.
 const PARTS: [&str; 3] = ["MasterReady", "WorkersReady", "FusesReady"];
@@ -60,7 +60,7 @@ pub fn adopted(kind: &str) -> BoundRuntime {
 
 /// Extracts Fluid's status for a Dataset served by this runtime kind.
 #[must_use]
-pub fn said_by_fluid(dataset: &Dataset, kind: &str) -> Adopted {
+pub fn fluid_status(dataset: &Dataset, kind: &str) -> Adopted {
     let cached = dataset.status.as_ref().and_then(|status| status.cache_states.get("cached"));
     // `1.50GiB`, or `N/A`.
     let cached = cached.map(|cached| Quantity::Text(cached.trim_end_matches('B').to_owned()));
@@ -88,7 +88,7 @@ pub struct Runtime<'a> {
 pub fn status(
     runtime: &Runtime<'_>,
     dataset: &DatasetStatus,
-    standing: Option<&Standing>,
+    standing: Option<&DatasetState>,
     now: Timestamp,
 ) -> Result<Option<Value>, serde_json::Error> {
     if runtime.kind == CacheRuntime::INFO.kind {
@@ -115,7 +115,7 @@ fn next(
     runtime: &Runtime<'_>,
     before: RuntimeStatus,
     dataset: &DatasetStatus,
-    standing: Option<&Standing>,
+    standing: Option<&DatasetState>,
     now: Timestamp,
 ) -> RuntimeStatus {
     let is_served = dataset.phase == DatasetPhase::Bound;
@@ -165,7 +165,7 @@ fn next(
 }
 
 /// The desired and present worker counts.
-fn workers(standing: Option<&Standing>) -> [i32; 2] {
+fn workers(standing: Option<&DatasetState>) -> [i32; 2] {
     let Some(standing) = standing else { return [0; 2] };
     let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
     if let Some(replicas) = standing.cache.as_ref().and_then(|cache| cache.replicas) {
@@ -227,7 +227,7 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         let usage = |node: &str| NodeUsage { node: node.into(), ..NodeUsage::default() };
         let held = CacheReport { nodes: vec![usage("a"), usage("b"), usage("a")], ..CacheReport::default() };
-        let standing = Standing { held: Some(held), ..Standing::default() };
+        let standing = DatasetState { held: Some(held), ..DatasetState::default() };
         for kind in [AlluxioRuntime::INFO.kind, CacheRuntime::INFO.kind] {
             let first = Runtime { kind, generation: 2, created: Some(at(10)), status: None };
             let waits = dataset(DatasetPhase::NotBound, ConditionStatus::False);
@@ -264,7 +264,7 @@ mod tests {
             for (wanted, there, phase) in [(3, 3, "Ready"), (3, 2, "PartialReady"), (3, 0, "NotReady"), (0, 0, "Ready")]
             {
                 let cache = CacheWork { replicas: Some(wanted), ..cache() };
-                let standing = Standing { cache: Some(cache), workers: there, ..Standing::default() };
+                let standing = DatasetState { cache: Some(cache), workers: there, ..DatasetState::default() };
                 let said = status(&runtime, &bound, Some(&standing), Timestamp::UNIX_EPOCH).unwrap().unwrap();
                 assert_eq!(workers_of(kind, &said), (phase, i64::from(wanted), i64::try_from(there).unwrap()));
             }

@@ -21,14 +21,14 @@ use crate::follow::reference;
 const SCHEME: &str = "dataset://";
 
 /// Interval for rechecking the source Dataset.
-const LOOK_AGAIN: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why a reference is not served: a condition reason and a message.
 pub type Refused = (&'static str, String);
 
 /// A reference's target, and whether it is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Showing {
+pub(crate) struct DatasetReference {
     pub(crate) of: Named,
     pub(crate) is_served: bool,
 }
@@ -153,13 +153,13 @@ impl Context {
             self.tell(&self.kind, object, &status).await?;
         }
         if let Ok(of) = of {
-            self.now_shown((meta.namespace.clone(), meta.name.clone()), Showing { of, is_served }).await;
+            self.now_shown((meta.namespace.clone(), meta.name.clone()), DatasetReference { of, is_served }).await;
         }
-        Ok(Action::requeue(check_again(&binding).min(LOOK_AGAIN)))
+        Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
     }
 
     /// Records a reference and, if it changed, enqueues the source, whose status lists its references.
-    async fn now_shown(&self, by: Named, showing: Showing) {
+    async fn now_shown(&self, by: Named, showing: DatasetReference) {
         let of = showing.of.clone();
         let before = self.showings().insert(by, showing.clone());
         if before.as_ref() != Some(&showing) {
@@ -184,7 +184,7 @@ impl Context {
     /// The Datasets that reference this one, and whether each is served.
     pub(crate) fn shown_by(&self, namespace: &str, name: &str) -> Vec<(Named, bool)> {
         let mut showings = self.showings();
-        let is_its = |showing: &Showing| (&*showing.of.0, &*showing.of.1) == (namespace, name);
+        let is_its = |showing: &DatasetReference| (&*showing.of.0, &*showing.of.1) == (namespace, name);
         showings.retain(|by, showing| !is_its(showing) || self.still_shows(by, &showing.of));
         let its = showings.iter().filter(|(_, showing)| is_its(showing));
         its.map(|(by, showing)| (by.clone(), showing.is_served)).collect()

@@ -1,6 +1,6 @@
 //! ⑤ The mutating webhook that steers new pods with dataset PVCs towards their data.
 //!
-//! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::Standing`] and the [`profile`], which is
+//! [`affinity`] adds node affinity from the per-node usage in [`crate::agent::DatasetState`] and the [`profile`], which is
 //! watched in a ConfigMap. [`sidecar`] chooses between the node agent and a sidecar. `certificate` provides the serving
 //! certificate.
 //!
@@ -37,9 +37,9 @@ use self::affinity::{Data, Labels};
 use self::certificate::Certificate;
 use self::profile::Profile;
 use self::sidecar::ServedBy;
-use crate::controller::{Context, Error, by_us};
+use crate::controller::{Context, Error, apply_params};
 use crate::dataset::{MANAGED_BY, MANAGER};
-use crate::follow::Known;
+use crate::follow::Informer;
 
 /// The name of the MutatingWebhookConfiguration.
 pub const CONFIGURATION: &str = "fluvial-pods";
@@ -53,9 +53,9 @@ const IN_USE: &str = "fluid.io/datasets-in-use";
 /// Body limit: the API server's largest object plus the review envelope.
 const MOST_BYTES: usize = 4 << 20;
 /// The webhook timeout, after which the pod is admitted unchanged.
-const PATIENCE_SECONDS: u32 = 2;
+const TIMEOUT_SECONDS: u32 = 2;
 /// Interval for reapplying the configuration, in case it was edited.
-const LOOK_AGAIN: Duration = Duration::from_secs(600);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(600);
 /// Time for API servers to pick up a new CA bundle.
 const SETTLE: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(5);
@@ -133,7 +133,7 @@ struct Answer {
 
 struct Webhook {
     context: Arc<Context>,
-    nodes: Known<Node>,
+    nodes: Informer<Node>,
     profile: RwLock<Profile>,
 }
 
@@ -187,7 +187,7 @@ impl Webhook {
             let machines =
                 machines.iter().map(|node| (node.metadata.name.as_deref().unwrap_or_default(), node.labels()));
             match sidecar::choose(&wanted, machines) {
-                ServedBy::Machine => sidecar::keep_to_agents(&mut wanted),
+                ServedBy::Machine => sidecar::require_agent_node(&mut wanted),
                 ServedBy::Sidecar(why) => sidecar::add(&mut wanted, why, &mounted, &sidecar),
             }
         }
@@ -216,7 +216,7 @@ async fn answer(State(webhook): State<Arc<Webhook>>, Json(review): Json<Review>)
 ///
 /// # Errors
 /// If the address cannot be bound.
-pub(crate) async fn run(context: Arc<Context>, nodes: Known<Node>, config: &Config) -> io::Result<()> {
+pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &Config) -> io::Result<()> {
     let listener = TcpListener::bind(config.listen)?;
     listener.set_nonblocking(true)?;
     let way = match &config.way {
@@ -271,7 +271,7 @@ async fn introduce(client: &Client, way: &Way, mut shown: Certificate, tls: &Rus
                 Err(error) => tracing::error!(%error, "the webhook keeps its certificate"),
             }
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(RESYNC_INTERVAL).await;
         if shown.is_due() {
             match Certificate::new(way.host()) {
                 Ok(certificate) => next = Some(certificate),
@@ -293,11 +293,11 @@ async fn register(client: &Client, way: &Way, known: &str) -> Result<(), Error> 
             "rules": [{ "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"], "scope": "Namespaced" }],
             "matchConditions": [{ "name": "has-claims", "expression": claims }],
             "objectSelector": { "matchExpressions": [{ "key": "fluid.io/enable-injection", "operator": "NotIn", "values": ["false"] }] },
-            "failurePolicy": "Ignore", "timeoutSeconds": PATIENCE_SECONDS, "sideEffects": "None",
+            "failurePolicy": "Ignore", "timeoutSeconds": TIMEOUT_SECONDS, "sideEffects": "None",
         }],
     });
     let configurations = Api::<MutatingWebhookConfiguration>::all(client.clone());
-    let applied = configurations.patch(CONFIGURATION, &by_us(), &Patch::Apply(wanted)).await;
+    let applied = configurations.patch(CONFIGURATION, &apply_params(), &Patch::Apply(wanted)).await;
     applied.map(drop).map_err(Error::api("register the webhook"))
 }
 

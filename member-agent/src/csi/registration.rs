@@ -1,7 +1,7 @@
 //! Registers the driver with the kubelet, which probes every socket in its plugin registry directory.
 //!
 //! The kubelet sends the socket path as `:authority`. That is invalid HTTP, so our HTTP/2 library rejects the request
-//! before any handler runs. [`mend`] rewrites the header to a valid authority (docs/decisions/0026).
+//! before any handler runs. [`rewrite_authority`] rewrites the header to a valid authority (docs/decisions/0026).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -44,7 +44,7 @@ impl Registration {
 
     /// Serves until cancelled, then deregisters the driver.
     pub(super) async fn run(self, cancel: CancellationToken) {
-        let calls = UnixListenerStream::new(self.listener).map(|call| call.map(mended));
+        let calls = UnixListenerStream::new(self.listener).map(|call| call.map(with_valid_authority));
         let plugin = RegistrationServer::new(Plugin { endpoint: self.endpoint });
         let served = Server::builder().add_service(plugin).serve_with_incoming_shutdown(calls, cancel.cancelled());
         if let Err(error) = served.await {
@@ -85,12 +85,12 @@ impl registration_server::Registration for Plugin {
 }
 
 /// Proxies the connection, rewriting `:authority`, until either side closes.
-fn mended(call: UnixStream) -> DuplexStream {
+fn with_valid_authority(call: UnixStream) -> DuplexStream {
     let (ours, theirs) = tokio::io::duplex(BUFFER);
     tokio::spawn(async move {
         let ((from, mut to), (mut answers, server)) = (call.into_split(), tokio::io::split(theirs));
         let ended = tokio::select! {
-            ended = mend(from, server) => ended,
+            ended = rewrite_authority(from, server) => ended,
             ended = tokio::io::copy(&mut answers, &mut to) => ended.map(drop),
         };
         if let Err(error) = ended {
@@ -108,7 +108,7 @@ const END_HEADERS: u8 = 4;
 const PADDED_OR_WITH_PRIORITY: u8 = 0x28;
 
 /// Forwards client frames, replacing every `:authority` with `localhost`.
-async fn mend(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut preface = [0; PREFACE];
     from.read_exact(&mut preface).await?;
     to.write_all(&preface).await?;

@@ -11,11 +11,11 @@ use fluvial_proto::v1::{JoinRequest, JoinResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Error, Joined, Newcomer, ask, settle};
+use super::{Error, Joined, JoiningAgent, ask, settle};
 use crate::connect;
 
 /// Retry delay: the cluster agent may start later than its nodes.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Placeholder node name for pods that are not nodes. It cannot collide with a real one.
 const POD: &str = "(pod)";
@@ -64,7 +64,7 @@ pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>
             if has_joined {
                 return Ok(());
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
     .boxed()
@@ -80,7 +80,7 @@ fn read(given: &Path, name: &str) -> Result<String, Error> {
 }
 
 async fn join(config: &PodConfig) -> Result<Joined, Error> {
-    let (newcomer, member, answer) = let_in(config).await?;
+    let (newcomer, member, answer) = request_join(config).await?;
     settle(newcomer, None, Some(member), answer)
 }
 
@@ -89,19 +89,21 @@ async fn join(config: &PodConfig) -> Result<Joined, Error> {
 /// # Errors
 /// See [`Error`].
 pub async fn join_again(config: &PodConfig) -> Result<JoinResponse, Error> {
-    let (_, _, answer) = Box::pin(let_in(config)).await?;
+    let (_, _, answer) = Box::pin(request_join(config)).await?;
     Ok(answer)
 }
 
 /// Sends the join request to the cluster agent, and returns its address with the response.
-async fn let_in(PodConfig { given, data_dir, joins }: &PodConfig) -> Result<(Newcomer, String, JoinResponse), Error> {
+async fn request_join(
+    PodConfig { given, data_dir, joins }: &PodConfig,
+) -> Result<(JoiningAgent, String, JoinResponse), Error> {
     let (node, claim) = match joins {
         Joins::Node(name) => (name.as_str(), ""),
         Joins::Reader { claim } => (POD, claim.as_str()),
         Joins::Claims => (POD, ""),
     };
     let (cluster, trust_domain) = (read(given, "cluster")?, read(given, "trust-domain")?);
-    let newcomer = Newcomer::new(data_dir, Some(cluster.clone()), Some(node.to_owned()))?;
+    let newcomer = JoiningAgent::new(data_dir, Some(cluster.clone()), Some(node.to_owned()))?;
     let wrong = |why: &str| Error::Answer { why: why.to_owned() };
     let roots = bundle::parse_roots(&read(given, "ca.pem")?).map_err(|_| wrong("its roots cannot be read"))?;
     let trust_domain = TrustDomain::new(trust_domain).map_err(|_| wrong("its trust domain is none"))?;

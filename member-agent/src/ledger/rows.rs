@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use fluvial_model::report::StoredReport;
-use fluvial_transfer::database::{Durability, open_own};
+use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, params};
 use serde::Serialize;
 
-use super::held::{Change, Held};
+use super::state::{Change, LedgerState};
 use super::{Assignment, Error, Position};
 
 const SCHEMA: &str = "
@@ -59,10 +59,10 @@ fn read(number: i64) -> u64 {
 }
 
 /// Opens the file, and reads what it holds.
-pub(super) fn open(file: &Path) -> Result<(Connection, Held), Fault> {
-    let connection = open_own(file, Durability::Full)?;
+pub(super) fn open(file: &Path) -> Result<(Connection, LedgerState), Fault> {
+    let connection = open_exclusive(file, Durability::Full)?;
     connection.execute_batch(SCHEMA)?;
-    let mut held = Held::default();
+    let mut held = LedgerState::default();
     assignments(&connection, &mut held)?;
     reports(&connection, &mut held)?;
     let mut statement = connection.prepare("SELECT name, value FROM state")?;
@@ -81,7 +81,7 @@ pub(super) fn open(file: &Path) -> Result<(Connection, Held), Fault> {
     Ok((connection, held))
 }
 
-fn assignments(connection: &Connection, held: &mut Held) -> Result<(), Fault> {
+fn assignments(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
     let mut statement = connection.prepare("SELECT id, generation, work, secrets, withdrawn FROM assignments")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
@@ -98,7 +98,7 @@ fn assignments(connection: &Connection, held: &mut Held) -> Result<(), Fault> {
     Ok(())
 }
 
-fn reports(connection: &Connection, held: &mut Held) -> Result<(), Fault> {
+fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault> {
     let mut statement = connection.prepare("SELECT id, generation, sequence, report, stored FROM reports")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {

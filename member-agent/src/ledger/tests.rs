@@ -208,7 +208,7 @@ fn report_stays_unsent_until_its_sequence_is_stored() {
     ledger.stored(&a.id, 1, second[0].sequence).unwrap();
     ledger.report(&a.id, 1, &said("second")).unwrap();
     assert_eq!(ledger.unsent(10, &nobody()), [], "what was said and stored is not said again");
-    ledger.say_again().unwrap();
+    ledger.resend_reports().unwrap();
     assert_eq!(ledger.unsent(10, &nobody()), second);
 }
 

@@ -15,15 +15,15 @@ use fluvial_model::manifest::BlockHash;
 use fluvial_model::report::{AgentReport, StoredReport};
 use fluvial_model::share::Node;
 use fluvial_proto::v1;
-use fluvial_proto::v1::agent_message::Message as Said;
+use fluvial_proto::v1::agent_message::Message as Inbound;
 use fluvial_proto::v1::agent_service_server::AgentService;
-use fluvial_proto::v1::hub_message::Message as Told;
+use fluvial_proto::v1::hub_message::Message as Outbound;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Known, Nodes};
+use super::{NodeState, Nodes};
 use crate::blocks;
 use crate::ledger::{Assignment, Secrets};
 use crate::reconciler::work::is_on_machines;
@@ -33,13 +33,13 @@ const OUTBOUND: usize = 16;
 /// Timeout for the node's hello, which must be its first message.
 const HELLO: Duration = Duration::from_secs(10);
 /// Send timeout, after which a node is considered dead.
-const STUCK: Duration = Duration::from_secs(15);
+const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Minimum interval between peer list updates, per listed node. With 1,000 nodes that is 10 s, and 10 MB/s in total.
-const TELL_AGAIN: Duration = Duration::from_millis(10);
+const NODE_LIST_DELAY_PER_NODE: Duration = Duration::from_millis(10);
 /// Poll interval for changes to the cluster's Secrets.
 const SECRETS_EVERY: Duration = Duration::from_secs(15);
 /// Size limit for the exported PVC list, which any pod can add to: a quarter of a node's message size limit.
-const GIVERS_BYTES: usize = 1 << 20;
+const MAX_EXPORT_LIST_BYTES: usize = 1 << 20;
 
 /// An authenticated caller from this cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -192,7 +192,7 @@ impl Session {
 
     async fn serve(&mut self, mut inbound: Streaming<v1::AgentMessage>) -> Result<(), Status> {
         let first = tokio::time::timeout(HELLO, inbound.message()).await;
-        let Ok(Ok(Some(v1::AgentMessage { message: Some(Said::Hello(hello)) }))) = first else {
+        let Ok(Ok(Some(v1::AgentMessage { message: Some(Inbound::Hello(hello)) }))) = first else {
             return Err(Status::invalid_argument("the first message must be a hello"));
         };
         let report = read_report(&hello.agent_report)?;
@@ -204,7 +204,7 @@ impl Session {
         denied.mark_changed();
         let position = shared.ledger.position();
         // Nodes compare generations only within an epoch, so pass on the hub's.
-        self.tell(Told::Welcome(v1::Welcome {
+        self.tell(Outbound::Welcome(v1::Welcome {
             epoch: position.epoch,
             full: true,
             hubs: Vec::new(),
@@ -213,10 +213,10 @@ impl Session {
         .await?;
         tracing::info!(node = self.node, "session established with a node");
         // Send the peer list before any cache assignment.
-        self.tell_nodes(&mut sharing).await?;
+        self.send_node_list(&mut sharing).await?;
         let mut told = Instant::now();
         self.assign(true).await?;
-        self.tell(Told::Synced(v1::Synced { revision: position.cursor })).await?;
+        self.tell(Outbound::Synced(v1::Synced { revision: position.cursor })).await?;
         let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_EVERY, SECRETS_EVERY);
         let silence = tokio::time::sleep(UNREACHABLE_AFTER);
         tokio::pin!(silence);
@@ -238,12 +238,12 @@ impl Session {
                     self.assign(true).await?;
                 }
                 Ok(()) = others(&mut sharing, told) => {
-                    self.tell_nodes(&mut sharing).await?;
+                    self.send_node_list(&mut sharing).await?;
                     told = Instant::now();
                     self.assign(false).await?;
                 }
                 Ok(()) = denied.changed() => {
-                    self.tell(Told::Denied(shared.denied.told())).await?;
+                    self.tell(Outbound::Denied(shared.denied.told())).await?;
                 }
             }
         }
@@ -267,7 +267,7 @@ impl Session {
                 let claims = report.claims.iter().map(|claim| format!("{namespace}/{claim}")).collect();
                 let giver = Node { name: report.address.clone(), address: report.address, claims, ..Node::default() };
                 let bytes = |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
-                if table.givers.values().chain([&giver]).map(bytes).sum::<usize>() > GIVERS_BYTES {
+                if table.givers.values().chain([&giver]).map(bytes).sum::<usize>() > MAX_EXPORT_LIST_BYTES {
                     let message = "the cluster's pods export more claims than its nodes can be told about";
                     return Err(Status::resource_exhausted(message));
                 }
@@ -279,7 +279,7 @@ impl Session {
                         "another machine is node \"{name}\" of this cluster: give each node a name of its own"
                     )));
                 }
-                let known = Known { session: self.number, report, reports: HashMap::new() };
+                let known = NodeState { session: self.number, report, reports: HashMap::new() };
                 table.nodes.insert(name.clone(), known);
             }
         }
@@ -310,20 +310,20 @@ impl Session {
         };
         self.nodes.share();
         let said = [said.unwrap_or_default(), self.nodes.loads()].concat();
-        if let Err(error) = self.nodes.retell(said).await {
+        if let Err(error) = self.nodes.remerge_reports(said).await {
             tracing::error!(error = &error as &dyn std::error::Error, "failed to note that a node is gone");
         }
     }
 
-    async fn tell(&self, message: Told) -> Result<(), Status> {
+    async fn tell(&self, message: Outbound) -> Result<(), Status> {
         let message = Ok(v1::HubMessage { message: Some(message) });
         self.out
-            .send_timeout(message, STUCK)
+            .send_timeout(message, SEND_TIMEOUT)
             .await
             .map_err(|_| Status::deadline_exceeded("the node is not accepting messages"))
     }
 
-    async fn tell_nodes(&self, sharing: &mut watch::Receiver<Vec<Node>>) -> Result<(), Status> {
+    async fn send_node_list(&self, sharing: &mut watch::Receiver<Vec<Node>>) -> Result<(), Status> {
         // Pods must not see other namespaces' PVCs.
         let concerns = |node: &&Node| match self.caller {
             Caller::Node(_) => true,
@@ -332,7 +332,7 @@ impl Session {
         };
         let nodes = serde_json::to_vec(&sharing.borrow_and_update().iter().filter(concerns).collect::<Vec<_>>());
         let nodes = nodes.map_err(|error| Status::internal(error.to_string()))?;
-        self.tell(Told::Nodes(nodes.into())).await
+        self.tell(Outbound::Nodes(nodes.into())).await
     }
 
     /// Whether this node scans the folders common to all machines of the cluster.
@@ -349,7 +349,7 @@ impl Session {
         }
         match &self.caller {
             Caller::Node(name) => concerns(&assignment.work, name, self.scanned).then(|| assignment.clone()),
-            Caller::Reader(uid) => read_by_itself(assignment, uid),
+            Caller::Reader(uid) => reader_assignment(assignment, uid),
             Caller::Giver(_) => None,
         }
     }
@@ -373,7 +373,7 @@ impl Session {
         }
         for id in gone {
             if let Some((generation, _)) = self.sent.remove(&id) {
-                self.tell(Told::Withdraw(v1::Withdraw { id, generation })).await?;
+                self.tell(Outbound::Withdraw(v1::Withdraw { id, generation })).await?;
             }
         }
         for Assignment { id, generation, work, mut secrets, .. } in wanted {
@@ -391,19 +391,19 @@ impl Session {
             let work = serde_json::to_vec(&work).map_err(|error| Status::internal(error.to_string()))?;
             self.sent.insert(id.clone(), (generation, secrets.clone()));
             let secrets = secrets.0.into_iter().collect();
-            self.tell(Told::Assign(v1::Assign { id, generation, work: work.into(), secrets })).await?;
+            self.tell(Outbound::Assign(v1::Assign { id, generation, work: work.into(), secrets })).await?;
         }
         Ok(())
     }
 
-    async fn hear(&self, said: Said) -> Result<(), Status> {
+    async fn hear(&self, said: Inbound) -> Result<(), Status> {
         match said {
-            Said::Heartbeat(heartbeat) => self.tell(Told::Heartbeat(heartbeat)).await?,
-            Said::AgentReport(_) if !self.is_node() => {}
-            Said::Report(v1::WorkReport { id, generation, .. }) if !self.is_node() => {
-                self.tell(Told::ReportStored(v1::Ack { id, generation, refused: String::new() })).await?;
+            Inbound::Heartbeat(heartbeat) => self.tell(Outbound::Heartbeat(heartbeat)).await?,
+            Inbound::AgentReport(_) if !self.is_node() => {}
+            Inbound::Report(v1::WorkReport { id, generation, .. }) if !self.is_node() => {
+                self.tell(Outbound::ReportStored(v1::Ack { id, generation, refused: String::new() })).await?;
             }
-            Said::AgentReport(report) => {
+            Inbound::AgentReport(report) => {
                 let report = read_report(&report)?;
                 if let Some(known) = self.nodes.table().nodes.get_mut(&self.node) {
                     known.report = report;
@@ -411,21 +411,21 @@ impl Session {
                 self.nodes.share();
                 self.nodes.shared.changed.send_modify(|changes| *changes += 1);
             }
-            Said::Report(v1::WorkReport { id, generation, sequence, report }) => {
+            Inbound::Report(v1::WorkReport { id, generation, sequence, report }) => {
                 let report = serde_json::from_slice(&report)
                     .map_err(|error| Status::invalid_argument(format!("a report cannot be read: {error}")))?;
                 if let Some(known) = self.nodes.table().nodes.get_mut(&self.node) {
                     known.reports.insert(id.clone(), StoredReport { generation, sequence, report });
                 }
-                self.nodes.retell(vec![id.clone()]).await.map_err(|error| refused(&error))?;
+                self.nodes.remerge_reports(vec![id.clone()]).await.map_err(|error| refused(&error))?;
                 let stored = v1::Ack { id, generation, refused: String::new() };
-                self.tell(Told::ReportStored(stored)).await?;
+                self.tell(Outbound::ReportStored(stored)).await?;
             }
-            Said::Ack(ack) if !ack.refused.is_empty() => {
+            Inbound::Ack(ack) if !ack.refused.is_empty() => {
                 tracing::warn!(node = self.node, id = ack.id, why = ack.refused, "a node refused an assignment");
             }
-            Said::Ack(_) | Said::Reply(_) => {}
-            Said::Hello(_) => return Err(Status::invalid_argument("a second hello")),
+            Inbound::Ack(_) | Inbound::Reply(_) => {}
+            Inbound::Hello(_) => return Err(Status::invalid_argument("a second hello")),
         }
         Ok(())
     }
@@ -434,7 +434,7 @@ impl Session {
 /// Waits until the peer list has changed and the rate limit allows resending it.
 async fn others(list: &mut watch::Receiver<Vec<Node>>, told: Instant) -> Result<(), watch::error::RecvError> {
     let count = u32::try_from(list.borrow().len()).unwrap_or(u32::MAX);
-    tokio::time::sleep_until(told + TELL_AGAIN * count).await;
+    tokio::time::sleep_until(told + NODE_LIST_DELAY_PER_NODE * count).await;
     list.changed().await
 }
 
@@ -445,7 +445,7 @@ fn read_report(json: &[u8]) -> Result<AgentReport, Status> {
 
 /// Builds a reader pod's assignment for dataset `uid`: the version, without sources or credentials. The pod reads its
 /// data from the nodes.
-fn read_by_itself(assignment: &Assignment, uid: &str) -> Option<Assignment> {
+fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
     match &assignment.work {
         Work::Cache(cache) if cache.dataset.uid == uid => {
             let replicas = cache.replicas.filter(|replicas| *replicas > 0);

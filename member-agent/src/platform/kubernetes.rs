@@ -24,7 +24,7 @@ use fluvial_model::offer::operation::{Offered as _, OperationOffer};
 use fluvial_model::report::{Problem, Report};
 use fluvial_model::resource::Resource;
 use fluvial_model::route::mount_endpoints;
-use fluvial_operator::agent::{Adopted, Agent, Named, Refusal, Standing};
+use fluvial_operator::agent::{Adopted, Agent, DatasetState, Named, Refusal};
 use fluvial_operator::webhook::sidecar::Sidecar;
 use fluvial_operator::{Service, crd, webhook};
 use fluvial_proto::v1::{Offered, OfferedName, Offering, OperationOffering};
@@ -48,15 +48,15 @@ use crate::ledger::{Entry, Ledger, Secrets};
 use crate::workers::{Unmet, Workers};
 
 /// Delay before restarting a failed operator.
-const AGAIN: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// TTL of cached Secret values, which every node of the cluster needs.
-const REMEMBERED: Duration = Duration::from_secs(10);
+const SECRET_TTL: Duration = Duration::from_secs(10);
 /// How long it is remembered that an object of the cluster opens a place with its secrets.
 const ALLOWED: Duration = Duration::from_secs(20);
 /// Poll interval for cleanup while the cluster leaves the fleet.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for the hub to release the cluster before the agent uninstalls itself.
-const FAREWELL: Duration = Duration::from_secs(40);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(40);
 /// Marker file in the data directory: the cluster is leaving the fleet.
 const LEAVING: &str = "leaving";
 
@@ -134,7 +134,7 @@ enum User {
 
 /// Recent answers of the API server, and when each came.
 #[derive(Default)]
-struct Remembered {
+struct SecretCache {
     /// By namespace, user and place; a place includes the names of its secrets.
     allowed: HashMap<(String, User, Endpoint), Instant>,
     /// Whole Secrets, so that the keys of one change together.
@@ -155,7 +155,7 @@ pub struct Kubernetes {
     sidecar_image: Option<String>,
     service: Service,
     data_dir: PathBuf,
-    remembered: Arc<Mutex<Remembered>>,
+    remembered: Arc<Mutex<SecretCache>>,
     /// The status of the datasets that Fluid serves, by their name on the hub.
     adopted: Arc<Mutex<HashMap<Named, Adopted>>>,
     /// Cancelled when the cluster starts leaving the fleet.
@@ -227,7 +227,7 @@ impl Kubernetes {
         };
         tokio::select! {
             () = self.leaving.cancelled() => {}
-            () = self.look_after() => {}
+            () = self.run_operator() => {}
             () = keep => {}
         }
         self.clear_up().await;
@@ -249,10 +249,10 @@ impl Kubernetes {
         loop {
             match fluvial_operator::leave(&self.client, self.service).await {
                 Ok(remains) if remains.in_use == 0 => break,
-                Ok(_) => tokio::time::sleep(LOOK_EVERY).await,
+                Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(error) => {
                     tracing::error!(error = &error as &dyn std::error::Error, "cluster cleanup has not completed yet");
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
@@ -261,18 +261,18 @@ impl Kubernetes {
         // The hub gets the report, waits for the caches to be removed, and unassigns the leave work last.
         let let_go = async {
             while !self.ledger.beginning("leave/").is_empty() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(FAREWELL, let_go).await;
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, let_go).await;
         while let Err(error) = installation.remove().await {
             tracing::error!(error = &error as &dyn std::error::Error, "the agent is not taken away yet");
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Runs the operator, restarting it on failure.
-    async fn look_after(&self) {
+    async fn run_operator(&self) {
         let agent: Arc<dyn Agent> = Arc::new(self.clone());
         loop {
             let (client, webhook) = (self.client.clone(), self.webhook.as_ref());
@@ -283,7 +283,7 @@ impl Kubernetes {
                     "the cluster's Datasets are not looked after"
                 );
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -317,7 +317,7 @@ impl Kubernetes {
             .remembered()
             .secrets
             .get(&named)
-            .filter(|(at, _)| at.elapsed() < REMEMBERED)
+            .filter(|(at, _)| at.elapsed() < SECRET_TTL)
             .and_then(|(_, data)| text(data));
         if let Some(value) = known {
             return Ok(value);
@@ -326,7 +326,7 @@ impl Kubernetes {
         let data = found.map_err(|error| away(&error))?.and_then(|secret| secret.data).unwrap_or_default();
         let value = text(&data);
         let mut remembered = self.remembered();
-        remembered.secrets.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
+        remembered.secrets.retain(|_, (at, _)| at.elapsed() < SECRET_TTL);
         remembered.secrets.insert(named, (Instant::now(), data));
         value.ok_or_else(|| {
             let message = format!("Secret {namespace}/{name} of this cluster has no text value for key \"{key}\"");
@@ -334,7 +334,7 @@ impl Kubernetes {
         })
     }
 
-    fn remembered(&self) -> std::sync::MutexGuard<'_, Remembered> {
+    fn remembered(&self) -> std::sync::MutexGuard<'_, SecretCache> {
         self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -386,7 +386,7 @@ impl Kubernetes {
             mount.uri.contains(&place.uri) && (&mount.options, &mount.secrets) == (&place.options, &place.secrets)
         };
         let names_it = |mut migrate: DataMigrate| {
-            migrate.keep_to(&self.cluster);
+            migrate.restrict_to(&self.cluster);
             let into = migrate.spec.to.dataset.as_ref();
             let mut into = filled.iter().filter(|dataset| into.is_some_and(|into| into.name == dataset.metadata.name));
             outside::ends(&migrate).any(|end| end == *place) || into.any(|it| mount_endpoints(it).iter().any(has_it))
@@ -488,11 +488,11 @@ impl Agent for Kubernetes {
         })
     }
 
-    fn standings(&self) -> Option<BTreeMap<Named, Standing>> {
+    fn standings(&self) -> Option<BTreeMap<Named, DatasetState>> {
         if self.ledger.position().cursor == 0 {
             return None;
         }
-        let mut standings: BTreeMap<Named, Standing> = BTreeMap::new();
+        let mut standings: BTreeMap<Named, DatasetState> = BTreeMap::new();
         let (caches, scans) = (self.ledger.beginning("cache/"), self.ledger.beginning("scan/"));
         for Entry { assignment, said, .. } in caches.into_iter().chain(scans) {
             let dataset = assignment.work.dataset();

@@ -15,7 +15,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use fluvial_certs::files::write_secret;
-use fluvial_model::report::{MOST_RESULT, Problem, ProcessPhase, ProcessReport};
+use fluvial_model::report::{MAX_RESULT_BYTES, Problem, ProcessPhase, ProcessReport};
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::libc;
 use nix::mount::{MsFlags, mount};
@@ -25,8 +25,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Gid, Pid, Uid, chown};
 use secrecy::SecretString;
 
+use super::job_spec::JobSpec;
 use super::log::trim;
-use super::orders::Orders;
 use crate::control_group;
 
 pub(super) const ORDERS: &str = "orders.json";
@@ -46,9 +46,9 @@ const RESULT: &str = "result";
 pub(super) const GROUPS: &str = "/sys/fs/cgroup";
 
 /// Poll interval.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for acquiring the lock.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
 /// Initial retry backoff; doubles after each run.
@@ -106,12 +106,12 @@ pub(super) fn runs(folder: &Path) -> u32 {
 /// If the directory cannot be read or written.
 pub fn supervise(folder: &Path) -> io::Result<()> {
     let alive = File::options().create(true).append(true).open(folder.join(ALIVE))?;
-    let patience = Instant::now() + PATIENCE;
+    let patience = Instant::now() + WAIT_TIMEOUT;
     loop {
         match alive.try_lock() {
             Ok(()) => break,
             // A liveness probe holds the lock only briefly. If it stays locked, the job is already running.
-            Err(TryLockError::WouldBlock) if Instant::now() < patience => std::thread::sleep(LOOK_EVERY),
+            Err(TryLockError::WouldBlock) if Instant::now() < patience => std::thread::sleep(POLL_INTERVAL),
             Err(TryLockError::WouldBlock) => return Ok(()),
             Err(TryLockError::Error(error)) => return Err(error),
         }
@@ -121,7 +121,7 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
     }
     // Children inherit the lock, so it stays held if they outlive the supervisor.
     fcntl(&alive, FcntlArg::F_SETFD(FdFlag::empty()))?;
-    let orders: Orders = serde_json::from_slice(&fs::read(folder.join(ORDERS))?)?;
+    let orders: JobSpec = serde_json::from_slice(&fs::read(folder.join(ORDERS))?)?;
     let ended = follow(folder, &orders)
         .unwrap_or_else(|error| Some(failed("NotStarted", format!("the process could not be started: {error}"))));
     if let Some(end) = ended {
@@ -131,7 +131,7 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
 }
 
 /// Runs the job with retries. Returns `None` if it was interrupted.
-fn follow(folder: &Path, orders: &Orders) -> io::Result<Option<ProcessReport>> {
+fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> {
     let mut begun = runs(folder);
     if begun > orders.retries {
         let message = "the machine or its agent ended while it ran: nobody knows how far it came";
@@ -143,18 +143,18 @@ fn follow(folder: &Path, orders: &Orders) -> io::Result<Option<ProcessReport>> {
     let mut look = || {
         begins = trim(&log, begins).unwrap_or(begins);
         match Stop::asked(folder) {
-            Some(stop) => Some(Over::Stopped(stop)),
-            None if until.is_some_and(|until| Instant::now() >= until) => Some(Over::Late),
+            Some(stop) => Some(Termination::Stopped(stop)),
+            None if until.is_some_and(|until| Instant::now() >= until) => Some(Termination::Late),
             None => None,
         }
     };
     let over = |over| match over {
-        Over::Stopped(Stop::Interrupted) => None,
-        Over::Stopped(Stop::Cancelled) => {
+        Termination::Stopped(Stop::Interrupted) => None,
+        Termination::Stopped(Stop::Cancelled) => {
             let message = "it was stopped".to_owned();
             Some(ProcessReport { phase: ProcessPhase::Stopped, message, ..ProcessReport::default() })
         }
-        Over::Late => {
+        Termination::Late => {
             let seconds = orders.timeout_seconds.unwrap_or_default();
             Some(failed("DeadlineExceeded", format!("the process had not ended after {seconds} s and was stopped")))
         }
@@ -185,7 +185,7 @@ fn follow(folder: &Path, orders: &Orders) -> io::Result<Option<ProcessReport>> {
             if let Some(stop) = look() {
                 return Ok(over(stop));
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -202,13 +202,13 @@ fn result(folder: &Path) -> io::Result<String> {
     };
     let (metadata, mut text) = (file.metadata()?, Vec::new());
     if metadata.is_file() && metadata.nlink() == 1 {
-        file.take(MOST_RESULT).read_to_end(&mut text)?;
+        file.take(MAX_RESULT_BYTES).read_to_end(&mut text)?;
     }
     Ok(String::from_utf8_lossy(&text).trim_end().to_owned())
 }
 
 /// Why the supervisor terminated the job.
-enum Over {
+enum Termination {
     Stopped(Stop),
     Late,
 }
@@ -227,7 +227,7 @@ fn describe(status: ExitStatus, runs: u32) -> String {
 
 /// Enters a new mount namespace with the datasets and the home directory, visible only to this process and its
 /// children.
-fn enter(folder: &Path, orders: &Orders) -> io::Result<()> {
+fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
     let said = |what: &str, error: nix::Error| io::Error::other(format!("{what}: {error}"));
     let none: Option<&Path> = None;
     unshare(CloneFlags::CLONE_NEWNS)
@@ -265,10 +265,10 @@ fn enter(folder: &Path, orders: &Orders) -> io::Result<()> {
 /// Runs one attempt.
 fn once(
     folder: &Path,
-    orders: &Orders,
+    orders: &JobSpec,
     log: &File,
-    look: &mut impl FnMut() -> Option<Over>,
-) -> io::Result<Result<ExitStatus, Over>> {
+    look: &mut impl FnMut() -> Option<Termination>,
+) -> io::Result<Result<ExitStatus, Termination>> {
     let (program, arguments) = orders.command.split_first().ok_or_else(|| io::Error::other("there is no command"))?;
     let script: Option<PathBuf> = orders.script.as_ref().map(|_| orders.own.join(SCRIPT));
     let mut command = Command::new(program);
@@ -303,7 +303,7 @@ fn once(
             end(&mut child)?;
             break Err(over);
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     };
     // Kill any leftover children.
     signal(&child, Signal::SIGKILL);
@@ -325,7 +325,7 @@ fn end(child: &mut Child) -> io::Result<()> {
         if child.try_wait()?.is_some() {
             return Ok(());
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     signal(child, Signal::SIGKILL);
     child.wait().map(drop)

@@ -8,9 +8,9 @@ use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::gather::{Due, Ended};
-use super::plan::{Doing, Running, Step};
+use super::plan::{Running, Step, TaskKind};
 use super::rotation::Rotation;
-use super::work::Works;
+use super::work::WorkContext;
 
 /// How long shutdown waits before aborting tasks. They stop at the next await; only blocking I/O on a slow disk takes
 /// longer.
@@ -32,7 +32,7 @@ pub(super) enum Outcome {
 
 /// Starts and stops tasks.
 pub struct Runner {
-    works: Arc<Works>,
+    works: Arc<WorkContext>,
     pub(super) rotation: Arc<Rotation>,
     tasks: JoinSet<Outcome>,
     /// By assignment: each has one task at most.
@@ -45,7 +45,7 @@ pub struct Runner {
 impl Runner {
     /// Creates a runner with the tasks' shared context.
     #[must_use]
-    pub fn new(works: Works) -> Self {
+    pub fn new(works: WorkContext) -> Self {
         let (running, assignments, ended) = Default::default();
         let rotation = Arc::new(Rotation::new(works.ledger.clone(), works.peers.kubernetes.clone()));
         Self { works: Arc::new(works), rotation, tasks: JoinSet::new(), running, assignments, ended }
@@ -72,8 +72,8 @@ impl Runner {
         for step in steps {
             match step {
                 Step::Stop { id } => self.cancel(&id),
-                Step::Start { id, generation } => self.spawn(id, generation, Doing::Working),
-                Step::Clean { id, generation } => self.spawn(id, generation, Doing::Cleaning),
+                Step::Start { id, generation } => self.spawn(id, generation, TaskKind::Working),
+                Step::Clean { id, generation } => self.spawn(id, generation, TaskKind::Cleaning),
                 Step::Forget { id, generation } => {
                     self.ended.remove(&id);
                     self.works.forget(&id, generation).await;
@@ -98,17 +98,17 @@ impl Runner {
         }
     }
 
-    fn spawn(&mut self, id: String, generation: u64, doing: Doing) {
+    fn spawn(&mut self, id: String, generation: u64, doing: TaskKind) {
         let (works, cancel) = (self.works.clone(), CancellationToken::new());
         let running = Running { id: id.clone(), generation, doing, stopping: false };
         let (token, of, rotation) = (cancel.clone(), id.clone(), self.rotation.clone());
         let task = self.tasks.spawn(async move {
             match doing {
-                Doing::Working => {
+                TaskKind::Working => {
                     token.run_until_cancelled(Box::pin(rotation.note(&of))).await;
                     works.work(&of, generation, token).await
                 }
-                Doing::Cleaning => match token.run_until_cancelled(works.until_evictable(&of)).await {
+                TaskKind::Cleaning => match token.run_until_cancelled(works.until_evictable(&of)).await {
                     Some(true) => works.clean(&of, generation, token).await,
                     _ => Outcome::Stopped,
                 },
@@ -131,7 +131,7 @@ impl Runner {
         };
         let ended = self.assignments.remove(&task).and_then(|id| self.running.remove(&id));
         let Some(Task { running, .. }) = ended else { return Due::All };
-        let due = if running.doing == Doing::Cleaning {
+        let due = if running.doing == TaskKind::Cleaning {
             // Cleanup may have freed space for caches that did not fit.
             self.ended.retain(|id, _| !id.starts_with("cache/"));
             Due::All

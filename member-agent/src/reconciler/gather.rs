@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, HashMap};
 use fluvial_model::desired::Work;
 use fluvial_model::report::{LoadPhase, MigratePhase, Problem, ProcessPhase, Report, RestoreReport};
 
-use super::plan::{Assigned, Doing};
+use super::plan::{Assigned, TaskKind};
 use crate::ledger::{Entry, Ledger};
 
 /// The generation and kind of each task that completed in this process, by assignment id.
-pub type Ended = HashMap<String, (u64, Doing)>;
+pub type Ended = HashMap<String, (u64, TaskKind)>;
 
 /// The assignments that a pass reconciles.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
 
 fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
     let (assignment, report) = (&entry.assignment, entry.said.as_deref());
-    let doing = if assignment.withdrawn { Doing::Cleaning } else { Doing::Working };
+    let doing = if assignment.withdrawn { TaskKind::Cleaning } else { TaskKind::Working };
     let ended_here = ended.get(&assignment.id) == Some(&(assignment.generation, doing));
     let finished_before = !assignment.withdrawn
         && report.is_some_and(|stored| stored.generation == assignment.generation && finished(&stored.report));

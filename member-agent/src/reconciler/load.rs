@@ -10,20 +10,20 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::locate;
-use super::report::Trouble;
-use super::work::{Works, ticker};
+use super::report::WorkError;
+use super::work::{WorkContext, ticker};
 
 /// Poll interval while waiting for the cache to get the version. The hub either assigns both or unassigns the load.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-impl Works {
+impl WorkContext {
     /// Runs this node's part of a load, waiting until the node is one of the dataset's workers.
-    pub(super) async fn load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, Trouble> {
+    pub(super) async fn load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, WorkError> {
         let cache = self.cache_of(&work.dataset)?;
         let quota = cache.and_then(|cache| cache.quota_bytes);
         let (uid, workers) = (&work.dataset.uid, &self.peers.workers);
         loop {
-            if self.peers.caches && workers.keep_here(uid) {
+            if self.peers.caches && workers.is_local_worker(uid) {
                 tokio::select! {
                     loaded = Box::pin(self.bring(id, generation, work, quota)) => return loaded,
                     () = workers.until_kept(uid, false) => {}
@@ -39,7 +39,7 @@ impl Works {
         }
     }
 
-    async fn bring(&self, id: &str, generation: u64, work: &LoadWork, quota: Option<u64>) -> Result<Report, Trouble> {
+    async fn bring(&self, id: &str, generation: u64, work: &LoadWork, quota: Option<u64>) -> Result<Report, WorkError> {
         let request = WarmRequest {
             uid: work.dataset.uid.clone(),
             root: work.root.parse()?,
@@ -54,7 +54,7 @@ impl Works {
             loop {
                 match self.engine.warm(&request, &progress).await {
                     Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. }) => {
-                        tokio::time::sleep(LOOK_EVERY).await;
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                     warmed => return warmed,
                 }
@@ -91,14 +91,14 @@ impl Works {
     }
 
     /// Returns the load's cache work from the ledger. It may not have started, since both are assigned together.
-    fn cache_of(&self, dataset: &DatasetKey) -> Result<Option<CacheWork>, Trouble> {
+    fn cache_of(&self, dataset: &DatasetKey) -> Result<Option<CacheWork>, WorkError> {
         let cache = self.ledger.assignment(&dataset.cache_id());
         let Some(Work::Cache(cache)) = cache.map(|assignment| assignment.work) else { return Ok(None) };
         self.peers.workers.want(&cache);
         if cache.replicas == Some(0) {
             let message =
                 "the dataset's runtime has no replicas, so no node keeps the dataset: scale out the runtime".to_owned();
-            return Err(Trouble::Problem(Problem { reason: "NoWorkers".to_owned(), message, retrying: false }));
+            return Err(WorkError::Problem(Problem { reason: "NoWorkers".to_owned(), message, retrying: false }));
         }
         Ok(Some(cache))
     }

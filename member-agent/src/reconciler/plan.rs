@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a task does for an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Doing {
+pub enum TaskKind {
     /// Performing the assigned work.
     Working,
     /// Cleaning up after unassigned work.
@@ -41,7 +41,7 @@ pub struct Assigned {
 pub struct Running {
     pub id: String,
     pub generation: u64,
-    pub doing: Doing,
+    pub doing: TaskKind,
     /// Whether the task has been cancelled.
     pub stopping: bool,
 }
@@ -80,8 +80,8 @@ pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
 /// The step for an assignment with a running task.
 fn beside(assigned: &Assigned, task: &Running) -> Option<Step> {
     let stop = match (task.stopping, task.doing) {
-        (true, _) | (false, Doing::Cleaning) => false,
-        (false, Doing::Working) => assigned.withdrawn || task.generation != assigned.generation,
+        (true, _) | (false, TaskKind::Cleaning) => false,
+        (false, TaskKind::Working) => assigned.withdrawn || task.generation != assigned.generation,
     };
     stop.then(|| Step::Stop { id: assigned.id.clone() })
 }
@@ -107,13 +107,13 @@ mod tests {
         Assigned { id: "a".to_owned(), generation, withdrawn, leaves_traces, settled }
     }
 
-    fn running(generation: u64, doing: Doing, stopping: bool) -> Running {
+    fn running(generation: u64, doing: TaskKind, stopping: bool) -> Running {
         Running { id: "a".to_owned(), generation, doing, stopping }
     }
 
     #[test]
     fn each_case_has_its_step() {
-        use Doing::{Cleaning, Working};
+        use TaskKind::{Cleaning, Working};
         let id = || "a".to_owned();
         let (start, clean) = (Step::Start { id: id(), generation: 2 }, Step::Clean { id: id(), generation: 2 });
         let (stop, forget) = (Step::Stop { id: id() }, Step::Forget { id: id(), generation: 2 });
@@ -162,10 +162,10 @@ mod tests {
                     running.iter_mut().filter(|task| task.id == id).for_each(|task| task.stopping = true)
                 }
                 Step::Start { id, generation } => {
-                    running.push(Running { id, generation, doing: Doing::Working, stopping: false });
+                    running.push(Running { id, generation, doing: TaskKind::Working, stopping: false });
                 }
                 Step::Clean { id, generation } => {
-                    running.push(Running { id, generation, doing: Doing::Cleaning, stopping: false });
+                    running.push(Running { id, generation, doing: TaskKind::Cleaning, stopping: false });
                 }
                 Step::Forget { id, .. } => assigned.retain(|assigned| assigned.id != id),
             }
@@ -185,7 +185,7 @@ mod tests {
             (0u8..6, 1u64..4, any::<[bool; 2]>()).prop_map(|(id, generation, [cleaning, stopping])| Running {
                 id: id.to_string(),
                 generation,
-                doing: if cleaning { Doing::Cleaning } else { Doing::Working },
+                doing: if cleaning { TaskKind::Cleaning } else { TaskKind::Working },
                 stopping,
             });
         let some = |max| 0..max;
@@ -223,10 +223,10 @@ mod tests {
                 let steps = plan(&assigned, &running);
                 done(&steps, &mut assigned, &mut running);
                 // Tasks that were told to stop end, and clean-ups end with the assignment forgotten.
-                for task in running.iter().filter(|task| task.doing == Doing::Cleaning && !task.stopping) {
+                for task in running.iter().filter(|task| task.doing == TaskKind::Cleaning && !task.stopping) {
                     assigned.retain(|assigned| !(assigned.withdrawn && assigned.id == task.id));
                 }
-                running.retain(|task| !task.stopping && task.doing == Doing::Working);
+                running.retain(|task| !task.stopping && task.doing == TaskKind::Working);
             }
             let wanted: Vec<_> = assigned.iter().filter(|a| !a.settled).map(|a| (a.id.clone(), a.generation)).collect();
             prop_assert!(assigned.iter().all(|a| !a.withdrawn));

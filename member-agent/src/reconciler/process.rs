@@ -5,22 +5,22 @@ use std::time::Duration;
 use fluvial_model::desired::ProcessWork;
 use fluvial_model::report::{Problem, ProcessPhase, ProcessReport, Report};
 
-use super::report::Trouble;
-use super::work::Works;
+use super::report::WorkError;
+use super::work::WorkContext;
 
 /// Poll interval for host jobs.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Poll interval for Kubernetes jobs.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const API_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Works {
+impl WorkContext {
     /// Runs a job and reports its status until it finishes.
-    pub(super) async fn process(&self, id: &str, generation: u64, work: &ProcessWork) -> Result<Report, Trouble> {
-        let pause = if self.peers.kubernetes.is_some() { ASK_EVERY } else { LOOK_EVERY };
+    pub(super) async fn process(&self, id: &str, generation: u64, work: &ProcessWork) -> Result<Report, WorkError> {
+        let pause = if self.peers.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
         let mut told = self.last_process(id);
         loop {
             let has_begun = told.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
-            let now = self.look_at_process(work, has_begun).await?;
+            let now = self.reconcile_process(work, has_begun).await?;
             if !matches!(now.phase, ProcessPhase::Waiting | ProcessPhase::Running) {
                 return Ok(Report::Process(now));
             }
@@ -40,36 +40,36 @@ impl Works {
         }
     }
 
-    async fn look_at_process(&self, work: &ProcessWork, has_begun: bool) -> Result<ProcessReport, Trouble> {
+    async fn reconcile_process(&self, work: &ProcessWork, has_begun: bool) -> Result<ProcessReport, WorkError> {
         if let Some(kubernetes) = &self.peers.kubernetes {
-            return kubernetes.look_at_process(work, has_begun).await.map_err(Trouble::Problem);
+            return kubernetes.reconcile_process(work, has_begun).await.map_err(WorkError::Problem);
         }
         let (processes, work) = (self.peers.processes.clone(), work.clone());
         let looked =
-            tokio::task::spawn_blocking(move || processes.look(&work)).await.map_err(|_| Trouble::Cancelled)?;
-        looked.map_err(Trouble::Problem)
+            tokio::task::spawn_blocking(move || processes.look(&work)).await.map_err(|_| WorkError::Cancelled)?;
+        looked.map_err(WorkError::Problem)
     }
 
     /// Pauses a job.
-    pub(super) async fn pause_process(&self, work: &ProcessWork) -> Result<(), Trouble> {
+    pub(super) async fn pause_process(&self, work: &ProcessWork) -> Result<(), WorkError> {
         if let Some(kubernetes) = &self.peers.kubernetes {
-            return kubernetes.pause_process(work).await.map_err(Trouble::Problem);
+            return kubernetes.pause_process(work).await.map_err(WorkError::Problem);
         }
         let (processes, work) = (self.peers.processes.clone(), work.clone());
         let paused =
-            tokio::task::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| Trouble::Cancelled)?;
-        paused.map_err(|error| Trouble::new("Internal", &error, true))
+            tokio::task::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
+        paused.map_err(|error| WorkError::new("Internal", &error, true))
     }
 
     /// Stops an unassigned job and deletes its log.
-    pub(super) async fn remove_process(&self, work: &ProcessWork) -> Result<(), Trouble> {
+    pub(super) async fn remove_process(&self, work: &ProcessWork) -> Result<(), WorkError> {
         if let Some(kubernetes) = &self.peers.kubernetes {
-            return kubernetes.remove_process(work).await.map_err(Trouble::Problem);
+            return kubernetes.remove_process(work).await.map_err(WorkError::Problem);
         }
         let (processes, work) = (self.peers.processes.clone(), work.clone());
         let removed =
-            tokio::task::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| Trouble::Cancelled)?;
-        removed.map_err(|error| Trouble::new("Internal", &error, true))
+            tokio::task::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
+        removed.map_err(|error| WorkError::new("Internal", &error, true))
     }
 }
 

@@ -1,6 +1,6 @@
 //! ⑦ Converts work results to the model's report types.
 //!
-//! [`Trouble`] is the only place where errors are mapped to reasons and classified for retry: transient errors are
+//! [`WorkError`] is the only place where errors are mapped to reasons and classified for retry: transient errors are
 //! retried, and those that need user action end the work.
 
 use std::error::Error as StdError;
@@ -20,14 +20,14 @@ use crate::{blocks, ledger};
 
 /// Why an attempt did not complete.
 #[derive(Debug)]
-pub enum Trouble {
+pub enum WorkError {
     /// The work was cancelled.
     Cancelled,
     /// The work failed.
     Problem(Problem),
 }
 
-impl Trouble {
+impl WorkError {
     pub(super) fn new(reason: &str, error: &dyn StdError, retrying: bool) -> Self {
         Self::Problem(Problem { reason: reason.to_owned(), message: chain(error), retrying })
     }
@@ -67,7 +67,7 @@ fn reason(error: &TransferError) -> &'static str {
     }
 }
 
-impl From<TransferError> for Trouble {
+impl From<TransferError> for WorkError {
     fn from(error: TransferError) -> Self {
         match error {
             TransferError::Cancelled { .. } => Self::Cancelled,
@@ -76,7 +76,7 @@ impl From<TransferError> for Trouble {
     }
 }
 
-impl From<BackupError> for Trouble {
+impl From<BackupError> for WorkError {
     fn from(error: BackupError) -> Self {
         let word = match error {
             BackupError::Transfer(error) => return error.into(),
@@ -94,7 +94,7 @@ impl From<BackupError> for Trouble {
     }
 }
 
-impl From<EngineError> for Trouble {
+impl From<EngineError> for WorkError {
     fn from(error: EngineError) -> Self {
         let word = match &error {
             EngineError::Stopped { .. } => return Self::Cancelled,
@@ -118,13 +118,13 @@ impl From<EngineError> for Trouble {
     }
 }
 
-impl From<mounts::Error> for Trouble {
+impl From<mounts::Error> for WorkError {
     fn from(error: mounts::Error) -> Self {
         Self::new("Internal", &error, true)
     }
 }
 
-impl From<blocks::Error> for Trouble {
+impl From<blocks::Error> for WorkError {
     fn from(error: blocks::Error) -> Self {
         match &error {
             blocks::Error::Ending { .. } => Self::Cancelled,
@@ -137,13 +137,13 @@ impl From<blocks::Error> for Trouble {
     }
 }
 
-impl From<locate::Error> for Trouble {
+impl From<locate::Error> for WorkError {
     fn from(error: locate::Error) -> Self {
         Self::new("Invalid", &error, false)
     }
 }
 
-impl From<ledger::Error> for Trouble {
+impl From<ledger::Error> for WorkError {
     fn from(error: ledger::Error) -> Self {
         match &error {
             ledger::Error::Ending { .. } => Self::Cancelled,
@@ -153,13 +153,13 @@ impl From<ledger::Error> for Trouble {
     }
 }
 
-impl From<fluvial_model::manifest::HashError> for Trouble {
+impl From<fluvial_model::manifest::HashError> for WorkError {
     fn from(error: fluvial_model::manifest::HashError) -> Self {
         Self::new("Invalid", &error, false)
     }
 }
 
-impl From<fluvial_model::manifest::PathError> for Trouble {
+impl From<fluvial_model::manifest::PathError> for WorkError {
     fn from(error: fluvial_model::manifest::PathError) -> Self {
         Self::new("Invalid", &error, false)
     }

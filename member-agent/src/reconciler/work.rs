@@ -30,12 +30,12 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::apply::Outcome;
-use super::report::{self, Trouble};
+use super::report::{self, WorkError};
 use super::{folders, locate, process};
 use crate::blocks::{self, HubLink};
 use crate::dial::Dialler;
 use crate::ledger::{Assignment, Ledger, Secrets};
-use crate::listener::AgentFront;
+use crate::listener::AgentHandler;
 use crate::memory::{COPIES, MemoryLimit};
 use crate::mounts::{self, Mounts};
 use crate::nodes::Nodes;
@@ -68,7 +68,7 @@ pub struct Peers {
     /// Sources served to other agents.
     pub relays: Relays,
     /// Handles other agents' requests and expected reverse connections.
-    pub front: AgentFront,
+    pub front: AgentHandler,
     /// The cluster's other machines. Empty on a node agent.
     pub nodes: Nodes,
     /// This machine's node name; `leads` is set on the cluster agent.
@@ -92,7 +92,7 @@ pub struct Peers {
 }
 
 /// The context shared by all tasks.
-pub struct Works {
+pub struct WorkContext {
     pub(super) ledger: Ledger,
     blocks: BlockStore,
     journal: Journal,
@@ -108,7 +108,7 @@ pub struct Works {
     followed: Arc<()>,
 }
 
-impl Works {
+impl WorkContext {
     /// With the agent's stores.
     #[must_use]
     pub fn new(
@@ -140,8 +140,8 @@ impl Works {
             };
             let (work, mut problem) = match ended {
                 Ok(()) => return Outcome::Settled,
-                Err((_, Trouble::Cancelled)) => return Outcome::Stopped,
-                Err((work, Trouble::Problem(problem))) => (work, problem),
+                Err((_, WorkError::Cancelled)) => return Outcome::Stopped,
+                Err((work, WorkError::Problem(problem))) => (work, problem),
             };
             if problem.retrying
                 && problem.reason == "SourceChanged"
@@ -189,12 +189,12 @@ impl Works {
             let cleaned = tokio::select! {
                 biased;
                 () = cancel.cancelled() => return Outcome::Stopped,
-                cleaned = Box::pin(self.remove_traces(id)) => cleaned,
+                cleaned = Box::pin(self.clean_up_work(id)) => cleaned,
             };
             match cleaned {
                 Ok(()) => break,
-                Err(Trouble::Cancelled) => return Outcome::Stopped,
-                Err(Trouble::Problem(problem)) => {
+                Err(WorkError::Cancelled) => return Outcome::Stopped,
+                Err(WorkError::Problem(problem)) => {
                     tracing::warn!(id, reason = problem.reason, retrying = problem.retrying, "{}", problem.message);
                     if !problem.retrying {
                         break;
@@ -233,20 +233,20 @@ impl Works {
         id: &str,
         generation: u64,
         cancel: &CancellationToken,
-    ) -> Result<(), (Option<Work>, Trouble)> {
+    ) -> Result<(), (Option<Work>, WorkError)> {
         let assignment = self.ledger.assignment(id);
         // If the assignment changed since planning, leave it to the next pass.
         let Some(assignment) = assignment.filter(|a| a.generation == generation && !a.withdrawn) else {
-            return Err((None, Trouble::Cancelled));
+            return Err((None, WorkError::Cancelled));
         };
         let Assignment { work, mut secrets, .. } = assignment;
         if let Some(problem) = folders::refused(&work, self.peers.folder.as_deref(), self.peers.caches) {
-            return Err((Some(work), Trouble::Problem(problem)));
+            return Err((Some(work), WorkError::Problem(problem)));
         }
         if let Some(kubernetes) = &self.peers.kubernetes
             && let Err(problem) = kubernetes.complete(&work, &mut secrets).await
         {
-            return Err((Some(work), Trouble::Problem(problem)));
+            return Err((Some(work), WorkError::Problem(problem)));
         }
         if let Work::Paused(PausedWork { paused }) = &work {
             // The previous task has already stopped in a resumable state.
@@ -278,7 +278,7 @@ impl Works {
             Work::Leave(_) => self.leave().await,
         };
         let told = match done {
-            Ok(report) => self.tell(id, generation, report).await.map_err(Trouble::from),
+            Ok(report) => self.tell(id, generation, report).await.map_err(WorkError::from),
             Err(trouble) => Err(trouble),
         };
         told.map_err(|trouble| (Some(work), trouble))
@@ -341,13 +341,13 @@ impl Works {
         }
     }
 
-    async fn scan(&self, work: &ScanWork, secrets: &Secrets, cancel: &CancellationToken) -> Result<Report, Trouble> {
+    async fn scan(&self, work: &ScanWork, secrets: &Secrets, cancel: &CancellationToken) -> Result<Report, WorkError> {
         let mut mounts = self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?)?;
         if work.allow_empty {
             mounts = without_empty_prefixes(work, mounts).await;
         }
         let found = {
-            let _turn = self.scans.acquire().await.map_err(|_| Trouble::Cancelled)?;
+            let _turn = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
             fluvial_transfer::scan(&mounts, &self.blocks, cancel.clone()).await?
         };
         blocks::push(&self.link, &self.blocks, found.root).await?;
@@ -364,7 +364,7 @@ impl Works {
     }
 
     /// Waits for a node's scan of a directory that the cluster's nodes have but this agent does not.
-    async fn scan_elsewhere(&self, id: &str, generation: u64) -> Result<Report, Trouble> {
+    async fn scan_elsewhere(&self, id: &str, generation: u64) -> Result<Report, WorkError> {
         let nodes = &self.peers.nodes;
         let mut changed = nodes.changed();
         loop {
@@ -373,31 +373,31 @@ impl Works {
                 let message =
                     "a folder on the cluster's machines must be listed by one of them, and there is none connected"
                         .to_owned();
-                return Err(Trouble::Problem(Problem { reason: "NodeAway".to_owned(), message, retrying: true }));
+                return Err(WorkError::Problem(Problem { reason: "NodeAway".to_owned(), message, retrying: true }));
             };
             match nodes.said(&node, id, generation) {
                 Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if !problem.retrying => {
-                    return Err(Trouble::Problem(problem));
+                    return Err(WorkError::Problem(problem));
                 }
                 Some(said @ Report::Scan(ScanReport { found: Some(_), .. })) => return Ok(said),
                 Some(said) => self.tell(id, generation, said).await?,
                 None => {}
             }
             if changed.changed().await.is_err() {
-                return Err(Trouble::Cancelled);
+                return Err(WorkError::Cancelled);
             }
         }
     }
 
     /// Removes the objects created in the Kubernetes cluster, if any.
-    async fn leave(&self) -> Result<Report, Trouble> {
+    async fn leave(&self) -> Result<Report, WorkError> {
         if let Some(kubernetes) = &self.peers.kubernetes {
-            kubernetes.leave().await.map_err(|error| Trouble::new("Internal", &error, true))?;
+            kubernetes.leave().await.map_err(|error| WorkError::new("Internal", &error, true))?;
         }
         Ok(Report::Leave(LeaveReport { left: true, problem: None }))
     }
 
-    async fn remove_traces(&self, id: &str) -> Result<(), Trouble> {
+    async fn clean_up_work(&self, id: &str) -> Result<(), WorkError> {
         let Some(assignment) = self.ledger.assignment(id) else { return Ok(()) };
         match assignment.work.itself() {
             Work::Cache(work) => {
@@ -425,7 +425,7 @@ impl Works {
             Work::Mount(work) => {
                 let directory = mounts::resolve(Path::new(&work.directory)).await?;
                 let source = mounts::source(&work.dataset, &work.mount);
-                self.mounts.take_away(&work.mount, &directory, &source).await?;
+                self.mounts.remove_mount(&work.mount, &directory, &source).await?;
             }
             Work::Scan(_)
             | Work::Remove(_)

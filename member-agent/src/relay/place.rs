@@ -23,14 +23,14 @@ const NEXT_PAGE: Duration = Duration::from_secs(120);
 
 /// One source of a migration, read through another agent.
 #[derive(Debug, Clone)]
-pub struct RelayPlace {
+pub struct RelayBackend {
     name: String,
     client: RelayServiceClient<Channel>,
     operation: String,
     source: u32,
 }
 
-impl RelayPlace {
+impl RelayBackend {
     /// Source number `source` of `operation`, with `name` for display.
     #[must_use]
     pub fn new(channel: Channel, name: String, operation: &str, source: u32) -> Self {
@@ -112,7 +112,7 @@ impl RelayPlace {
 }
 
 #[async_trait]
-impl Source for RelayPlace {
+impl Source for RelayBackend {
     fn name(&self) -> &str {
         &self.name
     }

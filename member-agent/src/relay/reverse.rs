@@ -1,7 +1,7 @@
 //! Reverse connections, for when the source agent cannot be dialled: it dials the target agent and serves over that
 //! connection.
 //!
-//! The target accepts such a connection only while it expects one for that cluster and operation ([`Awaited`]), and
+//! The target accepts such a connection only while it expects one for that cluster and operation ([`ReverseConnections`]), and
 //! closes any other. The source keeps redialling while the operation is assigned ([`keep_dialling`]), since it cannot
 //! know whether it is reachable directly.
 //!
@@ -23,7 +23,7 @@ use tonic::transport::Channel;
 
 use crate::connect;
 use crate::dial::{self, Dialler};
-use crate::listener::AgentFront;
+use crate::listener::AgentHandler;
 
 /// Initial redial backoff.
 const DIAL_FIRST: Duration = Duration::from_millis(500);
@@ -37,28 +37,28 @@ type Key = (String, String);
 
 /// The reverse connections that this agent expects. Clones share state.
 #[derive(Clone)]
-pub struct Awaited {
+pub struct ReverseConnections {
     waiting: Arc<Mutex<HashMap<Key, oneshot::Sender<DuplexStream>>>>,
     /// Whether this agent has a port at which it can be dialled.
     pub(crate) port: bool,
 }
 
-impl Default for Awaited {
+impl Default for ReverseConnections {
     fn default() -> Self {
         Self::new(true)
     }
 }
 
 /// Removes closed waiters from the map on drop. Must be dropped after the receiver.
-struct NoMore<'a>(&'a Awaited);
+struct WaiterGuard<'a>(&'a ReverseConnections);
 
-impl Drop for NoMore<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.all().retain(|_, sender| !sender.is_closed());
     }
 }
 
-impl Awaited {
+impl ReverseConnections {
     /// Creates an empty registry. Without a port, waiting fails immediately.
     #[must_use]
     pub fn new(port: bool) -> Self {
@@ -74,7 +74,7 @@ impl Awaited {
         if !self.port {
             return Err(io::Error::other("this agent has no port to be dialled at"));
         }
-        let _no_more = NoMore(self);
+        let _no_more = WaiterGuard(self);
         let (sender, receiver) = oneshot::channel();
         // Replaces any earlier waiter: an operation has one channel.
         self.all().insert((cluster.to_owned(), operation.to_owned()), sender);
@@ -104,7 +104,8 @@ impl Awaited {
     ) -> Result<Channel, connect::Error> {
         let address = if address.is_empty() { None } else { Some(connect::address(address)?) };
         let endpoint = dial::endpoint(address.as_deref().unwrap_or(dial::NO_HOST))?;
-        let way = Way { awaited: self.clone(), dialler: dialler.clone(), cluster: cluster.to_owned(), address };
+        let way =
+            PeerConnector { awaited: self.clone(), dialler: dialler.clone(), cluster: cluster.to_owned(), address };
         let operation: Arc<str> = operation.into();
         let connect = move |_: http::Uri| {
             let (way, operation) = (way.clone(), operation.clone());
@@ -119,14 +120,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// How another agent is reached.
 #[derive(Clone)]
-struct Way {
-    awaited: Awaited,
+struct PeerConnector {
+    awaited: ReverseConnections,
     dialler: Dialler,
     cluster: String,
     address: Option<String>,
 }
 
-impl Way {
+impl PeerConnector {
     async fn connect(&self, operation: &str) -> io::Result<Box<dyn Connection>> {
         let Some(address) = &self.address else {
             return Ok(Box::new(self.awaited.next(&self.cluster, operation).await?));
@@ -143,10 +144,10 @@ impl Way {
 }
 
 /// Dials the agent of `cluster` at `address` for one operation and answers what it asks, for ever.
-pub async fn keep_dialling(dialler: &Dialler, front: &AgentFront, cluster: &str, address: &str, operation: &str) {
+pub async fn keep_dialling(dialler: &Dialler, front: &AgentHandler, cluster: &str, address: &str, operation: &str) {
     let identity = Identity::Cluster { name: cluster.to_owned() };
     let guard = Arc::new(front.guard.clone());
-    let front: Arc<dyn listen::Front> = Arc::new(front.clone());
+    let front: Arc<dyn listen::RequestHandler> = Arc::new(front.clone());
     let mut pause = DIAL_FIRST;
     loop {
         let answered = async {
@@ -170,7 +171,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reverse_connection_goes_only_to_the_matching_waiter() {
-        let awaited = Awaited::default();
+        let awaited = ReverseConnections::default();
         assert!(awaited.take("a", "op").is_none(), "nobody waits");
         let waiting = tokio::spawn({
             let awaited = awaited.clone();
@@ -195,7 +196,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn waiting_without_a_port_fails_immediately() {
         let start = tokio::time::Instant::now();
-        let refused = Awaited::new(false).next("a", "op").await.unwrap_err();
+        let refused = ReverseConnections::new(false).next("a", "op").await.unwrap_err();
         assert!(refused.to_string().contains("no port") && start.elapsed().is_zero());
     }
 }

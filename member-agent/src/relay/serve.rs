@@ -13,8 +13,8 @@ use fluvial_model::manifest::RelativePath;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::place::local::LocalPlace;
-use fluvial_transfer::place::{Detail, LISTING_QUEUE, Place, Tag};
+use fluvial_transfer::place::local::LocalBackend;
+use fluvial_transfer::place::{Detail, LISTING_QUEUE, StorageBackend, Tag};
 use futures::Stream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ const PAGE: usize = 1000;
 /// What is served for one migration.
 struct Serving {
     peer: String,
-    sources: Vec<Arc<dyn Place>>,
+    sources: Vec<Arc<dyn StorageBackend>>,
     over: CancellationToken,
 }
 
@@ -47,7 +47,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    fn open(&self, asked: &str) -> Result<LocalPlace, Status> {
+    fn open(&self, asked: &str) -> Result<LocalBackend, Status> {
         if !self.given.contains(asked) {
             return Err(Status::permission_denied(format!("this pod does not give access to {asked}")));
         }
@@ -56,7 +56,7 @@ impl Claims {
         if !is_below(&folder, &claim) {
             return Err(Status::permission_denied(format!("{asked} leads outside its claim")));
         }
-        Ok(LocalPlace::new(folder))
+        Ok(LocalBackend::new(folder))
     }
 }
 
@@ -71,13 +71,13 @@ pub enum Given {
 }
 
 impl Given {
-    fn open(&self, asked: &str) -> Option<Result<LocalPlace, Status>> {
+    fn open(&self, asked: &str) -> Option<Result<LocalBackend, Status>> {
         match self {
             Self::Nothing => None,
             Self::Folders(Some(allowed)) if !is_below(Path::new(asked), allowed) => {
                 Some(Err(Status::permission_denied(format!("{asked} is not below {}", allowed.display()))))
             }
-            Self::Folders(_) => Some(Ok(LocalPlace::new(asked.into()))),
+            Self::Folders(_) => Some(Ok(LocalBackend::new(asked.into()))),
             Self::Claims(claims) => Some(claims.open(asked)),
         }
     }
@@ -127,7 +127,7 @@ impl Relays {
 
     /// Serves the sources of a migration to the agent of the cluster `peer`, until what is returned is dropped.
     #[must_use]
-    pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn Place>>) -> Served {
+    pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn StorageBackend>>) -> Served {
         let serving = Arc::new(Serving { peer: peer.to_owned(), sources, over: CancellationToken::new() });
         let before = self.all().insert(operation.to_owned(), serving.clone());
         if let Some(before) = before {
@@ -159,7 +159,7 @@ impl Relays {
 
 /// One source that the caller may read.
 struct Source {
-    place: Arc<dyn Place>,
+    place: Arc<dyn StorageBackend>,
     over: CancellationToken,
     reads: Arc<Semaphore>,
 }

@@ -17,8 +17,8 @@ use crate::mounts;
 use crate::volumes::Error;
 
 /// Timeout for the cluster agent to assign the dataset version.
-const TOLD_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Unmounts any Fluvial mounts at `folder`, then runs `how`.
 async fn change(folder: &Path, how: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) -> Result<(), Error> {
@@ -41,9 +41,9 @@ impl RunningAgent {
     pub async fn show(&self, staged: &Path, folder: &Path) -> Result<(), Error> {
         let Some(DatasetKey { namespace, name, .. }) = &self.agent.reads else { return Err(Error::NoPod) };
         let dataset = (namespace.as_str(), name.as_str());
-        let deadline = Instant::now() + TOLD_WITHIN;
+        let deadline = Instant::now() + ASSIGNMENT_TIMEOUT;
         while !self.volumes.has(dataset) && Instant::now() < deadline {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RECHECK_INTERVAL).await;
         }
         self.volumes.stage(dataset, staged).await?;
         let staged = staged.to_owned();

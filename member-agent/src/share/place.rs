@@ -22,11 +22,11 @@ use tonic::Code;
 use super::Sharing;
 
 /// How long a reader waits for some node.
-const PATIENCE: Duration = Duration::from_secs(60);
-const AGAIN: Duration = Duration::from_millis(500);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// One version of a dataset, read through the nodes.
-pub struct NodesPlace {
+pub struct NodesBackend {
     name: String,
     sharing: Arc<Sharing>,
     blocks: BlockStore,
@@ -34,7 +34,7 @@ pub struct NodesPlace {
     root: Root,
 }
 
-impl NodesPlace {
+impl NodesBackend {
     /// Opens a version whose manifest blocks are stored locally.
     #[must_use]
     pub fn new(sharing: Arc<Sharing>, blocks: BlockStore, dataset: &DatasetKey, root: Root) -> Self {
@@ -54,7 +54,7 @@ impl NodesPlace {
 
     /// Reads a part-aligned range, retrying across nodes.
     async fn ask(&self, range: &SharedRange) -> Result<Bytes, TransferError> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let (code, why) = match self.sharing.read_from_owner(range).await {
                 Some((_, Ok(data))) => return Ok(data),
@@ -64,7 +64,7 @@ impl NodesPlace {
             if code == Code::NotFound || Instant::now() >= deadline {
                 return Err(TransferError::Unreachable { op: "read", place: self.name.clone(), why });
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -79,7 +79,7 @@ fn found(path: RelativePath, entry: Entry) -> Found {
 }
 
 #[async_trait]
-impl Source for NodesPlace {
+impl Source for NodesBackend {
     fn name(&self) -> &str {
         &self.name
     }

@@ -12,7 +12,7 @@ use crate::ledger::Secrets;
 use crate::platform::kubernetes::Kubernetes;
 use crate::processes::{self, Processes};
 use crate::reconciler::locate;
-use crate::reconciler::report::Trouble;
+use crate::reconciler::report::WorkError;
 
 /// Maximum reply size in bytes.
 pub const LONGEST_READ: u32 = 1 << 20;
@@ -98,11 +98,11 @@ async fn read_file(question: ReadFile) -> Result<Bytes, Problem> {
     let read = async {
         let mounts = locate::mounts(&sources, &secrets)?;
         let length = u64::from(length.min(LONGEST_READ));
-        Ok::<_, Trouble>(fluvial_transfer::read_range(&mounts, &path, offset, length).await?)
+        Ok::<_, WorkError>(fluvial_transfer::read_range(&mounts, &path, offset, length).await?)
     };
     read.await.map_err(|trouble| match trouble {
-        Trouble::Problem(problem) => Problem { retrying: false, ..problem },
-        Trouble::Cancelled => problem("Internal", "read file: the agent is shutting down".to_owned()),
+        WorkError::Problem(problem) => Problem { retrying: false, ..problem },
+        WorkError::Cancelled => problem("Internal", "read file: the agent is shutting down".to_owned()),
     })
 }
 
@@ -112,12 +112,12 @@ async fn check_storage(CheckStorage { endpoint, secrets }: CheckStorage) -> Resu
     let check = async {
         let location = locate::location(&endpoint, &Secrets(secrets.into_iter().collect()))?;
         fluvial_transfer::probe(&location, fluvial_transfer::Access::Write).await?;
-        Ok::<_, Trouble>(())
+        Ok::<_, WorkError>(())
     };
     match tokio::time::timeout(CHECK_TIMEOUT, check).await {
         Ok(Ok(())) => Ok(Bytes::new()),
-        Ok(Err(Trouble::Problem(problem))) => Err(problem),
-        Ok(Err(Trouble::Cancelled)) => Err(problem("Internal", "check storage: the agent is stopping".to_owned())),
+        Ok(Err(WorkError::Problem(problem))) => Err(problem),
+        Ok(Err(WorkError::Cancelled)) => Err(problem("Internal", "check storage: the agent is stopping".to_owned())),
         Err(_) => Err(problem("Unreachable", format!("{} did not answer within {CHECK_TIMEOUT:?}", endpoint.uri))),
     }
 }

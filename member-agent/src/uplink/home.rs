@@ -10,7 +10,7 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::node_service_client::NodeServiceClient;
 use tonic::{Code, Status};
 
-use super::{Lost, Uplink};
+use super::{SessionError, Uplink};
 use crate::connect;
 use crate::join::join_again;
 
@@ -61,9 +61,9 @@ async fn ask_hub(uplink: &Uplink, hub: &str, question: &Question) -> Result<Answ
 }
 
 /// Returns the cluster agent's address.
-pub(super) async fn member(uplink: &mut Uplink) -> Result<String, Lost> {
+pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> {
     if uplink.pod.is_some() {
-        return uplink.agent.member.clone().ok_or(Lost::Homeless);
+        return uplink.agent.member.clone().ok_or(SessionError::Homeless);
     }
     let found = match ask(uplink, &Question::FindMember).await {
         Ok(Answer::Member(address)) => Ok(address),
@@ -84,12 +84,12 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, Lost> {
             Ok(address)
         }
         (Ok(_), Some(known)) => Ok(known),
-        (Ok(_), None) => Err(Lost::Homeless),
+        (Ok(_), None) => Err(SessionError::Homeless),
         (Err(status), Some(known)) => {
             tracing::debug!(why = status.message(), "no hub returned the address of the agent of the cluster");
             Ok(known)
         }
-        (Err(status), None) => Err(Lost::Refused(Box::new(status))),
+        (Err(status), None) => Err(SessionError::Refused(Box::new(status))),
     }
 }
 

@@ -12,9 +12,9 @@ use fluvial_model::desired::{Acceptance, Work};
 use fluvial_model::liveness::HEARTBEAT;
 use fluvial_model::report::AgentReport;
 use fluvial_model::share::Node;
-use fluvial_proto::v1::agent_message::Message as Said;
+use fluvial_proto::v1::agent_message::Message as Outbound;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
-use fluvial_proto::v1::hub_message::Message as Heard;
+use fluvial_proto::v1::hub_message::Message as Inbound;
 use fluvial_proto::v1::{Ack, AgentMessage, Assign, Heartbeat, Hello, HubMessage, Welcome, WorkReport};
 use fluvial_seams::known_bug;
 use tokio::sync::mpsc;
@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::{Ended, Lost, Uplink, UplinkState, ask, renew};
+use super::{Ended, SessionError, Uplink, UplinkState, ask, renew};
 use crate::connect;
 use crate::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
 
@@ -65,7 +65,7 @@ struct Session<'a> {
 }
 
 /// Holds a session until it ends.
-pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Lost> {
+pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, SessionError> {
     let cancel = uplink.cancel.clone();
     let (out, queue) = mpsc::channel(OUTBOUND);
     let opening = async {
@@ -76,15 +76,15 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Lo
                 uplink.dialler.channel(address, &member)
             }
         };
-        let channel = channel.map_err(Lost::Connect)?;
+        let channel = channel.map_err(SessionError::Connect)?;
         let (position, newest_epoch) = (uplink.ledger.position(), uplink.ledger.newest_epoch());
         let agent_report = profile(&uplink.profile.borrow_and_update());
         let hello = Hello { epoch: position.epoch, cursor: position.cursor, agent_report, newest_epoch };
-        out.try_send(said(Said::Hello(hello))).map_err(|_| Lost::Stuck)?;
+        out.try_send(said(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
         let mut client = AgentServiceClient::new(channel.clone());
         let open = Box::pin(client.session(ReceiverStream::new(queue)));
-        let opened = tokio::time::timeout(OPENING, open).await.map_err(|_| Lost::Silent(OPENING))?;
-        Ok::<_, Lost>((channel, opened.map_err(|status| Lost::Refused(Box::new(status)))?.into_inner()))
+        let opened = tokio::time::timeout(OPENING, open).await.map_err(|_| SessionError::Silent(OPENING))?;
+        Ok::<_, SessionError>((channel, opened.map_err(|status| SessionError::Refused(Box::new(status)))?.into_inner()))
     };
     let (channel, heard) = tokio::select! {
         biased;
@@ -112,7 +112,7 @@ fn keeps(held: &Assignment, offered: &Assignment) -> bool {
     !held.withdrawn && held.work != offered.work && matches!(held.work, Work::Cache(_) | Work::Mount(_))
 }
 
-fn said(message: Said) -> AgentMessage {
+fn said(message: Outbound) -> AgentMessage {
     AgentMessage { message: Some(message) }
 }
 
@@ -121,7 +121,7 @@ fn profile(report: &AgentReport) -> bytes::Bytes {
 }
 
 impl Session<'_> {
-    async fn run(mut self, channel: Channel, mut heard: Streaming<HubMessage>) -> Result<Ended, Lost> {
+    async fn run(mut self, channel: Channel, mut heard: Streaming<HubMessage>) -> Result<Ended, SessionError> {
         let cancel = self.uplink.cancel.clone();
         let mut news = self.uplink.ledger.news();
         let mut profiles = self.uplink.profile.clone();
@@ -139,7 +139,7 @@ impl Session<'_> {
                 () = cancel.cancelled() => return Ok(Ended::Stop),
                 message = heard.message() => {
                     silence.as_mut().reset(Instant::now() + SILENCE);
-                    let message = message.map_err(|status| Lost::Refused(Box::new(status)))?.ok_or(Lost::Closed)?;
+                    let message = message.map_err(|status| SessionError::Refused(Box::new(status)))?.ok_or(SessionError::Closed)?;
                     if let Some(ended) = self.hear(message, &channel).await? {
                         return Ok(ended);
                     }
@@ -147,10 +147,10 @@ impl Session<'_> {
                         renewal.as_mut().reset(Instant::now() + wait);
                     }
                 }
-                () = &mut silence => return Err(Lost::Silent(SILENCE)),
+                () = &mut silence => return Err(SessionError::Silent(SILENCE)),
                 Some(answer) = self.asks.join_next() => {
                     if let Ok(answer) = answer {
-                        self.say(Said::Reply(answer)).await?;
+                        self.say(Outbound::Reply(answer)).await?;
                     }
                 }
                 _ = beat.tick() => {
@@ -162,7 +162,7 @@ impl Session<'_> {
                         renew_again = again;
                     }
                     self.heartbeats += 1;
-                    self.say(Said::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
+                    self.say(Outbound::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
                     self.send_reports().await?;
                 }
                 Ok(()) = news.changed() => {
@@ -171,7 +171,7 @@ impl Session<'_> {
                 }
                 Ok(()) = profiles.changed() => {
                     let report = profile(&profiles.borrow_and_update());
-                    self.say(Said::AgentReport(report)).await?;
+                    self.say(Outbound::AgentReport(report)).await?;
                 }
                 () = &mut renewal, if self.welcomed.is_some() => {
                     let hub = self.uplink.agent.node.is_none().then(|| channel.clone());
@@ -197,24 +197,26 @@ impl Session<'_> {
         (tokio::time::sleep(wait), again)
     }
 
-    async fn say(&self, message: Said) -> Result<(), Lost> {
+    async fn say(&self, message: Outbound) -> Result<(), SessionError> {
         let sent = tokio::time::timeout(SILENCE, self.out.send(said(message))).await;
-        sent.map_err(|_| Lost::Stuck)?.map_err(|_| Lost::Closed)
+        sent.map_err(|_| SessionError::Stuck)?.map_err(|_| SessionError::Closed)
     }
 
-    async fn hear(&mut self, message: HubMessage, channel: &Channel) -> Result<Option<Ended>, Lost> {
+    async fn hear(&mut self, message: HubMessage, channel: &Channel) -> Result<Option<Ended>, SessionError> {
         let welcomed = self.welcomed.is_some();
         match message.message {
-            Some(Heard::Welcome(welcome)) if !welcomed => self.welcome(welcome, channel).await?,
-            Some(Heard::Welcome(_)) => return Err(Lost::Protocol("the hub sent this agent a second welcome message")),
-            Some(Heard::MoveAfterMs(wait)) => return Ok(Some(Ended::Move(Duration::from_millis(wait)))),
-            Some(Heard::Heartbeat(_)) => {}
-            Some(Heard::RenewAfterMs(wait)) => self.renew_after = Some(Duration::from_millis(wait)),
-            Some(Heard::Denied(denied)) => {
-                let denials = self.uplink.denied.clone();
-                fluvial_seams::blocking(move || denials.add(&denied)).await.map_err(|_| Lost::Closed)?;
+            Some(Inbound::Welcome(welcome)) if !welcomed => self.welcome(welcome, channel).await?,
+            Some(Inbound::Welcome(_)) => {
+                return Err(SessionError::Protocol("the hub sent this agent a second welcome message"));
             }
-            Some(Heard::Nodes(nodes)) => match serde_json::from_slice::<Vec<Node>>(&nodes) {
+            Some(Inbound::MoveAfterMs(wait)) => return Ok(Some(Ended::Move(Duration::from_millis(wait)))),
+            Some(Inbound::Heartbeat(_)) => {}
+            Some(Inbound::RenewAfterMs(wait)) => self.renew_after = Some(Duration::from_millis(wait)),
+            Some(Inbound::Denied(denied)) => {
+                let denials = self.uplink.denied.clone();
+                fluvial_seams::blocking(move || denials.add(&denied)).await.map_err(|_| SessionError::Closed)?;
+            }
+            Some(Inbound::Nodes(nodes)) => match serde_json::from_slice::<Vec<Node>>(&nodes) {
                 // Only nodes accept a node list from upstream.
                 Ok(nodes) if self.uplink.agent.node.is_some() => {
                     self.uplink.sharing.send_if_modified(|known| {
@@ -228,13 +230,13 @@ impl Session<'_> {
             },
             // An unknown message type from a newer hub.
             None => {}
-            Some(_) if !welcomed => return Err(Lost::Protocol("the hub did not begin with a welcome")),
-            Some(Heard::Assign(assign)) => self.assign(assign).await?,
+            Some(_) if !welcomed => return Err(SessionError::Protocol("the hub did not begin with a welcome")),
+            Some(Inbound::Assign(assign)) => self.assign(assign).await?,
             // Defer unassignment until the hub has recovered.
-            Some(Heard::Withdraw(withdraw)) if self.keeping => {
+            Some(Inbound::Withdraw(withdraw)) if self.keeping => {
                 self.acknowledge(withdraw.id, withdraw.generation, KEPT.to_owned()).await?;
             }
-            Some(Heard::Withdraw(withdraw)) => {
+            Some(Inbound::Withdraw(withdraw)) => {
                 if let Some(mentioned) = &mut self.mentioned {
                     mentioned.remove(&withdraw.id);
                 }
@@ -242,16 +244,16 @@ impl Session<'_> {
                 self.ledger(move |ledger| ledger.withdraw(&id, generation)).await?;
                 self.acknowledge(withdraw.id, withdraw.generation, String::new()).await?;
             }
-            Some(Heard::Rates(rates)) => self.uplink.rates.hear(rates),
-            Some(Heard::Synced(synced)) => self.synced(synced.revision).await?,
-            Some(Heard::Ask(question)) if self.asks.len() >= ASKS => {
-                self.say(Said::Reply(ask::busy(&question))).await?
+            Some(Inbound::Rates(rates)) => self.uplink.rates.hear(rates),
+            Some(Inbound::Synced(synced)) => self.synced(synced.revision).await?,
+            Some(Inbound::Ask(question)) if self.asks.len() >= ASKS => {
+                self.say(Outbound::Reply(ask::busy(&question))).await?
             }
-            Some(Heard::Ask(question)) => {
+            Some(Inbound::Ask(question)) => {
                 let process = self.uplink.profile.borrow().process.clone();
                 self.asks.spawn(ask::answer(question, process.into(), self.uplink.logs.clone()));
             }
-            Some(Heard::ReportStored(stored)) => {
+            Some(Inbound::ReportStored(stored)) => {
                 if let Some((sequence, _)) = self.reports.remove(&stored.id) {
                     let Ack { id, generation, .. } = stored;
                     self.ledger(move |ledger| ledger.stored(&id, generation, sequence)).await?;
@@ -265,25 +267,25 @@ impl Session<'_> {
     async fn ledger<T: Send + 'static>(
         &self,
         call: impl FnOnce(&Ledger) -> Result<T, crate::ledger::Error> + Send + 'static,
-    ) -> Result<T, Lost> {
-        self.uplink.ledger.call(call).await.map_err(Lost::Ledger)
+    ) -> Result<T, SessionError> {
+        self.uplink.ledger.call(call).await.map_err(SessionError::Ledger)
     }
 
-    async fn welcome(&mut self, welcome: Welcome, channel: &Channel) -> Result<(), Lost> {
+    async fn welcome(&mut self, welcome: Welcome, channel: &Channel) -> Result<(), SessionError> {
         let epoch = welcome.epoch;
         let (position, newest) = (self.uplink.ledger.position(), self.ledger(move |ledger| ledger.met(epoch)).await?);
         if epoch < newest {
-            return Err(Lost::Protocol("the hub is one of the hubs replaced by a restore"));
+            return Err(SessionError::Protocol("the hub is one of the hubs replaced by a restore"));
         }
         self.same_history = epoch == position.epoch;
         self.keeping = welcome.recovering && !self.same_history;
         if !self.same_history && !welcome.full {
-            return Err(Lost::Protocol("the hub has another history but did not send a full sync"));
+            return Err(SessionError::Protocol("the hub has another history but did not send a full sync"));
         }
         if welcome.full {
             self.mentioned = Some(HashSet::new());
             // A hub that lost this agent's position may have lost its reports too.
-            self.ledger(|ledger| ledger.say_again()).await?;
+            self.ledger(|ledger| ledger.resend_reports()).await?;
         }
         self.learn_hubs(&welcome.hubs);
         self.welcomed = Some(welcome);
@@ -311,7 +313,7 @@ impl Session<'_> {
         }
     }
 
-    async fn assign(&mut self, assign: Assign) -> Result<(), Lost> {
+    async fn assign(&mut self, assign: Assign) -> Result<(), SessionError> {
         let Assign { id, generation, work, secrets } = assign;
         if let Some(mentioned) = &mut self.mentioned {
             // A refused assignment is still desired, so the sync must not unassign it.
@@ -349,11 +351,11 @@ impl Session<'_> {
         self.acknowledge(id, generation, refused).await
     }
 
-    async fn acknowledge(&self, id: String, generation: u64, refused: String) -> Result<(), Lost> {
-        self.say(Said::Ack(Ack { id, generation, refused })).await
+    async fn acknowledge(&self, id: String, generation: u64, refused: String) -> Result<(), SessionError> {
+        self.say(Outbound::Ack(Ack { id, generation, refused })).await
     }
 
-    async fn synced(&mut self, revision: u64) -> Result<(), Lost> {
+    async fn synced(&mut self, revision: u64) -> Result<(), SessionError> {
         if self.keeping {
             // Do not advance the position, so that the next session does a full sync and removes stale assignments.
             return Ok(());
@@ -367,7 +369,7 @@ impl Session<'_> {
     }
 
     /// Sends the pending reports that are not in flight.
-    async fn send_reports(&mut self) -> Result<(), Lost> {
+    async fn send_reports(&mut self) -> Result<(), SessionError> {
         if self.welcomed.is_none() {
             return Ok(());
         }
@@ -381,7 +383,7 @@ impl Session<'_> {
         for unsent in self.uplink.ledger.unsent(room, &busy) {
             let Unsent { id, generation, sequence, report } = unsent;
             self.reports.insert(id.clone(), (sequence, now));
-            self.say(Said::Report(WorkReport { id, generation, sequence, report: report.into() })).await?;
+            self.say(Outbound::Report(WorkReport { id, generation, sequence, report: report.into() })).await?;
         }
         Ok(())
     }

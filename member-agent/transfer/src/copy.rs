@@ -32,7 +32,7 @@ pub use self::verify::source_has_manifest;
 use crate::journal::Stage;
 use crate::location::{Location, SourceMount};
 use crate::place::local::blocking;
-use crate::place::{Place, TargetState};
+use crate::place::{StorageBackend, TargetState};
 use crate::{BlockStore, Journal, TransferError};
 
 /// The default of [`CopyJob::streams`].
@@ -184,7 +184,7 @@ pub fn copy_between(
     job: CopyJob,
     ctx: CopyContext,
     sources: Vec<crate::listing::OpenMount>,
-    target: Arc<dyn Place>,
+    target: Arc<dyn StorageBackend>,
 ) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
         job.check()?;
@@ -203,7 +203,7 @@ async fn run(
     job: CopyJob,
     ctx: CopyContext,
     sources: Vec<crate::listing::OpenMount>,
-    target: Arc<dyn Place>,
+    target: Arc<dyn StorageBackend>,
 ) -> Result<CopyReport, TransferError> {
     // Also waits for calls that an abandoned run of this process left behind.
     let state = target.target_state().await?;

@@ -24,7 +24,7 @@ pub enum Durability {
 ///
 /// # Errors
 /// If it cannot be opened, is not a database, or stays locked for five seconds.
-pub fn open_own(file: &Path, durability: Durability) -> rusqlite::Result<Connection> {
+pub fn open_exclusive(file: &Path, durability: Durability) -> rusqlite::Result<Connection> {
     let connection = Connection::open(file)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
     // Must precede the first WAL access, or the index is put in shared memory.
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn no_shared_memory_file_is_created() {
         let folder = tempfile::tempdir().unwrap();
-        let connection = open_own(&folder.path().join("db"), Durability::Full).unwrap();
+        let connection = open_exclusive(&folder.path().join("db"), Durability::Full).unwrap();
         connection.execute_batch("CREATE TABLE t (a); INSERT INTO t VALUES (1)").unwrap();
         let mut files: Vec<_> =
             std::fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().file_name()).collect();

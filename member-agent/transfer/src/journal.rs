@@ -11,7 +11,7 @@ use fluvial_model::manifest::{Digest, Entry, RelativePath, Root};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::TransferError;
-use crate::database::{Durability, open_own};
+use crate::database::{Durability, open_exclusive};
 use crate::listing::{columns, entry_at, path_at};
 use crate::place::Tag;
 
@@ -97,7 +97,7 @@ impl Journal {
     pub fn open(file: impl Into<PathBuf>) -> Result<Self, TransferError> {
         let file = file.into();
         let open = || {
-            let connection = open_own(&file, Durability::Full)?;
+            let connection = open_exclusive(&file, Durability::Full)?;
             connection.execute_batch(SCHEMA)?;
             Ok(connection)
         };

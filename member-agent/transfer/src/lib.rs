@@ -1,6 +1,6 @@
 //! Verified, resumable transfer of a dataset's tree between storage backends (⑤, applied by the reconciler).
 //!
-//! [`place::Place`] is the backend trait, for listing, reading and writing a tree. [`scan()`] builds a manifest without
+//! [`place::StorageBackend`] is the backend trait, for listing, reading and writing a tree. [`scan()`] builds a manifest without
 //! reading contents; [`copy()`] makes a complete, verified copy whose manifest root equals the source's; [`Journal`]
 //! records progress, so a copy resumes after any interruption; [`BlockStore`] stores manifest blocks.
 //!

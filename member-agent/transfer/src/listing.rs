@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::place::local::blocking;
 use crate::place::skipped::SkipLog;
-use crate::place::{Detail, Found, LISTING_QUEUE, Place, Tag};
+use crate::place::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use crate::{BlockStore, TransferError};
 
 /// Entries that are read or written together: a few hundred KiB.
@@ -27,7 +27,7 @@ pub struct OpenMount {
     /// Where its tree appears.
     pub path: RelativePath,
     /// Where its data are.
-    pub place: Arc<dyn Place>,
+    pub place: Arc<dyn StorageBackend>,
 }
 
 impl std::fmt::Debug for OpenMount {
@@ -213,7 +213,7 @@ impl Listing {
     pub(crate) fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         let mount = match self.get(path)? {
             Some(Listed { entry: Entry::Directory { mode: listed }, mount, .. }) if listed != mode => mount,
-            None if mode != DIRECTORY_MODE && self.holds_something(path)? => 0,
+            None if mode != DIRECTORY_MODE && self.has_children(path)? => 0,
             _ => return Ok(()),
         };
         self.with("write listing", |connection| put_directory(connection, path, mode, mount))
@@ -278,7 +278,7 @@ impl Listing {
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn holds_something(&self, path: &RelativePath) -> Result<bool, TransferError> {
+    pub fn has_children(&self, path: &RelativePath) -> Result<bool, TransferError> {
         self.with("read listing", |connection| {
             let mut statement =
                 connection.prepare_cached("SELECT path FROM entries WHERE key > ?1 ORDER BY key LIMIT 1")?;

@@ -12,11 +12,11 @@ use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::TransferError;
 use crate::listing::OpenMount;
-use crate::place::Place;
-use crate::place::local::LocalPlace;
+use crate::place::StorageBackend;
+use crate::place::local::LocalBackend;
 use crate::place::objects::Objects;
 use crate::place::readonly::ReadOnly;
-use crate::place::s3::S3Place;
+use crate::place::s3::S3Backend;
 use crate::place::store::Store;
 use crate::place::web::Web;
 
@@ -77,8 +77,8 @@ impl SourceMount {
     /// # Errors
     /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
-        let place: Arc<dyn Place> = match self.location.split()? {
-            ("s3", rest) => Arc::new(S3Place::new(&self.location, rest)?.or_single_object()),
+        let place: Arc<dyn StorageBackend> = match self.location.split()? {
+            ("s3", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
             _ => self.location.open()?,
         };
         Ok(OpenMount { path: self.path.clone(), place })
@@ -130,12 +130,12 @@ impl Location {
     ///
     /// # Errors
     /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
-    pub fn open(&self) -> Result<Arc<dyn Place>, TransferError> {
+    pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
             ("file", rest) => {
-                Ok(Arc::new(LocalPlace::new(self.directory(rest)?).skipping(self.flag("skip_unsupported")?)))
+                Ok(Arc::new(LocalBackend::new(self.directory(rest)?).skipping(self.flag("skip_unsupported")?)))
             }
-            ("s3", rest) => Ok(Arc::new(S3Place::new(self, rest)?)),
+            ("s3", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
             ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
             ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
             ("azblob", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),
@@ -145,13 +145,13 @@ impl Location {
         }
     }
 
-    /// Opens the backend as a copy target, invisible until [`Place::commit`].
+    /// Opens the backend as a copy target, invisible until [`StorageBackend::commit`].
     ///
     /// # Errors
     /// As [`Location::open`].
-    pub fn open_target(&self) -> Result<Arc<dyn Place>, TransferError> {
+    pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
-            ("file", rest) => Ok(Arc::new(LocalPlace::target(self.directory(rest)?)?)),
+            ("file", rest) => Ok(Arc::new(LocalBackend::target(self.directory(rest)?)?)),
             _ => self.open(),
         }
     }

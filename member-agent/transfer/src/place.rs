@@ -63,7 +63,7 @@ pub const LISTING_QUEUE: usize = 4096;
 
 /// A storage backend holding a file tree.
 #[async_trait]
-pub trait Place: Send + Sync + 'static {
+pub trait StorageBackend: Send + Sync + 'static {
     /// A display name without secrets.
     fn name(&self) -> &str;
 
@@ -90,7 +90,7 @@ pub trait Place: Send + Sync + 'static {
     }
 
     /// This place, if it is a directory of this machine.
-    fn as_local(&self) -> Option<&local::LocalPlace> {
+    fn as_local(&self) -> Option<&local::LocalBackend> {
         None
     }
 
@@ -98,14 +98,14 @@ pub trait Place: Send + Sync + 'static {
     /// found.
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
 
-    /// Reads a whole file of about `size` bytes, with the [`Place::stat`] result for exactly that version.
+    /// Reads a whole file of about `size` bytes, with the [`StorageBackend::stat`] result for exactly that version.
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), 0, size).await?;
         Ok((found, data))
     }
 
-    /// The detail needed when listing a source: [`Detail::Tags`] if [`Place::read_listed`] returns the remaining
+    /// The detail needed when listing a source: [`Detail::Tags`] if [`StorageBackend::read_listed`] returns the remaining
     /// metadata in the same request as the data.
     fn source_detail(&self) -> Detail {
         Detail::Full
@@ -140,23 +140,23 @@ pub trait Place: Send + Sync + 'static {
     /// Writes a small file atomically (for a copy target, as of the commit).
     async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError>;
 
-    /// Like [`Place::put`], and also reports whether the backend verified the data.
+    /// Like [`StorageBackend::put`], and also reports whether the backend verified the data.
     async fn put_checked(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Written, TransferError> {
         Ok(Written { tag: self.put(path, file, data).await?, checked: false })
     }
 
     /// Downcasts to an S3 backend, for server-side copies within one store.
-    fn as_s3(&self) -> Option<&s3::S3Place> {
+    fn as_s3(&self) -> Option<&s3::S3Backend> {
         None
     }
 
     /// Copies a file server-side from another backend in the same store, where it is listed at `below` with `tag` and
     /// matches `file`, including its digest. Returns `None`, without writing, if that is not possible.
-    async fn copy_inside(
+    async fn copy_server_side(
         &self,
         _path: &RelativePath,
         _file: &File,
-        _from: &dyn Place,
+        _from: &dyn StorageBackend,
         _below: &RelativePath,
         _tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
@@ -188,7 +188,7 @@ pub trait Place: Send + Sync + 'static {
         receipts: &[String],
     ) -> Result<Tag, TransferError>;
 
-    /// Like [`Place::complete`], and also reports whether the backend verified every part.
+    /// Like [`StorageBackend::complete`], and also reports whether the backend verified every part.
     async fn complete_checked(
         &self,
         path: &RelativePath,
@@ -208,7 +208,7 @@ pub trait Place: Send + Sync + 'static {
     /// Makes a symbolic link.
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError>;
 
-    /// Like [`Place::make_symlink`], and also reports whether the link is verified. If not, reading the path returns
+    /// Like [`StorageBackend::make_symlink`], and also reports whether the link is verified. If not, reading the path returns
     /// its target.
     async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
         Ok(Written { tag: self.make_symlink(path, target).await?, checked: true })
@@ -230,7 +230,7 @@ pub trait Place: Send + Sync + 'static {
     async fn commit(&self) -> Result<(), TransferError>;
 }
 
-/// The multipart constraints from [`Place::part_limits`].
+/// The multipart constraints from [`StorageBackend::part_limits`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartLimits {
     /// Smallest part in bytes, the last one excepted.

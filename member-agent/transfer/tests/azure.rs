@@ -26,7 +26,7 @@ async fn tree_round_trips_through_azure() {
     let azurite = Azurite::start();
     let bench = Bench::new();
     make_source(&bench);
-    there_across_and_back(&bench, azurite.location("first"), azurite.location("deep/second")).await;
+    assert_round_trip(&bench, azurite.location("first"), azurite.location("deep/second")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,7 +34,7 @@ async fn azure_copy_survives_thirty_interruptions() {
     let azurite = Azurite::start();
     let bench = Bench::new();
     make_source(&bench);
-    dropped_and_back(&bench, azurite.location("x"), 700).await;
+    assert_interrupted_round_trip(&bench, azurite.location("x"), 700).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

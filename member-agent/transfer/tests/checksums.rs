@@ -5,7 +5,7 @@ mod support;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fluvial_transfer::{CopyReport, TransferError, Verify, copy};
-use support::proxy::{Act, Asked, Proxy};
+use support::proxy::{Act, ProxiedRequest, Proxy};
 use support::*;
 
 const SUM: &str = "x-amz-checksum-crc64nvme";
@@ -15,7 +15,7 @@ const SUM: &str = "x-amz-checksum-crc64nvme";
 async fn copied(
     minio: &Minio,
     verify: Verify,
-    rule: impl Fn(&Asked) -> Act + Send + Sync + 'static,
+    rule: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static,
 ) -> Result<(CopyReport, usize), TransferError> {
     let bench = Bench::new();
     make_tree(&bench.path("source"));

@@ -13,7 +13,7 @@ use fluvial_transfer::place::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use support::gcs::{Gcs, TOKEN};
 use support::oss::{KEY_ID, KEY_SECRET, Oss};
-use support::proxy::{Act, Asked, Proxy};
+use support::proxy::{Act, ProxiedRequest, Proxy};
 use support::*;
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +86,7 @@ fn make_source(bench: &Bench) {
 }
 
 /// Whether this is a list request.
-fn is_listing(asked: &Asked) -> bool {
+fn is_listing(asked: &ProxiedRequest) -> bool {
     asked.method == "GET" && (asked.target.contains("list-type=2") || asked.target.contains("/o?prefix="))
 }
 
@@ -95,7 +95,7 @@ async fn tree_round_trips_through_each_store() {
     for cloud in Cloud::all() {
         let bench = Bench::new();
         make_source(&bench);
-        there_across_and_back(&bench, cloud.location("first"), cloud.location("deep/second")).await;
+        assert_round_trip(&bench, cloud.location("first"), cloud.location("deep/second")).await;
     }
 }
 
@@ -119,7 +119,7 @@ async fn copy_survives_thirty_interruptions() {
     for cloud in Cloud::all() {
         let bench = Bench::new();
         make_source(&bench);
-        dropped_and_back(&bench, cloud.location("x"), 300).await;
+        assert_interrupted_round_trip(&bench, cloud.location("x"), 300).await;
     }
 }
 

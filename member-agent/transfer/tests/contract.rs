@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::place::limited::{Limit, Limited};
-use fluvial_transfer::place::{Detail, Found, Place, TargetState};
+use fluvial_transfer::place::{Detail, Found, StorageBackend, TargetState};
 use fluvial_transfer::{Access, Location, TransferError};
 use support::azurite::Azurite;
 use support::gcs::Gcs;
@@ -24,7 +24,7 @@ fn file(size: u64) -> File {
     File { size, mtime_ns: 1_600_000_000_987_654_321, mode: 0o750, digest: None }
 }
 
-async fn listed(place: &dyn Place, detail: Detail) -> BTreeMap<RelativePath, Found> {
+async fn listed(place: &dyn StorageBackend, detail: Detail) -> BTreeMap<RelativePath, Found> {
     let (sender, mut receiver) = mpsc::channel(10_000);
     place.list(detail, sender).await.unwrap();
     let mut all = BTreeMap::new();
@@ -47,7 +47,11 @@ async fn holds(location: Location, odd: &str) {
 }
 
 /// Runs the contract with the backend wrapped by `behind`.
-async fn holds_behind(location: Location, odd: &str, behind: impl Fn(Arc<dyn Place>) -> Arc<dyn Place>) {
+async fn holds_behind(
+    location: Location,
+    odd: &str,
+    behind: impl Fn(Arc<dyn StorageBackend>) -> Arc<dyn StorageBackend>,
+) {
     let place = behind(location.open_target().unwrap());
     assert_eq!(place.target_state().await.unwrap(), TargetState::Absent);
     let (sender, _receiver) = mpsc::channel(1);

@@ -14,7 +14,7 @@ async fn tree_round_trips_through_s3() {
     let minio = Minio::start();
     let bench = Bench::new();
     make_tree(&bench.path("source"));
-    there_across_and_back(&bench, minio.location("first"), minio.location("deep/second")).await;
+    assert_round_trip(&bench, minio.location("first"), minio.location("deep/second")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

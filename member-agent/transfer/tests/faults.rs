@@ -14,7 +14,7 @@ use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::{Detail, Found, PartLimits, Place, Tag, TargetState};
+use fluvial_transfer::place::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::{Access, Location, TransferError, copy, discard, probe};
 use support::*;
 use tokio::sync::mpsc;
@@ -24,7 +24,7 @@ type Hook = Box<dyn Fn(&RelativePath, u64) + Send + Sync>;
 
 /// A backend wrapper with read and write hooks.
 struct Wrapped {
-    inner: Arc<dyn Place>,
+    inner: Arc<dyn StorageBackend>,
     before_read: Hook,
     after_write: Hook,
     /// How many completions are preceded by a late part from an abandoned run.
@@ -32,12 +32,12 @@ struct Wrapped {
 }
 
 impl Wrapped {
-    fn new(inner: Arc<dyn Place>, before_read: Hook, after_write: Hook) -> Self {
+    fn new(inner: Arc<dyn StorageBackend>, before_read: Hook, after_write: Hook) -> Self {
         Self { inner, before_read, after_write, late_parts: AtomicUsize::new(0) }
     }
 }
 
-fn wrap(location: &Location, before_read: Hook, after_write: Hook) -> Arc<dyn Place> {
+fn wrap(location: &Location, before_read: Hook, after_write: Hook) -> Arc<dyn StorageBackend> {
     Arc::new(Wrapped::new(location.open_target().unwrap(), before_read, after_write))
 }
 
@@ -48,7 +48,7 @@ fn nothing() -> Hook {
 type Result<T> = std::result::Result<T, TransferError>;
 
 #[async_trait]
-impl Place for Wrapped {
+impl StorageBackend for Wrapped {
     fn name(&self) -> &str {
         self.inner.name()
     }

@@ -5,7 +5,7 @@ mod support;
 use std::sync::{Arc, Mutex};
 
 use fluvial_transfer::{CopyJob, CopyReport, Verify, copy};
-use support::proxy::{Act, Asked, Proxy};
+use support::proxy::{Act, ProxiedRequest, Proxy};
 use support::*;
 
 /// The requests observed while copying a home to another prefix of its store.
@@ -20,7 +20,7 @@ async fn copied(
     minio: &Minio,
     rooted: bool,
     verify: Verify,
-    rule: impl Fn(&Asked) -> Act + Send + Sync + 'static,
+    rule: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static,
 ) -> Seen {
     let bench = Bench::new();
     make_tree(&bench.path("source"));

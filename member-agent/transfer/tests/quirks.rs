@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use fluvial_model::manifest::RelativePath;
 use fluvial_transfer::place::Detail;
 use fluvial_transfer::{Location, Scan, TransferError, copy};
-use support::proxy::{Act, Asked, Proxy};
+use support::proxy::{Act, ProxiedRequest, Proxy};
 use support::*;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +23,11 @@ async fn scanned(location: Location) -> Result<Scan, TransferError> {
 }
 
 /// Uploads a small file and one of two parts through `rule`, and compares. Returns the parts sent and the reads back.
-async fn upload(minio: &Minio, prefix: &str, rule: impl Fn(&Asked) -> Act + Send + Sync + 'static) -> (usize, usize) {
+async fn upload(
+    minio: &Minio,
+    prefix: &str,
+    rule: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static,
+) -> (usize, usize) {
     let bench = Bench::new();
     write(&bench.path("source"), "large", &bytes(1, 9 << 20), 0o644, 1);
     write(&bench.path("source"), "small", b"1", 0o644, 1);
@@ -36,7 +40,7 @@ async fn upload(minio: &Minio, prefix: &str, rule: impl Fn(&Asked) -> Act + Send
 }
 
 /// A rule that acts on the first request of each object that has this method and `word` in its URL.
-fn once(method: &'static str, word: &'static str, act: fn() -> Act) -> impl Fn(&Asked) -> Act + Send + Sync {
+fn once(method: &'static str, word: &'static str, act: fn() -> Act) -> impl Fn(&ProxiedRequest) -> Act + Send + Sync {
     let seen = Mutex::new(HashSet::new());
     move |asked| {
         let object = asked.target.split('?').next().unwrap().to_owned();
@@ -59,10 +63,11 @@ async fn an_upload_survives_transient_failures_and_keeps_its_parts() {
 async fn a_narrow_policy_or_another_region_is_no_obstacle() {
     let minio = Minio::start();
     let deny_if = |denied| if denied { error(403, "AccessDenied") } else { Act::Pass };
-    let one_prefix = move |asked: &Asked| deny_if(asked.object() && !asked.target.starts_with("/bucket/team/"));
+    let one_prefix =
+        move |asked: &ProxiedRequest| deny_if(asked.object() && !asked.target.starts_with("/bucket/team/"));
     assert_eq!(upload(&minio, "team", one_prefix).await, (2, 0));
     assert_eq!(upload(&minio, "strict", move |asked| deny_if(asked.target.contains("probe"))).await, (2, 3));
-    let region = |asked: &Asked| {
+    let region = |asked: &ProxiedRequest| {
         let moved = "301 Moved Permanently\r\nx-amz-bucket-region: eu-west-1";
         if asked.target.contains("eu-west-1") { Act::Pass } else { Act::Answer(moved.into()) }
     };
@@ -149,7 +154,7 @@ async fn a_web_folder_needs_neither_a_slash_nor_head_nor_lasting_files() {
     for name in ["set/set", "set/deep/file", "set/temporary"] {
         write(&bench.path("site"), name, b"1", 0o644, 1);
     }
-    let url = web::serve(&bench.path("site"), web::Manner { etags: true, ranges: true });
+    let url = web::serve(&bench.path("site"), web::ServerCapabilities { etags: true, ranges: true });
     let temporary = bench.path("site/set/temporary");
     let proxy = Proxy::start(url::Url::parse(&url).unwrap().port().unwrap(), move |asked| {
         if asked.target.ends_with("temporary") {

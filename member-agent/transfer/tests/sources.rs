@@ -8,10 +8,10 @@ use std::path::Path;
 
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::place::{Detail, Found, Place, Tag};
+use fluvial_transfer::place::{Detail, Found, StorageBackend, Tag};
 use fluvial_transfer::{Access, Location, TransferError, copy};
 use support::hdfs::Hdfs;
-use support::web::{Manner, serve};
+use support::web::{ServerCapabilities, serve};
 use support::*;
 use tokio::sync::mpsc;
 
@@ -37,7 +37,7 @@ fn make(root: &Path) -> BTreeMap<RelativePath, Vec<u8>> {
     files
 }
 
-async fn listed(place: &dyn Place) -> BTreeMap<RelativePath, Found> {
+async fn listed(place: &dyn StorageBackend) -> BTreeMap<RelativePath, Found> {
     let (sender, mut receiver) = mpsc::channel(10_000);
     place.list(Detail::Full, sender).await.unwrap();
     let mut all = BTreeMap::new();
@@ -155,7 +155,7 @@ async fn web_index_tree_is_read_and_copied() {
     let source = bench.path("source");
     let files = make(&source);
     for (etags, ranges) in [(true, true), (false, true), (false, false)] {
-        let url = serve(&source, Manner { etags, ranges });
+        let url = serve(&source, ServerCapabilities { etags, ranges });
         let missing = Location::new(format!("{url}none/"));
         reads(&Location::new(url.clone()), &missing, &files, ranges).await;
         if ranges {
@@ -180,7 +180,7 @@ async fn changed_web_file_is_detected() {
         let bench = Bench::new();
         let source = bench.path("source");
         write(&source, "file", &bytes(1, 5000), 0o644, 1_700_000_000_000_000_000);
-        let place = Location::new(serve(&source, Manner { etags, ranges })).open().unwrap();
+        let place = Location::new(serve(&source, ServerCapabilities { etags, ranges })).open().unwrap();
         let old = place.stat(&path("file")).await.unwrap();
         write(&source, "file", &bytes(2, 5000), 0o644, 1_700_000_001_000_000_001);
         for range in [(0, 5000), (100, 100), (9000, 1)] {

@@ -184,7 +184,7 @@ pub fn completed(held: &ClusterRole, wanted: &ClusterRole) -> Option<ClusterRole
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{Action, On, Policy, Who};
+    use crate::access::{Action, ActionTarget, Policy, UserInfo};
     use crate::field::FieldErrors;
 
     fn policy() -> Policy {
@@ -205,8 +205,8 @@ mod tests {
         let role = RoleRef { api_group: RBAC_GROUP.into(), kind: "ClusterRole".into(), name: role.into() };
         policy.put_binding(if namespace.is_empty() { "" } else { "n" }, "b", vec![ann], role);
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-        let on = On::Resource { group, resource, subresource, namespace, name: "" };
-        policy.decide(Who { user: "ann", groups: &[] }, Action { verb, on }).is_ok()
+        let on = ActionTarget::Resource { group, resource, subresource, namespace, name: "" };
+        policy.decide(UserInfo { user: "ann", groups: &[] }, Action { verb, on }).is_ok()
     }
 
     #[test]

@@ -37,10 +37,10 @@ fn action(text: &str) -> Action<'_> {
     let verb = words.next().unwrap();
     let (resource, subresource) = words.next().map(|what| what.split_once('/').unwrap_or((what, ""))).unwrap();
     let (namespace, name) = words.next().map_or(("", ""), |place| place.split_once('/').unwrap_or((place, "")));
-    Action { verb, on: On::Resource { group: "data.fluid.io", resource, subresource, namespace, name } }
+    Action { verb, on: ActionTarget::Resource { group: "data.fluid.io", resource, subresource, namespace, name } }
 }
 
-const ANN: Who<'_> = Who { user: "ann", groups: &[] };
+const ANN: UserInfo<'_> = UserInfo { user: "ann", groups: &[] };
 
 fn policy() -> Policy {
     let mut policy = Policy::default();
@@ -64,14 +64,14 @@ fn without_a_binding_nothing_is_allowed_and_the_refusal_reads_like_kubernetes() 
         let refused = policy.decide(ANN, action(text)).unwrap_err();
         assert_eq!(refused.to_string(), format!(r#"User "ann" cannot {expected}"#));
     }
-    let path = policy.decide(ANN, Action { verb: "get", on: On::Path("/metrics") }).unwrap_err();
+    let path = policy.decide(ANN, Action { verb: "get", on: ActionTarget::Path("/metrics") }).unwrap_err();
     assert_eq!(path.to_string(), r#"User "ann" cannot get path "/metrics""#);
 }
 
 #[test]
 fn binding_applies_only_to_its_subjects_and_namespace() {
     let groups = texts(&["team"]);
-    let callers = [ANN, Who { user: "bob", groups: &groups }, Who { user: "team", groups: &[] }];
+    let callers = [ANN, UserInfo { user: "bob", groups: &groups }, UserInfo { user: "team", groups: &[] }];
     for (place, subject, role, text, expected) in [
         ("a", subject("User", "ann"), reference("ClusterRole", "view"), "list datasets a", [true, false, false]),
         ("a", subject("User", "ann"), reference("ClusterRole", "view"), "list datasets b", [false; 3]),
@@ -117,10 +117,10 @@ fn replacing_a_binding_revokes_its_old_grants() {
 fn masters_group_bypasses_roles_but_same_user_name_does_not() {
     let groups = texts(&[MASTERS]);
     assert_eq!(
-        Policy::default().decide(Who { user: "x", groups: &groups }, action("delete datasets a/d")),
+        Policy::default().decide(UserInfo { user: "x", groups: &groups }, action("delete datasets a/d")),
         Ok(Allowed::Master)
     );
-    let named = Who { user: MASTERS, groups: &[] };
+    let named = UserInfo { user: MASTERS, groups: &[] };
     assert!(Policy::default().decide(named, action("get datasets a/d")).is_err());
 }
 
@@ -147,7 +147,7 @@ fn rules_match_verbs_groups_resources_and_paths() {
         ("/openapi/*", "/openapi", false),
         ("*", "/any", true),
     ] {
-        let found = paths(&["get"], &[urls]).allows(Action { verb: "get", on: On::Path(path) });
+        let found = paths(&["get"], &[urls]).allows(Action { verb: "get", on: ActionTarget::Path(path) });
         assert_eq!(found, expected, "{urls} {path}");
     }
 }
@@ -210,14 +210,14 @@ fn any_action() -> impl Strategy<Value = Action<'static>> {
         select(vec!["", "s", "t"]),
         select(vec!["", "x", "z"]),
     )
-        .prop_map(|(group, resource, subresource, name)| On::Resource {
+        .prop_map(|(group, resource, subresource, name)| ActionTarget::Resource {
             group,
             resource,
             subresource,
             namespace: "n",
             name,
         });
-    let path = select(vec!["/p", "/p/q", "/pp", "/z"]).prop_map(On::Path);
+    let path = select(vec!["/p", "/p/q", "/pp", "/z"]).prop_map(ActionTarget::Path);
     (select(vec!["get", "list", "put"]), prop_oneof![3 => resource, 1 => path])
         .prop_map(|(verb, on)| Action { verb, on })
 }

@@ -144,7 +144,7 @@ fn strings_are_truncated_at_character_boundaries() {
 
 #[test]
 fn flood_of_denials_is_aggregated_without_losing_counts() {
-    let mut waiting = Waiting::default();
+    let mut waiting = EntryBuffer::default();
     let stranger = |address: String, name: String| Entry { user: String::new(), code: 401, address, name, ..entry(1) };
     for number in 0..1000 {
         waiting.put(stranger(format!("10.0.0.1:{number}"), format!("d{number}")));
@@ -155,7 +155,10 @@ fn flood_of_denials_is_aggregated_without_losing_counts() {
         waiting.put(Entry { user: format!("user/u{}", number % 500), code: 403, ..entry(number) });
     }
     let (known, strangers) = waiting.len();
-    assert!(known <= KNOWN * 2 + 1 && strangers <= STRANGERS * 2 + 1, "{known} {strangers}");
+    assert!(
+        known <= AUTHENTICATED_ENTRIES * 2 + 1 && strangers <= UNAUTHENTICATED_ENTRIES * 2 + 1,
+        "{known} {strangers}"
+    );
     let some = waiting.take(3, 2);
     assert_eq!(some.len(), 5);
     let rest = waiting.take(usize::MAX, usize::MAX);

@@ -14,7 +14,7 @@ use crate::report::{Problem, RepositoryReport};
 
 /// The inputs for reconciling a repository.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct Inputs<'a> {
     pub repository: &'a BackupRepository,
     pub clusters: &'a BTreeMap<String, Cluster>,
     /// When the last backup to this repository ended.
@@ -28,7 +28,7 @@ pub struct Facts<'a> {
 
 /// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Next {
+pub struct Plan {
     pub status: BackupRepositoryStatus,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, RepositoryWork)>,
@@ -36,43 +36,43 @@ pub struct Next {
 
 /// Decides what a repository needs.
 #[must_use]
-pub fn step(facts: &Facts<'_>) -> Next {
-    let repository = facts.repository;
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let repository = inputs.repository;
     let mut status = repository.status.clone().unwrap_or_default();
     if repository.metadata.deletion_timestamp.is_some() {
-        return Next { status, assignment: None };
+        return Plan { status, assignment: None };
     }
-    if let (Some((_, work)), Some(report)) = (facts.assigned, facts.report)
+    if let (Some((_, work)), Some(report)) = (inputs.assigned, inputs.report)
         && report.request == work.request
     {
-        fold(facts, &mut status, work, report);
+        fold(inputs, &mut status, work, report);
     }
-    let Some((request, task)) = wanted(facts, &status) else { return Next { status, assignment: None } };
-    let kept = facts.assigned.map(|(cluster, _)| cluster).filter(|name| facts.clusters.contains_key(*name));
+    let Some((request, task)) = wanted(inputs, &status) else { return Plan { status, assignment: None } };
+    let kept = inputs.assigned.map(|(cluster, _)| cluster).filter(|name| inputs.clusters.contains_key(*name));
     let chosen = match repository.spec.cluster.as_str() {
         "" => kept
             .map(str::to_owned)
-            .or_else(|| facts.clusters.iter().find(|(_, cluster)| answers(cluster)).map(|(name, _)| name.clone())),
-        named => facts.clusters.contains_key(named).then(|| named.to_owned()),
+            .or_else(|| inputs.clusters.iter().find(|(_, cluster)| answers(cluster)).map(|(name, _)| name.clone())),
+        named => inputs.clusters.contains_key(named).then(|| named.to_owned()),
     };
-    let Some(place) = place(repository) else { return Next { status, assignment: None } };
+    let Some(place) = place(repository) else { return Plan { status, assignment: None } };
     let Some(cluster) = chosen else {
         let message = match repository.spec.cluster.as_str() {
             "" => "waits for a Ready cluster".to_owned(),
             named => format!("there is no cluster {named}"),
         };
-        ready(facts, &mut status, ConditionStatus::Unknown, "NoCluster", &message);
-        return Next { status, assignment: None };
+        ready(inputs, &mut status, ConditionStatus::Unknown, "NoCluster", &message);
+        return Plan { status, assignment: None };
     };
     let metadata = &repository.metadata;
     let repository = DatasetKey { namespace: String::new(), name: metadata.name.clone(), uid: metadata.uid.clone() };
-    Next { status, assignment: Some((cluster, RepositoryWork { repository, place, request, task })) }
+    Plan { status, assignment: Some((cluster, RepositoryWork { repository, place, request, task })) }
 }
 
 /// The next task and its request ID; `None` if nothing is pending.
-fn wanted(facts: &Facts<'_>, status: &BackupRepositoryStatus) -> Option<(String, RepositoryTask)> {
-    let repository = facts.repository;
-    let list = list_request(facts);
+fn wanted(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(String, RepositoryTask)> {
+    let repository = inputs.repository;
+    let list = list_request(inputs);
     if status.list_handled != list {
         return Some((list, RepositoryTask::List { create: repository.spec.create }));
     }
@@ -90,17 +90,17 @@ fn wanted(facts: &Facts<'_>, status: &BackupRepositoryStatus) -> Option<(String,
     None
 }
 
-fn list_request(facts: &Facts<'_>) -> String {
-    let repository = facts.repository;
-    let backup = facts.last_backup.map(|time| time.to_string()).unwrap_or_default();
+fn list_request(inputs: &Inputs<'_>) -> String {
+    let repository = inputs.repository;
+    let backup = inputs.last_backup.map(|time| time.to_string()).unwrap_or_default();
     format!("list/{}/{backup}/{}", repository.metadata.generation, repository.asked(LIST_REQUESTED))
 }
 
 /// Applies an agent's report to the status.
-fn fold(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, work: &RepositoryWork, report: &RepositoryReport) {
+fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &RepositoryWork, report: &RepositoryReport) {
     if let Some(problem) = &report.problem {
         let message = format!("{}: {}", problem.reason, problem.message);
-        ready(facts, status, ConditionStatus::False, &problem.reason, &message);
+        ready(inputs, status, ConditionStatus::False, &problem.reason, &message);
         if problem.retrying {
             return;
         }
@@ -108,8 +108,8 @@ fn fold(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, work: &Repositor
     if let Some(found) = &report.found {
         status.snapshots.clone_from(&found.newest);
         status.snapshot_count = found.count;
-        status.observed_generation = facts.repository.metadata.generation;
-        ready(facts, status, ConditionStatus::True, "Opened", "the repository can be used");
+        status.observed_generation = inputs.repository.metadata.generation;
+        ready(inputs, status, ConditionStatus::True, "Opened", "the repository can be used");
     } else if report.problem.is_none() {
         return;
     }
@@ -118,7 +118,7 @@ fn fold(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, work: &Repositor
         RepositoryTask::Prune { .. } => {
             status.prune_handled = handled(&work.request);
             if report.found.is_some() {
-                status.last_prune_time = Some(facts.now);
+                status.last_prune_time = Some(inputs.now);
             }
         }
         RepositoryTask::Check { read_data } => {
@@ -126,10 +126,14 @@ fn fold(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, work: &Repositor
             let failed = |p: &Problem| vec![format!("{}: {}", p.reason, p.message)];
             let problems = report.problems.clone().or_else(|| report.problem.as_ref().map(failed)).unwrap_or_default();
             if let Some(first) = problems.first() {
-                ready(facts, status, ConditionStatus::False, "Damaged", first);
+                ready(inputs, status, ConditionStatus::False, "Damaged", first);
             }
-            status.last_check =
-                Some(CheckResult { request: handled(&work.request), read_data: *read_data, time: facts.now, problems });
+            status.last_check = Some(CheckResult {
+                request: handled(&work.request),
+                read_data: *read_data,
+                time: inputs.now,
+                problems,
+            });
         }
     }
 }
@@ -139,14 +143,14 @@ fn handled(request: &str) -> String {
     request.split_once('/').map_or(request, |(_, text)| text).to_owned()
 }
 
-fn ready(facts: &Facts<'_>, status: &mut BackupRepositoryStatus, is: ConditionStatus, reason: &str, message: &str) {
+fn ready(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, is: ConditionStatus, reason: &str, message: &str) {
     let condition = Condition {
         kind: "Ready".to_owned(),
         status: is,
-        observed_generation: facts.repository.metadata.generation,
+        observed_generation: inputs.repository.metadata.generation,
         reason: reason.to_owned(),
         message: message.to_owned(),
-        last_transition_time: facts.now,
+        last_transition_time: inputs.now,
     };
     set_condition(&mut status.conditions, condition);
 }

@@ -22,7 +22,7 @@ use crate::uri::Uri;
 
 /// The inputs for reconciling a restore.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct Inputs<'a> {
     pub operation: &'a DataRestore,
     pub dataset: Option<&'a Dataset>,
     pub repository: Option<&'a BackupRepository>,
@@ -37,7 +37,7 @@ pub struct Facts<'a> {
 
 /// The desired state after this step.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Next {
+pub struct Plan {
     pub status: DataRestoreStatus,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, RestoreWork)>,
@@ -49,43 +49,43 @@ pub struct Next {
 
 /// Decides the next state.
 #[must_use]
-pub fn step(facts: &Facts<'_>) -> Next {
-    let mut status = facts.operation.status.clone().unwrap_or_default();
-    status.operation.observed_generation = facts.operation.metadata.generation;
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
     if status.operation.phase.is_final() {
-        return Next { status, assignment: None, dataset: None, release: true };
+        return Plan { status, assignment: None, dataset: None, release: true };
     }
-    let stop = facts.operation.spec.cancel || facts.operation.metadata.deletion_timestamp.is_some();
-    match facts.assigned {
-        Some((cluster, work)) => running(facts, status, cluster, work, stop),
-        None if stop => finish(facts, status, OperationPhase::Cancelled, "Cancelled", "cancelled before it began"),
-        None => begin(facts, status),
+    let stop = inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some();
+    match inputs.assigned {
+        Some((cluster, work)) => running(inputs, status, cluster, work, stop),
+        None if stop => finish(inputs, status, OperationPhase::Cancelled, "Cancelled", "cancelled before it began"),
+        None => begin(inputs, status),
     }
 }
 
 fn finish(
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     mut status: DataRestoreStatus,
     phase: OperationPhase,
     reason: &str,
     message: &str,
-) -> Next {
-    status.operation.finish(phase, reason, message, facts.now);
-    Next { status, assignment: None, dataset: None, release: true }
+) -> Plan {
+    status.operation.finish(phase, reason, message, inputs.now);
+    Plan { status, assignment: None, dataset: None, release: true }
 }
 
-fn begin(facts: &Facts<'_>, mut status: DataRestoreStatus) -> Next {
-    let spec = &facts.operation.spec;
-    let fail = |status, reason: &str, message: String| finish(facts, status, OperationPhase::Failed, reason, &message);
-    let Some((repository, place)) = facts.repository.and_then(|repository| Some((repository, place(repository)?)))
+fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
+    let spec = &inputs.operation.spec;
+    let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
+    let Some((repository, place)) = inputs.repository.and_then(|repository| Some((repository, place(repository)?)))
     else {
         return fail(status, "RepositoryNotFound", format!("there is no BackupRepository {}", spec.repository));
     };
-    let (storage, target) = match target(facts) {
+    let (storage, target) = match target(inputs) {
         Ok(target) => target,
         Err((reason, message)) => return fail(status, reason, message),
     };
-    if !spec.storage.is_empty() && !spec.paths.is_empty() && facts.dataset.is_some() {
+    if !spec.storage.is_empty() && !spec.paths.is_empty() && inputs.dataset.is_some() {
         let message = format!(
             "dataset {} is there already: part of a snapshot cannot become its version; name a new dataset or a \
              directory",
@@ -98,24 +98,24 @@ fn begin(facts: &Facts<'_>, mut status: DataRestoreStatus) -> Next {
     let source = Source { endpoints: vec![place], cluster, root: None, maybe_shared: false, what };
     // The repository's agent can reach a Storage in an object store; a directory is reachable only by its own cluster's
     // agent.
-    let route = match route::direct(&[source], &storage, facts.clusters) {
+    let route = match route::direct(&[source], &storage, inputs.clusters) {
         Ok(route) => route,
         Err(none) if none.may_change => {
             status.operation.wait(format!("waiting for an agent: {}", none.reasons.join("; ")));
-            return Next { status, assignment: None, dataset: None, release: false };
+            return Plan { status, assignment: None, dataset: None, release: false };
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
     status.reasons.clone_from(&route.reasons);
     status.uri = target.uri.to_string();
     let message = format!("{} from {} by {}", route.name, route.source.what, route.executor);
-    status.operation.begin(&route.executor, message, facts.now);
+    status.operation.begin(&route.executor, message, inputs.now);
     if spec.dry_run {
-        return finish(facts, status, OperationPhase::Complete, "DryRun", "planned only: nothing was restored");
+        return finish(inputs, status, OperationPhase::Complete, "DryRun", "planned only: nothing was restored");
     }
-    let metadata = &facts.operation.metadata;
+    let metadata = &inputs.operation.metadata;
     let (namespace, name) = spec.origin(&metadata.namespace);
-    let uid = facts.dataset.map_or_else(String::new, |dataset| dataset.metadata.uid.clone());
+    let uid = inputs.dataset.map_or_else(String::new, |dataset| dataset.metadata.uid.clone());
     let work = RestoreWork {
         copy: MigrateWork {
             dataset: DatasetKey { namespace: metadata.namespace.clone(), name: spec.dataset.clone(), uid },
@@ -132,12 +132,12 @@ fn begin(facts: &Facts<'_>, mut status: DataRestoreStatus) -> Next {
         origin: (namespace.to_owned(), name.to_owned()),
         paths: spec.paths.clone(),
     };
-    Next { status, assignment: Some((route.executor, work)), dataset: None, release: false }
+    Plan { status, assignment: Some((route.executor, work)), dataset: None, release: false }
 }
 
 /// The restore target: a Storage for routing, and the exact endpoint.
-fn target(facts: &Facts<'_>) -> Result<(Storage, Endpoint), (&'static str, String)> {
-    let spec = &facts.operation.spec;
+fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (&'static str, String)> {
+    let spec = &inputs.operation.spec;
     if let Some(directory) = &spec.directory {
         let uri = format!("file://{}", directory.path);
         let parsed = Uri::parse(&uri).map_err(|error| ("Invalid", error.to_string()))?;
@@ -146,9 +146,9 @@ fn target(facts: &Facts<'_>) -> Result<(Storage, Endpoint), (&'static str, Strin
         let endpoint = route::storage_endpoint(&storage, parsed);
         return Ok((storage, endpoint));
     }
-    let storage = facts.storages.get(&spec.storage);
+    let storage = inputs.storages.get(&spec.storage);
     let storage = storage.ok_or_else(|| ("StorageNotFound", format!("there is no Storage {}", spec.storage)))?;
-    let metadata = &facts.operation.metadata;
+    let metadata = &inputs.operation.metadata;
     // Each restore gets its own directory, as migrations do.
     let own: String = metadata.uid.chars().filter(char::is_ascii_alphanumeric).take(8).collect();
     let base = Uri::parse(&storage.spec.uri);
@@ -158,17 +158,17 @@ fn target(facts: &Facts<'_>) -> Result<(Storage, Endpoint), (&'static str, Strin
     Ok((storage.clone(), route::storage_endpoint(storage, home)))
 }
 
-fn running(facts: &Facts<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Next {
+fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
     let keep = |status: DataRestoreStatus, cancel: bool| {
         let work = RestoreWork { copy: MigrateWork { cancel, ..work.copy.clone() }, ..work.clone() };
-        Next { status, assignment: Some((cluster.to_owned(), work)), dataset: None, release: false }
+        Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, release: false }
     };
-    if !facts.clusters.contains_key(cluster) {
+    if !inputs.clusters.contains_key(cluster) {
         let message = format!("cluster {cluster}, whose agent was running the operation, was removed");
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
-        return finish(facts, status, phase, "ClusterRemoved", &message);
+        return finish(inputs, status, phase, "ClusterRemoved", &message);
     }
-    let Some(report) = facts.report else {
+    let Some(report) = inputs.report else {
         status.operation.message = format!("waiting for the agent of {cluster}");
         return keep(status, stop);
     };
@@ -176,7 +176,7 @@ fn running(facts: &Facts<'_>, mut status: DataRestoreStatus, cluster: &str, work
     let problem = copy.problem.as_ref();
     let cancelling = work.copy.cancel;
     match copy.phase {
-        MigratePhase::Done if !stop && !cancelling => match complete(facts, status.clone(), work, report) {
+        MigratePhase::Done if !stop && !cancelling => match complete(inputs, status.clone(), work, report) {
             Ok(next) => next,
             Err((reason, message)) => {
                 // The restored copy cannot be used. The agent removes it before the operation fails.
@@ -186,20 +186,20 @@ fn running(facts: &Facts<'_>, mut status: DataRestoreStatus, cluster: &str, work
             }
         },
         MigratePhase::Discarded if stop => {
-            finish(facts, status, OperationPhase::Cancelled, "Cancelled", "stopped, and what was written was removed")
+            finish(inputs, status, OperationPhase::Cancelled, "Cancelled", "stopped, and what was written was removed")
         }
         MigratePhase::Discarded => {
             let (reason, message) = (status.operation.reason.clone(), status.operation.message.clone());
-            finish(facts, status, OperationPhase::Failed, &reason, &message)
+            finish(inputs, status, OperationPhase::Failed, &reason, &message)
         }
         MigratePhase::Failed if !stop && !cancelling => {
             let (reason, message) =
                 problem.map_or(("Internal", "the agent gave no reason"), |p| (p.reason.as_str(), p.message.as_str()));
-            finish(facts, status, OperationPhase::Failed, reason, message)
+            finish(inputs, status, OperationPhase::Failed, reason, message)
         }
         _ if cancelling && !stop => keep(status, true),
         phase => {
-            status.operation.go_on(doing(phase, stop), &copy.progress, problem);
+            status.operation.record_progress(doing(phase, stop), &copy.progress, problem);
             keep(status, stop)
         }
     }
@@ -207,22 +207,22 @@ fn running(facts: &Facts<'_>, mut status: DataRestoreStatus, cluster: &str, work
 
 /// Completes the restore and creates or updates the dataset, or returns the reason why it cannot.
 fn complete(
-    facts: &Facts<'_>,
+    inputs: &Inputs<'_>,
     mut status: DataRestoreStatus,
     work: &RestoreWork,
     report: &RestoreReport,
-) -> Result<Next, (&'static str, String)> {
-    let spec = &facts.operation.spec;
+) -> Result<Plan, (&'static str, String)> {
+    let spec = &inputs.operation.spec;
     let version = report.copy.version.clone().ok_or_else(|| ("Internal", "the agent named no version".to_owned()))?;
     status.snapshot.clone_from(&report.snapshot);
     status.root = Some(version.root.clone());
-    status.operation.go_on("CuttingOver", &report.copy.progress, None);
+    status.operation.record_progress("CuttingOver", &report.copy.progress, None);
     let id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
     let message = format!("snapshot {id} is restored and verified");
     if spec.directory.is_some() {
-        return Ok(finish(facts, status, OperationPhase::Complete, "Restored", &message));
+        return Ok(finish(inputs, status, OperationPhase::Complete, "Restored", &message));
     }
-    let storage = facts.storages.get(&spec.storage);
+    let storage = inputs.storages.get(&spec.storage);
     let storage =
         storage.ok_or_else(|| ("StorageNotFound", format!("Storage {} was deleted meanwhile", spec.storage)))?;
     let home = Home {
@@ -234,14 +234,14 @@ fn complete(
         bytes: version.totals.bytes,
         files: version.totals.files,
         state: HomeState::Ready,
-        verified_time: facts.now,
-        operation: facts.operation.metadata.uid.clone(),
+        verified_time: inputs.now,
+        operation: inputs.operation.metadata.uid.clone(),
     };
     if !home.is_in(storage) {
         let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
         return Err(("StorageNotFound", message));
     }
-    let dataset = match facts.dataset {
+    let dataset = match inputs.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
             let mut known = dataset.status.unwrap_or_default();
@@ -261,9 +261,9 @@ fn complete(
         None if !work.copy.dataset.uid.is_empty() => {
             return Err(("DatasetNotFound", "the dataset was deleted meanwhile".to_owned()));
         }
-        None => made(facts, report.catalog.as_deref(), &version, home),
+        None => made(inputs, report.catalog.as_deref(), &version, home),
     };
-    let mut next = finish(facts, status, OperationPhase::Complete, "Restored", &message);
+    let mut next = finish(inputs, status, OperationPhase::Complete, "Restored", &message);
     next.dataset = Some(dataset);
     Ok(next)
 }
@@ -280,20 +280,20 @@ fn filled(mut status: DatasetStatus, version: &Version, home: Home) -> DatasetSt
 
 /// Recreates a dataset from the metadata in a snapshot, or without mounts if there is none. Its version is the restored
 /// one; its mounts are scanned only on request.
-fn made(facts: &Facts<'_>, catalog: Option<&str>, version: &Version, home: Home) -> Dataset {
-    let metadata = &facts.operation.metadata;
+fn made(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Version, home: Home) -> Dataset {
+    let metadata = &inputs.operation.metadata;
     let entry: Option<Dataset> = catalog.and_then(|text| serde_json::from_str(text).ok());
     let spec = entry.as_ref().map_or_else(DatasetSpec::default, |entry| entry.spec.clone());
-    let mut dataset = Dataset::new(&metadata.namespace, &facts.operation.spec.dataset, spec);
+    let mut dataset = Dataset::new(&metadata.namespace, &inputs.operation.spec.dataset, spec);
     if let Some(entry) = entry {
         dataset.metadata.labels = entry.metadata.labels;
         dataset.metadata.annotations = entry.metadata.annotations;
         // This rescan request was already handled in the original federation.
-        dataset.metadata.annotations.remove(crate::upkeep::rescan::REQUESTED);
+        dataset.metadata.annotations.remove(crate::dataset_controller::rescan::REQUESTED);
     }
     dataset.metadata.generation = 1;
-    dataset.metadata.creation_timestamp = Some(facts.now);
-    let known = DatasetStatus { observed_generation: 1, scanned_time: Some(facts.now), ..DatasetStatus::default() };
+    dataset.metadata.creation_timestamp = Some(inputs.now);
+    let known = DatasetStatus { observed_generation: 1, scanned_time: Some(inputs.now), ..DatasetStatus::default() };
     dataset.status = Some(filled(known, version, home));
     dataset
 }

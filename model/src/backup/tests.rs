@@ -75,8 +75,8 @@ impl World {
         operation: &DataBackup,
         assigned: Option<(&str, &BackupWork)>,
         report: Option<&BackupReport>,
-    ) -> Next {
-        step(&Facts {
+    ) -> Plan {
+        step(&Inputs {
             operation,
             dataset: Some(&self.dataset),
             repository: Some(&self.repository),
@@ -96,8 +96,8 @@ impl World {
         dataset: Option<&Dataset>,
         assigned: Option<(&str, &RestoreWork)>,
         report: Option<&RestoreReport>,
-    ) -> restore::Next {
-        restore::step(&restore::Facts {
+    ) -> restore::Plan {
+        restore::step(&restore::Inputs {
             operation,
             dataset,
             repository: Some(&self.repository),
@@ -113,8 +113,8 @@ impl World {
         &self,
         assigned: Option<(&str, &crate::desired::RepositoryWork)>,
         report: Option<&RepositoryReport>,
-    ) -> repository::Next {
-        repository::step(&repository::Facts {
+    ) -> repository::Plan {
+        repository::step(&repository::Inputs {
             repository: &self.repository,
             clusters: &self.clusters,
             last_backup: None,
@@ -238,7 +238,11 @@ fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     assert_eq!((&made.spec, &made.metadata.labels), (&world.dataset.spec, &world.dataset.metadata.labels));
     let status = made.status.clone().unwrap();
     assert_eq!((status.homes.len(), status.root.as_deref(), status.observed_generation), (1, Some("restored"), 1));
-    assert_eq!(crate::upkeep::rescan::request(&made, NOW), None, "its mounts are not listed over what was restored");
+    assert_eq!(
+        crate::dataset_controller::rescan::request(&made, NOW),
+        None,
+        "its mounts are not listed over what was restored"
+    );
 
     // Snapshots written by other programs have files but no dataset metadata.
     let done = world.restore(&restoring("st"), None, Some((&cluster, &work)), Some(&restored(None)));

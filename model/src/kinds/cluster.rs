@@ -24,7 +24,7 @@ pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 pub const CLUSTER_FINALIZER: &str = "fluvial.io/leave";
 
 /// Maximum revoked nodes per Cluster. Each costs a store read whenever the cluster changes.
-const MOST_REVOKED_NODES: usize = 256;
+const MAX_REVOKED_NODES: usize = 256;
 
 object!(
     /// A member cluster.
@@ -149,8 +149,8 @@ impl Resource for Cluster {
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
         let field = Path::root("spec").key("revokedNodes");
-        if self.spec.revoked_nodes.len() > MOST_REVOKED_NODES {
-            errors.push(&field, format!("must have at most {MOST_REVOKED_NODES} entries: leave out old ones"));
+        if self.spec.revoked_nodes.len() > MAX_REVOKED_NODES {
+            errors.push(&field, format!("must have at most {MAX_REVOKED_NODES} entries: leave out old ones"));
         }
         if self.spec.max_operations == Some(0) {
             let field = Path::root("spec").key("maxOperations");

@@ -12,9 +12,9 @@ use super::trigger::{self, EventKind, Trigger};
 use super::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, FLUVIAL_GROUP, VERSION};
 use crate::catalog::Row;
 use crate::field::{FieldError, FieldErrors, Path};
-use crate::flowing::references;
 use crate::names::NameRule;
 use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::workflow::references;
 
 object!(
     /// Operations that depend on each other.
@@ -28,7 +28,7 @@ pub const MAX_STEPS: usize = 100;
 /// Characters reserved for the run number at the end of an operation's name.
 const RUN_SUFFIX: usize = 4;
 /// Fields that a step's spec must not set, because the flow controls when it runs.
-const OF_THE_FLOW: [&str; 6] = ["runAfter", "policy", "schedule", "trigger", "cancel", "pause"];
+const FLOW_CONTROLLED_FIELDS: [&str; 6] = ["runAfter", "policy", "schedule", "trigger", "cancel", "pause"];
 
 /// The steps of the flow and their order.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -276,7 +276,7 @@ impl DataFlow {
                     errors.invalid(&at, name, "itself depends on this step, forming a cycle");
                 }
             }
-            for field in OF_THE_FLOW.iter().filter(|field| step.spec.0.contains_key(**field)) {
+            for field in FLOW_CONTROLLED_FIELDS.iter().filter(|field| step.spec.0.contains_key(**field)) {
                 errors.push(&at.key("spec").key(field), "is not allowed in a step: the flow determines when it runs");
             }
             self.check_references(step, before.get(step.name.as_str()), &at, errors);
@@ -325,7 +325,7 @@ impl DataFlow {
             return;
         }
         let lookup = |reference: &str| Some(self.spec.parameters.get(reference.strip_prefix("parameters.")?)?.clone());
-        let Ok(spec) = crate::flowing::fill(&Value::Object(step.spec.0.clone()), &lookup) else { return };
+        let Ok(spec) = crate::workflow::fill(&Value::Object(step.spec.0.clone()), &lookup) else { return };
         let kind = step.kind.kind();
         let name = self.operation_name(&step.name, 1);
         let metadata = serde_json::json!({ "namespace": self.metadata.namespace, "name": name });

@@ -27,7 +27,7 @@ object!(
 /// Default retries with `restartPolicy: OnFailure`, the same as in Fluid.
 const RETRIES: u32 = 3;
 /// Maximum retries. Kubernetes' backoff amounts to hours by then.
-const MOST_RETRIES: u32 = 100;
+const MAX_RETRIES: u32 = 100;
 
 /// The status message for a paused process that runs in pods, which cannot be suspended.
 pub const PODS_END: &str = "its pods end, and others begin from the start when `spec.pause` is taken back";
@@ -223,8 +223,8 @@ impl DataProcessSpec {
         if let Some(part) = self.dataset.sub_path.as_ref().filter(|part| part.starts_with('/') || goes_astray(part)) {
             errors.invalid(&at.key("subPath"), part, "must be a path in the dataset, without a leading /");
         }
-        if let Some(retries) = self.retries.filter(|retries| *retries > MOST_RETRIES) {
-            errors.invalid(&spec.key("retries"), &retries.to_string(), format!("must be at most {MOST_RETRIES}"));
+        if let Some(retries) = self.retries.filter(|retries| *retries > MAX_RETRIES) {
+            errors.invalid(&spec.key("retries"), &retries.to_string(), format!("must be at most {MAX_RETRIES}"));
         }
         if self.timeout_seconds == Some(0) {
             errors.push(&spec.key("timeoutSeconds"), "must be at least 1");

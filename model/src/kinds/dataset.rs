@@ -295,8 +295,8 @@ impl Resource for Dataset {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        crate::upkeep::rescan::validate(self, errors);
-        crate::upkeep::first::validate(self, errors);
+        crate::dataset_controller::rescan::validate(self, errors);
+        crate::dataset_controller::first::validate(self, errors);
         let spec = Path::root("spec");
         let mounts = spec.key("mounts");
         if self.spec.mounts.len() > MAX_MOUNTS {

@@ -83,7 +83,7 @@ pub struct DatasetMountStatus {
 }
 
 /// Linux's `PATH_MAX`, without the terminating NUL.
-const MOST_DIRECTORY_BYTES: usize = 4095;
+const MAX_DIRECTORY_BYTES: usize = 4095;
 
 impl Resource for DatasetMount {
     const INFO: KindInfo = KindInfo {
@@ -126,7 +126,7 @@ impl Resource for DatasetMount {
             errors.required(&at, "an absolute path on the member's machine");
         } else if !directory.starts_with('/')
             || directory.trim_matches('/').is_empty()
-            || directory.len() > MOST_DIRECTORY_BYTES
+            || directory.len() > MAX_DIRECTORY_BYTES
             || directory.contains('\0')
             || directory.split('/').any(bad)
         {

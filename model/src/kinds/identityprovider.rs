@@ -65,7 +65,7 @@ pub struct IdentityProviderStatus {}
 
 /// A user authenticated by an identity provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Vouched {
+pub struct OidcUser {
     pub user: String,
     pub groups: Vec<String>,
     /// When the token expires.
@@ -102,7 +102,7 @@ impl IdentityProvider {
     ///
     /// # Errors
     /// See [`ClaimProblem`].
-    pub fn user(&self, claims: &Value, now: Timestamp) -> Result<Vouched, ClaimProblem> {
+    pub fn user(&self, claims: &Value, now: Timestamp) -> Result<OidcUser, ClaimProblem> {
         let spec = &self.spec;
         if claims.get("iss").and_then(Value::as_str) != Some(spec.issuer.as_str()) {
             return Err(ClaimProblem::Issuer);
@@ -132,7 +132,7 @@ impl IdentityProvider {
             return Err(ClaimProblem::Groups { count: listed.len() });
         }
         let groups = listed.into_iter().map(|group| self.prefixed(spec.groups_prefix.as_deref(), group));
-        Ok(Vouched { user, groups: groups.collect::<Result<_, _>>()?, until })
+        Ok(OidcUser { user, groups: groups.collect::<Result<_, _>>()?, until })
     }
 
     fn prefixed(&self, prefix: Option<&str>, name: &str) -> Result<String, ClaimProblem> {

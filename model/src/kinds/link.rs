@@ -51,7 +51,7 @@ pub struct LinkSpec {
 
 /// A Link's capacity at a point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Carries {
+pub enum LinkCapacity {
     /// Open, with this cap in bytes per second; `None` if unlimited.
     Upto(Option<u64>),
     /// Closed until this time.
@@ -61,13 +61,13 @@ pub enum Carries {
 impl LinkSpec {
     /// The Link's capacity at a point in time. The first matching window applies.
     #[must_use]
-    pub fn carries(&self, at: Timestamp) -> Carries {
+    pub fn carries(&self, at: Timestamp) -> LinkCapacity {
         if self.windows.is_empty() {
-            return Carries::Upto(self.bandwidth_bytes_per_second);
+            return LinkCapacity::Upto(self.bandwidth_bytes_per_second);
         }
         match self.windows.iter().find(|window| window.holds(at)) {
-            Some(window) => Carries::Upto(self.cap_in(window)),
-            None => Carries::NothingUntil(self.windows.iter().filter_map(|window| window.next(at)).min()),
+            Some(window) => LinkCapacity::Upto(self.cap_in(window)),
+            None => LinkCapacity::NothingUntil(self.windows.iter().filter_map(|window| window.next(at)).min()),
         }
     }
 

@@ -39,7 +39,7 @@ pub trait Operation: Resource {
     fn is_cancelled(&self) -> bool;
 
     /// Whether a pause is requested, and the operation is neither cancelled nor being deleted.
-    fn is_to_rest(&self) -> bool;
+    fn is_pause_requested(&self) -> bool;
 
     /// The phase, `Pending` if none was written yet.
     fn phase(&self) -> OperationPhase {
@@ -47,14 +47,14 @@ pub trait Operation: Resource {
     }
 
     /// Whether the operation is still waiting for its `runAfter` predecessor.
-    fn waits_for_its_turn(&self) -> bool {
-        let seen = self.operation_status().and_then(OperationStatus::waits_for_another) == Some(false);
+    fn is_blocked_by_predecessor(&self) -> bool {
+        let seen = self.operation_status().and_then(OperationStatus::waits_for_predecessor) == Some(false);
         self.run_after().is_some() && self.phase() == OperationPhase::Pending && !seen
     }
 }
 
 /// An operation that can recur. A recurring operation does no work itself; each run is a separate operation.
-pub trait Repeated: Operation {
+pub trait Recurring: Operation {
     /// The namespace and name of the dataset that it works on.
     fn dataset_of(&self) -> (&str, &str);
 
@@ -85,10 +85,10 @@ macro_rules! operation {
             $own,
             $run_after,
             $crate::kinds::trigger::Repetition::of(&$own.spec.policy, &$own.spec.schedule, $own.spec.trigger.as_ref())
-                .map(|it| it.resting($own.spec.pause))
+                .map(|it| it.suspended_if($own.spec.pause))
         );
 
-        impl $crate::kinds::Repeated for $kind {
+        impl $crate::kinds::Recurring for $kind {
             fn dataset_of(&self) -> (&str, &str) {
                 let dataset: fn(&Self) -> (&str, &str) = $dataset;
                 dataset(self)
@@ -131,7 +131,7 @@ macro_rules! operation {
                 self.spec.cancel
             }
 
-            fn is_to_rest(&self) -> bool {
+            fn is_pause_requested(&self) -> bool {
                 self.spec.pause && !self.spec.cancel && self.metadata.deletion_timestamp.is_none()
             }
 
@@ -315,7 +315,7 @@ pub struct Progress {
 }
 
 /// The status reason of an operation that is waiting for a free slot.
-const HELD_BACK: &str = "Queued";
+const QUEUED_REASON: &str = "Queued";
 
 /// The observed state of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -415,21 +415,21 @@ impl OperationStatus {
     }
 
     /// Queues an operation that was about to start until a slot is free.
-    pub fn hold_back(&mut self, why: String) {
+    pub fn set_queued(&mut self, why: String) {
         self.wait(why);
-        HELD_BACK.clone_into(&mut self.reason);
+        QUEUED_REASON.clone_into(&mut self.reason);
         self.started_time = None;
         self.duration.clear();
     }
 
     /// Whether the operation is queued for a slot.
     #[must_use]
-    pub fn is_held_back(&self) -> bool {
-        self.phase == OperationPhase::Pending && self.reason == HELD_BACK
+    pub fn is_queued(&self) -> bool {
+        self.phase == OperationPhase::Pending && self.reason == QUEUED_REASON
     }
 
     /// Records the current activity, progress and problem of a running operation.
-    pub fn go_on(&mut self, doing: &str, progress: &Progress, problem: Option<&Problem>) {
+    pub fn record_progress(&mut self, doing: &str, progress: &Progress, problem: Option<&Problem>) {
         self.phase = OperationPhase::Executing;
         doing.clone_into(&mut self.reason);
         if *progress != Progress::default() {
@@ -439,7 +439,7 @@ impl OperationStatus {
     }
 
     /// Whether the predecessor is still awaited; `None` if it was never seen.
-    pub(crate) fn waits_for_another(&self) -> Option<bool> {
+    pub(crate) fn waits_for_predecessor(&self) -> Option<bool> {
         self.waiting_for.as_ref()?.operation_complete
     }
 

@@ -277,7 +277,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::access::{Action, On, Who};
+    use crate::access::{Action, ActionTarget, UserInfo};
 
     fn problems<R: Resource>(object: serde_json::Value) -> Vec<String> {
         let mut errors = FieldErrors::default();
@@ -314,9 +314,10 @@ mod tests {
         })
         .to_string();
         let (role_at, binding_at) = (Role::INFO.key("n", "x:y"), RoleBinding::INFO.key("n", "b"));
-        let on = On::Resource { group: "g", resource: "r", subresource: "", namespace: "n", name: "o" };
+        let on = ActionTarget::Resource { group: "g", resource: "r", subresource: "", namespace: "n", name: "o" };
         let mut policy = Policy::default();
-        let may = |policy: &Policy| policy.decide(Who { user: "ann", groups: &[] }, Action { verb: "get", on }).is_ok();
+        let may =
+            |policy: &Policy| policy.decide(UserInfo { user: "ann", groups: &[] }, Action { verb: "get", on }).is_ok();
         for (key, value, expected) in [
             (&binding_at, Some(&binding), false),
             (&role_at, Some(&role), true),

@@ -51,7 +51,7 @@ pub struct SourceHookStatus {
 }
 
 /// Maximum distinct event types per hook.
-const MOST_TYPES: usize = 64;
+const MAX_EVENT_TYPES: usize = 64;
 /// The number of recent event IDs kept for deduplication.
 const RECENT: usize = 500;
 
@@ -79,8 +79,8 @@ impl SourceHook {
             if status.recent_events.contains(&event.name) {
                 continue;
             }
-            if status.events.len() >= MOST_TYPES && !status.events.contains_key(&event.kind) {
-                return Err(format!("the hook already tracks {MOST_TYPES} types of events: use another hook"));
+            if status.events.len() >= MAX_EVENT_TYPES && !status.events.contains_key(&event.kind) {
+                return Err(format!("the hook already tracks {MAX_EVENT_TYPES} types of events: use another hook"));
             }
             *status.events.entry(event.kind.clone()).or_default() += 1;
             status.recent_events.push(event.name.clone());
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!((new, status.events["built"], status.message.as_str()), (2, 2, "about a bucket"));
         hook.status = Some(status);
         assert_eq!(hook.heard(&[event("2", "built")], Timestamp::UNIX_EPOCH), Ok(None));
-        let many: Vec<_> = (0..MOST_TYPES).map(|n| event(&format!("x{n}"), &n.to_string())).collect();
+        let many: Vec<_> = (0..MAX_EVENT_TYPES).map(|n| event(&format!("x{n}"), &n.to_string())).collect();
         assert!(hook.heard(&many, Timestamp::UNIX_EPOCH).is_err());
     }
 }

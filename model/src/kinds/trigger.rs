@@ -121,7 +121,7 @@ impl Repetition {
 
     /// Suspends the recurrence if the operation is paused.
     #[must_use]
-    pub fn resting(mut self, rests: bool) -> Self {
+    pub fn suspended_if(mut self, rests: bool) -> Self {
         self.trigger.suspend |= rests;
         self
     }
@@ -135,12 +135,12 @@ impl Repetition {
 
 /// A parsed cron schedule with its time zone.
 #[derive(Debug, Clone)]
-pub struct Clockwork {
+pub struct CronSchedule {
     cron: Cron,
     zone: TimeZone,
 }
 
-impl Clockwork {
+impl CronSchedule {
     /// Parses a schedule such as `*/2 * * * *` or `@daily`. With six fields, the first is seconds.
     ///
     /// At daylight saving changes, a fixed time of day runs once if the clock goes back, and right after the gap if the
@@ -203,7 +203,7 @@ pub(super) fn check(
     if schedule.is_empty() {
         return errors.required(&spec.key("schedule"), "when it runs, such as \"*/2 * * * *\" for every two minutes");
     }
-    match Clockwork::read(schedule, &given.time_zone) {
+    match CronSchedule::read(schedule, &given.time_zone) {
         Err(("timeZone", why)) => errors.invalid(&at.key("timeZone"), &given.time_zone, why),
         Err((_, why)) => errors.invalid(&spec.key("schedule"), schedule, why),
         Ok(clockwork) if clockwork.next(Timestamp::UNIX_EPOCH).is_none() => {
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     fn times(schedule: &str, zone: &str, from: &str, count: usize) -> Vec<String> {
-        let clockwork = Clockwork::read(schedule, zone).unwrap();
+        let clockwork = CronSchedule::read(schedule, zone).unwrap();
         let mut at: Timestamp = from.parse().unwrap();
         let mut times = Vec::new();
         for _ in 0..count {

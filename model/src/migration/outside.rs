@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use crate::dataset_controller::rescan;
 use crate::desired::Endpoint;
 use crate::kinds::datamigrate::ExternalStorage;
 use crate::kinds::{
     Cluster, DataMigrate, Dataset, DatasetStatus, EncryptOption, Operation as _, OperationPhase, Storage, StorageSpec,
 };
 use crate::route::{self, NoRoute, Route, Source};
-use crate::upkeep::rescan;
 use crate::uri::Uri;
 
 /// The external endpoints of a migration.

@@ -71,12 +71,12 @@ fn world() -> World {
 }
 
 impl World {
-    fn facts<'a>(
+    fn inputs<'a>(
         &'a self,
         assigned: Option<(&'a str, &'a MigrateWork)>,
         report: Option<&'a MigrateReport>,
-    ) -> Facts<'a> {
-        Facts {
+    ) -> Inputs<'a> {
+        Inputs {
             operation: &self.operation,
             dataset: Some(&self.dataset),
             storages: &self.storages,
@@ -93,7 +93,7 @@ impl World {
 
     /// Runs the first step, stores the status and returns the assignment.
     fn started(&mut self) -> (String, MigrateWork) {
-        let next = step(&self.facts(None, None));
+        let next = step(&self.inputs(None, None));
         self.operation.status = Some(next.status);
         next.assignment.unwrap()
     }
@@ -121,7 +121,7 @@ fn plan_estimates_duration_and_cost() {
         ..LinkSpec::default()
     };
     world.links.insert("thin".to_owned(), Link::new("", "thin", spec));
-    let plan = step(&world.facts(None, None)).status.plan.unwrap();
+    let plan = step(&world.inputs(None, None)).status.plan.unwrap();
     assert_eq!((plan.seconds, plan.cost), (Some(2.0), Some(10.0)));
     assert!(plan.reasons.iter().any(|reason| reason.contains("link thin carries at most 50")), "{:?}", plan.reasons);
 }
@@ -132,11 +132,11 @@ fn migration_over_budget_does_not_start() {
     let spec = LinkSpec { from: "a".into(), to: "b".into(), egress_price_per_gb: Some(1e8), ..LinkSpec::default() };
     world.links.insert("dear".to_owned(), Link::new("", "dear", spec));
     world.operation.spec.max_cost = Some(9.99);
-    let next = step(&world.facts(None, None));
+    let next = step(&world.inputs(None, None));
     assert_eq!((next.status.operation.reason.as_str(), next.assignment), ("OverBudget", None));
     assert!(next.status.operation.message.contains("10.00"), "{}", next.status.operation.message);
     world.operation.spec.max_cost = Some(10.0);
-    let begun = step(&world.facts(None, None));
+    let begun = step(&world.inputs(None, None));
     assert!(begun.assignment.is_some());
     let mut refused = begun.status.operation;
     crate::budget::refuse(&mut refused, "nothing is left", NOW);
@@ -156,12 +156,12 @@ fn planned_migration_waits_for_its_link_window() {
     };
     let hour = |hours: i64| (NOW + SignedDuration::from_hours(hours)).strftime("%H:%M").to_string();
     world.links.insert("night".to_owned(), link(&hour(2), &hour(3)));
-    let next = step(&world.facts(None, None));
+    let next = step(&world.inputs(None, None));
     assert_eq!((next.status.operation.phase, next.assignment), (OperationPhase::Pending, None));
     assert!(next.status.operation.message.contains("link night"), "{}", next.status.operation.message);
     assert!(next.status.plan.is_some());
     world.links.insert("night".to_owned(), link(&hour(-1), &hour(1)));
-    assert!(step(&world.facts(None, None)).assignment.is_some());
+    assert!(step(&world.inputs(None, None)).assignment.is_some());
 }
 
 #[test]
@@ -183,12 +183,12 @@ fn export_does_not_create_a_home() {
     let (cluster, work) = world.started();
     assert_eq!((cluster.as_str(), work.target.uri.to_string().as_str()), ("a", "s3://theirs/set"));
     assert!(work.target.secrets.values().all(|secret| secret.namespace == "default"), "{:?}", work.target);
-    let next = step(&world.facts(Some((&cluster, &work)), Some(&done("full"))));
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("full"))));
     assert_eq!((next.status.operation.phase, next.cut_over), (OperationPhase::Complete, None));
     world.operation.status = None;
     // The credentials and the data are in different clusters, so no agent reaches both ends.
     world.operation.spec.to = outside("b");
-    let next = step(&world.facts(None, None));
+    let next = step(&world.inputs(None, None));
     assert_eq!((next.status.operation.phase, next.assignment), (OperationPhase::Failed, None));
 }
 
@@ -210,7 +210,7 @@ fn import_writes_to_the_mount_that_contains_the_path() {
     ] {
         let into = DatasetRef { name: "d".into(), path: path.into(), ..DatasetRef::default() };
         world.operation.spec.to = DataEnd { dataset: Some(into), ..DataEnd::default() };
-        let next = step(&world.facts(None, None));
+        let next = step(&world.inputs(None, None));
         let work = next.assignment.map(|(_, work)| work);
         assert_eq!(work.as_ref().map(|work| work.target.uri.to_string()).as_deref(), expected, "{path}");
         if let Some(work) = work {
@@ -222,7 +222,7 @@ fn import_writes_to_the_mount_that_contains_the_path() {
 
     world.operation.spec.to.dataset = Some(DatasetRef { name: "d".into(), ..DatasetRef::default() });
     let (cluster, work) = world.started();
-    let next = step(&world.facts(Some((&cluster, &work)), Some(&done("theirs"))));
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("theirs"))));
     assert_eq!((next.status.operation.phase, next.cut_over), (OperationPhase::Complete, None));
     world.operation.status = Some(next.status);
     let listed = outside::arrived(&world.operation, OperationPhase::Executing, &world.dataset).unwrap();
@@ -247,7 +247,7 @@ fn a_finished_migration_keeps_the_average_of_its_rate() {
     let (cluster, work) = world.started();
     let done = done("full");
     let later = NOW + SignedDuration::from_secs(4);
-    let next = step(&Facts { now: later, ..world.facts(Some((&cluster, &work)), Some(&done)) });
+    let next = step(&Inputs { now: later, ..world.inputs(Some((&cluster, &work)), Some(&done)) });
     assert_eq!(
         (next.status.operation.progress.bytes_per_second, next.status.operation.duration.as_str()),
         (25.0, "4s")
@@ -258,7 +258,7 @@ fn a_finished_migration_keeps_the_average_of_its_rate() {
 fn a_dry_run_plans_and_copies_nothing() {
     let mut world = world();
     world.operation.spec.dry_run = true;
-    let next = step(&world.facts(None, None));
+    let next = step(&world.inputs(None, None));
     assert_eq!((next.status.operation.phase, next.assignment, next.cut_over), (OperationPhase::Complete, None, None));
     assert_eq!(next.status.plan.map(|p| (p.bytes, p.files)), Some((100, 2)));
 }
@@ -267,7 +267,7 @@ fn a_dry_run_plans_and_copies_nothing() {
 fn a_finished_copy_becomes_a_home_and_the_operation_ends_at_once() {
     let mut world = world();
     let (cluster, work) = world.started();
-    let next = step(&world.facts(Some((&cluster, &work)), Some(&done("full"))));
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("full"))));
     assert_eq!(
         (next.status.operation.phase, next.status.root.as_deref(), next.assignment),
         (OperationPhase::Complete, Some("full"), None)
@@ -296,7 +296,7 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
         };
         world.dataset.status.as_mut().unwrap().homes.push(other);
         let (cluster, work) = world.started();
-        let homes = step(&world.facts(Some((&cluster, &work)), Some(&done("full")))).cut_over.unwrap().homes;
+        let homes = step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).cut_over.unwrap().homes;
         let state = homes.iter().find(|h| h.storage == "elsewhere").map(|h| h.state);
         assert_eq!(state, Some(expected), "{mode:?}");
     }
@@ -307,11 +307,11 @@ fn a_copy_of_a_home_with_another_root_is_removed_and_the_operation_fails() {
     let mut world = world();
     let (cluster, mut work) = world.started();
     work.root = Some("expected".into());
-    let next = step(&world.facts(Some((&cluster, &work)), Some(&done("other"))));
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("other"))));
     let (_, cancelled) = next.assignment.clone().unwrap();
     assert!(cancelled.cancel && next.cut_over.is_none());
     world.operation.status = Some(next.status);
-    let end = step(&world.facts(Some((&cluster, &cancelled)), Some(&report(MigratePhase::Discarded))));
+    let end = step(&world.inputs(Some((&cluster, &cancelled)), Some(&report(MigratePhase::Discarded))));
     assert_eq!((end.status.operation.phase, end.status.operation.reason.as_str()), (OperationPhase::Failed, "Corrupt"));
 }
 
@@ -320,16 +320,16 @@ fn cancelled_migration_ends_only_after_cleanup() {
     let mut world = world();
     let (cluster, work) = world.started();
     world.operation.spec.cancel = true;
-    let next = step(&world.facts(Some((&cluster, &work)), Some(&report(MigratePhase::Copying))));
+    let next = step(&world.inputs(Some((&cluster, &work)), Some(&report(MigratePhase::Copying))));
     assert!(next.assignment.clone().is_some_and(|(_, w)| w.cancel) && !next.release);
-    let end = step(&world.facts(Some((&cluster, &work)), Some(&report(MigratePhase::Discarded))));
+    let end = step(&world.inputs(Some((&cluster, &work)), Some(&report(MigratePhase::Discarded))));
     assert_eq!((end.status.operation.phase, end.release), (OperationPhase::Cancelled, true));
 }
 
 #[test]
 fn a_second_migration_of_a_dataset_waits_for_the_first() {
     let world = world();
-    let next = step(&Facts { earlier: Some("first"), ..world.facts(None, None) });
+    let next = step(&Inputs { earlier: Some("first"), ..world.inputs(None, None) });
     assert_eq!((next.status.operation.phase, next.assignment), (OperationPhase::Pending, None));
     assert!(next.status.operation.message.contains("first"));
 }
@@ -341,7 +341,7 @@ fn agent_failure_is_reported_with_its_reason() {
     let problem =
         Problem { reason: "AccessDenied".into(), message: "the store refused the key".into(), retrying: false };
     let failed = MigrateReport { problem: Some(problem), ..report(MigratePhase::Failed) };
-    let end = step(&world.facts(Some((&cluster, &work)), Some(&failed)));
+    let end = step(&world.inputs(Some((&cluster, &work)), Some(&failed)));
     assert_eq!(
         (end.status.operation.phase, end.status.operation.reason.as_str(), end.status.operation.message.as_str()),
         (OperationPhase::Failed, "AccessDenied", "the store refused the key")
@@ -352,13 +352,13 @@ fn agent_failure_is_reported_with_its_reason() {
 fn permanent_problems_fail_and_temporary_ones_wait() {
     let mut gone = world();
     gone.storages.clear();
-    assert_eq!(step(&gone.facts(None, None)).status.operation.reason, "StorageNotFound");
+    assert_eq!(step(&gone.inputs(None, None)).status.operation.reason, "StorageNotFound");
     let mut unlisted = world();
     unlisted.dataset.status = None;
-    assert_eq!(step(&unlisted.facts(None, None)).status.operation.phase, OperationPhase::Pending);
+    assert_eq!(step(&unlisted.inputs(None, None)).status.operation.phase, OperationPhase::Pending);
     let mut full = world();
     full.storages.get_mut("st").unwrap().spec.capacity_bytes = Some(99);
-    assert_eq!(step(&full.facts(None, None)).status.operation.reason, "NoSpace");
+    assert_eq!(step(&full.inputs(None, None)).status.operation.reason, "NoSpace");
 }
 
 proptest! {
@@ -378,7 +378,7 @@ proptest! {
             let before = world.operation.status.clone().unwrap();
             let next = {
                 let held = assigned.as_ref().map(|(c, w)| (c.as_str(), w));
-                step(&world.facts(held, Some(&said)))
+                step(&world.inputs(held, Some(&said)))
             };
             if before.operation.phase.is_final() {
                 prop_assert_eq!(next.status.operation.phase, before.operation.phase);
@@ -396,7 +396,7 @@ fn relay_serves_the_sources_until_the_copy_is_done() {
     let mut world = world();
     world.storages.get_mut("st").unwrap().spec.uri = "file:///disk".to_owned();
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = "a:1".to_owned();
-    let begun = step(&world.facts(None, None));
+    let begun = step(&world.inputs(None, None));
     let (executor, work) = begun.assignment.clone().unwrap();
     let (server, serve) = begun.serving.unwrap();
     assert_eq!((executor.as_str(), server.as_str(), serve.peer.as_str()), ("b", "a", "b"));
@@ -411,30 +411,30 @@ fn relay_serves_the_sources_until_the_copy_is_done() {
     // The relay restarts at another address, and the assignment is updated.
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = "a:2".to_owned();
     let copying = report(MigratePhase::Copying);
-    let next = step(&world.facts(Some((&executor, &work)), Some(&copying)));
+    let next = step(&world.inputs(Some((&executor, &work)), Some(&copying)));
     assert_eq!(next.assignment.unwrap().1.relay.unwrap().address, "a:2");
     assert!(next.serving.is_some());
 
     // The relay no longer listens, but the executor does.
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = String::new();
     world.clusters.get_mut("b").unwrap().status.as_mut().unwrap().address = "b:1".to_owned();
-    let next = step(&world.facts(Some((&executor, &work)), Some(&copying)));
+    let next = step(&world.inputs(Some((&executor, &work)), Some(&copying)));
     assert_eq!(next.assignment.unwrap().1.relay.unwrap().address, "");
     assert_eq!(next.serving.unwrap().1.peer_address, "b:1");
 
     let problem = Problem { reason: "NotFound".to_owned(), message: "gone".to_owned(), retrying: true };
-    let next = step(&Facts { not_served: Some(&problem), ..world.facts(Some((&executor, &work)), Some(&copying)) });
+    let next = step(&Inputs { not_served: Some(&problem), ..world.inputs(Some((&executor, &work)), Some(&copying)) });
     assert_eq!(next.status.operation.message, "NotFound: gone");
 
     let done = done("listed");
-    let next = step(&world.facts(Some((&executor, &work)), Some(&done)));
+    let next = step(&world.inputs(Some((&executor, &work)), Some(&done)));
     assert_eq!((next.status.operation.phase, next.serving), (OperationPhase::Complete, None));
 
     world.operation.spec.cancel = true;
-    assert_eq!(step(&world.facts(Some((&executor, &work)), Some(&copying))).serving, None);
+    assert_eq!(step(&world.inputs(Some((&executor, &work)), Some(&copying))).serving, None);
     world.operation.spec.cancel = false;
     world.clusters.remove("a");
-    let next = step(&world.facts(Some((&executor, &work)), Some(&copying)));
+    let next = step(&world.inputs(Some((&executor, &work)), Some(&copying)));
     assert_eq!(
         (next.status.operation.phase, next.status.operation.reason.as_str()),
         (OperationPhase::Failed, "ClusterRemoved")

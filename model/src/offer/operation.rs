@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{CLUSTER_LABEL, DIGEST, Taken};
 use crate::kinds::datamigrate::DatasetRef;
 use crate::kinds::trigger::RUN_SUFFIX;
-use crate::kinds::{DataBackup, DataLoad, DataMigrate, MigrateMode, OperationKind, Repeated};
+use crate::kinds::{DataBackup, DataLoad, DataMigrate, MigrateMode, OperationKind, Recurring};
 use crate::manifest::BlockHash;
 use crate::names::NameRule;
 use crate::resource::DecodeError;
@@ -31,7 +31,7 @@ pub fn key(cluster: &str, namespace: &str, name: &str) -> String {
 
 /// The hub object that was created for a cluster's operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TakenOperation {
+pub struct RegisteredOperation {
     #[serde(flatten)]
     pub taken: Taken,
     #[serde(default = "load")]
@@ -56,14 +56,14 @@ pub enum Target<'a> {
 }
 
 /// An operation kind that the hub runs on behalf of a cluster's API server.
-pub trait Offered: Repeated + PartialEq {
+pub trait Offered: Recurring + PartialEq {
     const KIND: OperationKind;
 
     /// Sets the hub's name for the dataset, and clears the fields that only the cluster needs.
     fn give(&mut self, dataset: &str);
 
     /// Restricts the operation to this cluster where possible, and to that cluster's Secrets.
-    fn keep_to(&mut self, _cluster: &str) {}
+    fn restrict_to(&mut self, _cluster: &str) {}
 
     /// The target that the operation writes to, if any.
     ///
@@ -95,7 +95,7 @@ impl Offered for DataLoad {
         without_pods!(self.spec);
     }
 
-    fn keep_to(&mut self, cluster: &str) {
+    fn restrict_to(&mut self, cluster: &str) {
         cluster.clone_into(&mut self.spec.cluster);
     }
 }
@@ -112,7 +112,7 @@ impl Offered for DataMigrate {
         self.spec.parallelism = self.spec.parallelism.filter(|streams| *streams > 1);
     }
 
-    fn keep_to(&mut self, cluster: &str) {
+    fn restrict_to(&mut self, cluster: &str) {
         // Secret references mean the cluster's Secrets, not the hub's.
         let outside = [&mut self.spec.from.external_storage, &mut self.spec.to.external_storage].into_iter().flatten();
         for option in outside.flat_map(|outside| &mut outside.encrypt_options) {
@@ -179,7 +179,7 @@ impl OperationOffer {
             "apiVersion": O::INFO.api_version(), "kind": O::INFO.kind,
             "metadata": { "namespace": self.namespace, "name": self.name, "labels": labels }, "spec": self.spec,
         }))?;
-        object.keep_to(cluster);
+        object.restrict_to(cluster);
         Ok(object)
     }
 
@@ -242,7 +242,7 @@ mod tests {
 
     #[test]
     fn old_records_without_a_kind_are_loads() {
-        let old: TakenOperation = serde_json::from_value(json!({ "name": "load-1", "uid": "u" })).unwrap();
+        let old: RegisteredOperation = serde_json::from_value(json!({ "name": "load-1", "uid": "u" })).unwrap();
         assert_eq!((old.kind, old.taken.name.as_str()), (OperationKind::DataLoad, "load-1"));
     }
 }

@@ -114,13 +114,13 @@ fn truncated_reasons_prefer_rejected_clusters() {
 proptest! {
     #[test]
     fn placement_is_idempotent_and_explains_every_cluster(
-        facts in prop::collection::btree_map("[a-z]{1,3}", (0..3_u8, 0..5_u8, 0..200_i64), 0..12),
+        inputs in prop::collection::btree_map("[a-z]{1,3}", (0..3_u8, 0..5_u8, 0..200_i64), 0..12),
         count in prop::option::of(1..6_u32),
         spread in any::<bool>(),
         failover in any::<bool>(),
     ) {
         let states = [ClusterState::Pending, ClusterState::Ready, ClusterState::Suspect, ClusterState::Unreachable, ClusterState::Leaving];
-        let all: Vec<_> = facts.iter()
+        let all: Vec<_> = inputs.iter()
             .map(|(name, (cloud, state, since))| {
                 let mut cluster = stands(name, states[usize::from(*state)], *since);
                 cluster.metadata.labels.insert(CLOUD_LABEL.to_owned(), format!("c{cloud}"));

@@ -10,7 +10,7 @@ use crate::federation::DEADLINE;
 use crate::wait::wait_for;
 
 /// Extra timeout per pod.
-const FOR_A_POD: Duration = Duration::from_millis(200);
+const TIMEOUT_PER_POD: Duration = Duration::from_millis(200);
 
 impl Cluster {
     /// Creates pods that mount a PVC, and counts them by node. `pods` is the count and the CPU request.
@@ -30,7 +30,7 @@ impl Cluster {
         });
         self.create(&job.to_string()).expect("the job is made");
         let mut nodes = BTreeMap::new();
-        wait_for(DEADLINE + FOR_A_POD * count as u32, "the pods to have nodes", || {
+        wait_for(DEADLINE + TIMEOUT_PER_POD * count as u32, "the pods to have nodes", || {
             let selector = format!("--selector=job-name={name}");
             let found = self.kubectl(&["get", "pods", &selector, "--output=jsonpath={.items[*].spec.nodeName}"])?;
             nodes.clear();

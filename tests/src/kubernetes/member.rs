@@ -32,7 +32,7 @@ impl Cluster {
 
     /// Starts a hub and a cluster agent with these arguments and no kubelet. The cluster joins as `name`.
     #[track_caller]
-    pub fn looked_after(&self, name: &str, arguments: &[&str]) -> Federation {
+    pub fn start_hub_and_agent(&self, name: &str, arguments: &[&str]) -> Federation {
         let mut federation = Federation::start(1, &[]);
         let kubeconfig = format!("--cluster-kubeconfig={}", self.audited().display());
         let arguments = ["--platform=kubernetes", &kubeconfig].into_iter().chain(arguments.iter().copied());

@@ -79,7 +79,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         values.extend(options.secret);
         let secret = options_secret(namespace, name, values);
         secret.store(client).await?;
-        secret.give_to(client, &dataset).await?;
+        secret.set_owner(client, &dataset).await?;
     }
     client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
     output::print(&format!("dataset.data.fluid.io/{name} configured"))?;

@@ -171,7 +171,7 @@ pub(super) async fn open(client: &Client, url: &str) -> Result<Body, Failure> {
 /// The next bytes of a body; none at its end.
 pub(super) async fn chunk(body: &mut Body, url: &str) -> Result<Option<Vec<u8>>, Failure> {
     loop {
-        let frame = tokio::time::timeout(client::ANSWER_WITHIN, body.frame()).await.map_err(|_| Failure::Silent)?;
+        let frame = tokio::time::timeout(client::RESPONSE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
         let Some(frame) = frame else { return Ok(None) };
         let frame = frame.map_err(|error| Failure::Answer { path: url.to_owned(), source: error.into() })?;
         if let Ok(data) = frame.into_data() {

@@ -10,7 +10,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{HUBS, LOOK_EVERY};
+use super::{HUBS, POLL_INTERVAL};
 use crate::args::duration;
 use crate::client::{self, JSON};
 use crate::output;
@@ -132,6 +132,6 @@ async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -
                 if reasons.is_empty() { "no hub is responding".to_owned() } else { reasons.join("; ") }
             );
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

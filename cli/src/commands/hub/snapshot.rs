@@ -135,7 +135,7 @@ async fn save(client: &Client, file: &Path, password: SecretString) -> Result<Co
     let call = Call { method: Method::POST, path: &path, content, accept: "*/*" };
     let mut body = client::open(client, call).await?.into_body();
     loop {
-        let frame = tokio::time::timeout(client::ANSWER_WITHIN, body.frame()).await.map_err(|_| Failure::Silent)?;
+        let frame = tokio::time::timeout(client::RESPONSE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
         let Some(frame) = frame else { break };
         let frame = frame.map_err(|error| {
             anyhow!(error).context("the hub's response ended before the whole snapshot was received")

@@ -1,7 +1,7 @@
 //! `fluvial member image`: packages this program as a container image, without a registry or an image builder.
 //!
 //! The image contains only the program, its shared libraries, this machine's trusted CA certificates and an SBOM
-//! ([`materials`]): no shell, no packages. The same program yields a byte-identical image. The output is an OCI
+//! ([`sbom`]): no shell, no packages. The same program yields a byte-identical image. The output is an OCI
 //! archive, which `docker load` also reads.
 
 use std::fs::File;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::manifest::IMAGE;
-use super::materials;
+use super::sbom;
 
 /// The program's path in the image.
 const PROGRAM: &str = "fluvial";
@@ -82,7 +82,7 @@ fn layer(program: &Path) -> Result<Vec<u8>> {
         add(at, 0o755, content)?;
     }
     add(AUTHORITIES, 0o644, pem::encode_many(&authorities).as_bytes())?;
-    add(materials::PLACE, 0o644, &materials::bill(&libraries))?;
+    add(sbom::PLACE, 0o644, &sbom::bill(&libraries))?;
     layer.into_inner().context("packing the image")
 }
 

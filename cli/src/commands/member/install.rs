@@ -27,7 +27,7 @@ const MEMBER: &str = "fluvial-member";
 /// The name of Fluid's dataset controller Deployment.
 const FLUID: &str = "dataset-controller";
 const DEFINITION: &str = "CustomResourceDefinition";
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 async fn client(kubeconfig: Option<PathBuf>) -> Result<Client> {
     let config = match kubeconfig {
@@ -97,7 +97,7 @@ pub(super) async fn join(
             eprintln!("{state}");
             told = state;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     if let Some(asked) = cluster.filter(|asked| *asked != name) {
         bail!(
@@ -179,8 +179,8 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
         if scope == Scope::Cluster && types.kind != DEFINITION {
             object.metadata.owner_references = namespace.clone().map(|namespace| vec![namespace]);
         }
-        let by_us = PatchParams::apply(MANAGER).force();
-        let applied = objects.patch(&object.name_any(), &by_us, &Patch::Apply(&object)).await;
+        let apply_params = PatchParams::apply(MANAGER).force();
+        let applied = objects.patch(&object.name_any(), &apply_params, &Patch::Apply(&object)).await;
         let applied = applied.with_context(|| format!("applying {shown}"))?;
         if types.kind == "Namespace" {
             namespace = applied.owner_ref(&kind);

@@ -25,15 +25,15 @@ struct Rule {
 }
 
 #[derive(Message)]
-struct Given {
+struct BindingBody {
     #[prost(message, repeated, tag = "2")]
-    subjects: Vec<Whom>,
+    subjects: Vec<RbacSubject>,
     #[prost(message, optional, tag = "3")]
     role_ref: Option<Ref>,
 }
 
 #[derive(Message)]
-struct Whom {
+struct RbacSubject {
     #[prost(string, tag = "1")]
     kind: String,
     #[prost(string, tag = "2")]
@@ -55,17 +55,17 @@ struct Ref {
 }
 
 #[derive(Message)]
-struct Asked {
+struct AccessReview {
     #[prost(message, optional, tag = "2")]
-    spec: Option<AskedSpec>,
+    spec: Option<AccessReviewSpec>,
 }
 
 #[derive(Message)]
-struct AskedSpec {
+struct AccessReviewSpec {
     #[prost(message, optional, tag = "1")]
-    resource: Option<AskedResource>,
+    resource: Option<ResourceAttributes>,
     #[prost(message, optional, tag = "2")]
-    path: Option<AskedPath>,
+    path: Option<NonResourceAttributes>,
     #[prost(string, tag = "3")]
     user: String,
     #[prost(string, repeated, tag = "4")]
@@ -73,7 +73,7 @@ struct AskedSpec {
 }
 
 #[derive(Message)]
-struct AskedResource {
+struct ResourceAttributes {
     #[prost(string, tag = "1")]
     namespace: String,
     #[prost(string, tag = "2")]
@@ -89,7 +89,7 @@ struct AskedResource {
 }
 
 #[derive(Message)]
-struct AskedPath {
+struct NonResourceAttributes {
     #[prost(string, tag = "1")]
     path: String,
     #[prost(string, tag = "2")]
@@ -97,13 +97,13 @@ struct AskedPath {
 }
 
 #[derive(Message)]
-struct AskedRules {
+struct RulesReview {
     #[prost(message, optional, tag = "2")]
-    spec: Option<AskedRulesSpec>,
+    spec: Option<RulesReviewSpec>,
 }
 
 #[derive(Message)]
-struct AskedRulesSpec {
+struct RulesReviewSpec {
     #[prost(string, tag = "1")]
     namespace: String,
 }
@@ -123,8 +123,8 @@ pub(super) fn rules(raw: &[u8]) -> Option<Value> {
 
 /// The subjects and the role of a binding.
 pub(super) fn given(raw: &[u8]) -> Option<(Value, Value)> {
-    let Given { subjects, role_ref } = Given::decode(raw).ok()?;
-    let whom = |Whom { kind, api_group, name, namespace }| Subject { kind, api_group, name, namespace };
+    let BindingBody { subjects, role_ref } = BindingBody::decode(raw).ok()?;
+    let whom = |RbacSubject { kind, api_group, name, namespace }| Subject { kind, api_group, name, namespace };
     let subjects: Vec<Subject> = subjects.into_iter().map(whom).collect();
     let Ref { api_group, kind, name } = role_ref.unwrap_or_default();
     Some((json!(subjects), json!(RoleRef { api_group, kind, name })))
@@ -133,13 +133,13 @@ pub(super) fn given(raw: &[u8]) -> Option<(Value, Value)> {
 /// The spec of a review of this kind.
 pub(super) fn review(kind: &str, raw: &[u8]) -> Option<Value> {
     if kind == "SelfSubjectRulesReview" {
-        let spec = AskedRules::decode(raw).ok()?.spec.unwrap_or_default();
+        let spec = RulesReview::decode(raw).ok()?.spec.unwrap_or_default();
         return Some(json!({ "namespace": spec.namespace }));
     }
     if kind == "SelfSubjectReview" {
         return Some(json!({}));
     }
-    let AskedSpec { resource, path, user, groups } = Asked::decode(raw).ok()?.spec.unwrap_or_default();
+    let AccessReviewSpec { resource, path, user, groups } = AccessReview::decode(raw).ok()?.spec.unwrap_or_default();
     let resource = resource.map(|of| {
         json!({
             "namespace": of.namespace, "verb": of.verb, "group": of.group, "resource": of.resource,

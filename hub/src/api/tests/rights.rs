@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use fluvial_certs::Identity;
-use fluvial_model::access::Who;
+use fluvial_model::access::UserInfo;
 use fluvial_model::kinds::KINDS;
 use fluvial_model::resource::{KindInfo, Scope};
 use fluvial_raft::Store as _;
@@ -86,7 +86,7 @@ async fn forbidden_message_matches_kubernetes() {
 #[tokio::test]
 async fn user_without_a_role_gets_discovery_but_no_rows() {
     let hub = Hub::with_roles().await;
-    hub.settled(|rights| rights.policy().rules(Who { user: "ann", groups: &[] }, "").count() >= 3).await;
+    hub.settled(|rights| rights.policy().rules(UserInfo { user: "ann", groups: &[] }, "").count() >= 3).await;
     for path in ["/api", "/apis", "/api/v1", "/apis/data.fluid.io/v1alpha1", "/openapi/v3"] {
         assert_eq!(hub.send(by_ann("GET", path, "")).await.code, 200, "{path}");
     }
@@ -97,7 +97,7 @@ async fn user_without_a_role_gets_discovery_but_no_rows() {
     assert_eq!(hub.send(by_ann("GET", "/apis/fluvial.io/v1alpha1/query/schema", "")).await.code, 200);
     // Deleting the binding revokes query access for everyone.
     hub.delete("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/system:query").await.ok(200);
-    hub.settled(|rights| rights.policy().rules(Who { user: "ann", groups: &[] }, "").count() == 3).await;
+    hub.settled(|rights| rights.policy().rules(UserInfo { user: "ann", groups: &[] }, "").count() == 3).await;
     let refused = hub.send(by_ann("POST", "/apis/fluvial.io/v1alpha1/query", &question)).await;
     let expected =
         r#"forbidden: User "ann" cannot query resource "query" in API group "fluvial.io" at the cluster scope"#;

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use fluvial_certs::Identity;
-use fluvial_model::access::{Action, On, Who};
+use fluvial_model::access::{Action, ActionTarget, UserInfo};
 use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt as _;
@@ -24,8 +24,8 @@ fn by(user: &str, method: &str, path: &str, body: &Value) -> Request<Body> {
 }
 
 fn may(rights: &Rights, user: &str, verb: &str, resource: &str, namespace: &str) -> bool {
-    let on = On::Resource { group: "data.fluid.io", resource, subresource: "", namespace, name: "" };
-    rights.policy().decide(Who { user, groups: &[] }, Action { verb, on }).is_ok()
+    let on = ActionTarget::Resource { group: "data.fluid.io", resource, subresource: "", namespace, name: "" };
+    rights.policy().decide(UserInfo { user, groups: &[] }, Action { verb, on }).is_ok()
 }
 
 fn binding(name: &str, role: &str, user: &str) -> Value {
@@ -117,7 +117,7 @@ async fn users_cannot_grant_permissions_they_lack() {
     hub.post(&bindings, &binding("ann-giver", "giver", "ann")).await.ok(201);
     let bind = Action {
         verb: "bind",
-        on: On::Resource {
+        on: ActionTarget::Resource {
             group: "rbac.authorization.k8s.io",
             resource: "clusterroles",
             subresource: "",
@@ -125,7 +125,7 @@ async fn users_cannot_grant_permissions_they_lack() {
             name: "cluster-admin",
         },
     };
-    hub.settled(|rights| rights.policy().decide(Who { user: "ann", groups: &[] }, bind).is_ok()).await;
+    hub.settled(|rights| rights.policy().decide(UserInfo { user: "ann", groups: &[] }, bind).is_ok()).await;
     hub.send(by("ann", "POST", &bindings, &binding("bob", "cluster-admin", "bob"))).await.ok(201);
     hub.send(by("ann", "POST", &roles, &role("more", "fluvial.io", "clusters"))).await.ok(201);
     // A binding's `roleRef` is immutable.
@@ -189,11 +189,17 @@ async fn query_returns_only_rows_the_caller_may_list() {
     }
     let clusters = Action {
         verb: "list",
-        on: On::Resource { group: "fluvial.io", resource: "clusters", subresource: "", namespace: "", name: "" },
+        on: ActionTarget::Resource {
+            group: "fluvial.io",
+            resource: "clusters",
+            subresource: "",
+            namespace: "",
+            name: "",
+        },
     };
     hub.settled(|rights| {
         may(rights, "cid", "list", "datasets", "")
-            && rights.policy().decide(Who { user: "cid", groups: &[] }, clusters).is_ok()
+            && rights.policy().decide(UserInfo { user: "cid", groups: &[] }, clusters).is_ok()
     })
     .await;
     assert_eq!(ask("cid", names).await, (200, all));

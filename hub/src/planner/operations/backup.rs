@@ -8,27 +8,27 @@ use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
 use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{Dependent, Mirror, assignments};
+use crate::planner::informer::{Dependent, InformerCache, assignments};
 
 impl Handler for DataBackup {
-    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
-        let assigned = assignments!(mirror, &self.metadata.uid, Backup).next();
+        let assigned = assignments!(informer, &self.metadata.uid, Backup).next();
         let names_dataset = |placement: &&Placement| {
             placement.metadata.namespace == self.metadata.namespace
                 && placement.spec.datasets.names.contains(&self.spec.dataset)
         };
-        let placements: Vec<_> = mirror.placements.values().map(|at| &at.value).filter(names_dataset).collect();
-        let next = backup::step(&backup::Facts {
+        let placements: Vec<_> = informer.placements.values().map(|at| &at.value).filter(names_dataset).collect();
+        let next = backup::step(&backup::Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
-            repository: mirror.repositories.get(&self.spec.repository).map(|at| &at.value),
-            storages: &mirror.storages,
-            clusters: &mirror.clusters,
+            repository: informer.repositories.get(&self.spec.repository).map(|at| &at.value),
+            storages: &informer.storages,
+            clusters: &informer.clusters,
             placements: &placements,
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
-            turn: dependencies::turn(mirror, OperationKind::DataBackup, self).as_ref(),
+            turn: dependencies::turn(informer, OperationKind::DataBackup, self).as_ref(),
             now: context.clock.now(),
         });
         Ok(Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Backup))

@@ -10,41 +10,41 @@ use super::handler::{Handler, Plan};
 use super::{event, pause, queue, schedule};
 use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{At, Mirror, Named};
+use crate::planner::informer::{At, InformerCache, Named};
 use crate::quota;
 
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
-    mirror: &mut Mirror,
+    informer: &mut InformerCache,
     name: &Named,
 ) -> Result<(), ObjectError> {
-    let Some(current) = mirror.operations.get::<O>(name) else {
-        return schedule::cancel_runs::<O>(context, mirror, name).await;
+    let Some(current) = informer.operations.get::<O>(name) else {
+        return schedule::cancel_runs::<O>(context, informer, name).await;
     };
     let current = At { value: current.value.clone(), revision: current.revision };
     if let Some(repetition) = current.value.repetition() {
-        return schedule::reconcile(context, mirror, &current, &repetition).await;
+        return schedule::reconcile(context, informer, &current, &repetition).await;
     }
-    mirror.operations.starting.remove(&current.value.meta().uid);
-    if pause::reconcile(context, mirror, &current).await? {
+    informer.operations.starting.remove(&current.value.meta().uid);
+    if pause::reconcile(context, informer, &current).await? {
         return Ok(());
     }
-    let mut plan = current.value.plan(context, mirror).await?;
+    let mut plan = current.value.plan(context, informer).await?;
     if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
-        plan = admit(context, mirror, plan).await?;
+        plan = admit(context, informer, plan).await?;
     }
-    commit(context, mirror, &current, plan).await
+    commit(context, informer, &current, plan).await
 }
 
 /// Lets an operation start if there are slots and a budget for it. Otherwise only its status changes, to say why not.
 async fn admit<O: Handler>(
     context: &PlannerContext,
-    mirror: &mut Mirror,
+    informer: &mut InformerCache,
     mut plan: Plan<O>,
 ) -> Result<Plan<O>, ObjectError> {
     let (slots, now) = (plan.operation.slots(), context.clock.now());
-    if let Some(reason) = queue::wait_reason(mirror, &plan.operation, &slots, now) {
-        plan.operation.operation_status_mut().hold_back(reason);
+    if let Some(reason) = queue::wait_reason(informer, &plan.operation, &slots, now) {
+        plan.operation.operation_status_mut().set_queued(reason);
         return Ok(Plan::new(plan.operation));
     }
     if plan.cost > 0.0 {
@@ -59,13 +59,13 @@ async fn admit<O: Handler>(
             }
         }
     }
-    mirror.operations.starting.insert(plan.operation.meta().uid.clone(), slots);
+    informer.operations.starting.insert(plan.operation.meta().uid.clone(), slots);
     Ok(plan)
 }
 
 async fn commit<O: Handler>(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     current: &At<O>,
     plan: Plan<O>,
 ) -> Result<(), ObjectError> {
@@ -74,13 +74,13 @@ async fn commit<O: Handler>(
     if deleting && release {
         operation.meta_mut().finalizers.retain(|finalizer| Some(finalizer.as_str()) != O::FINALIZER);
     }
-    change.rests_on(operation.key(), Some(current.revision));
+    change.require_revision(operation.key(), Some(current.revision));
     if deleting && operation.meta().finalizers.is_empty() {
         change.delete(operation.key(), current.revision);
     } else if operation != current.value {
         change.put(context, &operation, Some(current.revision))?;
     }
-    change.set_work(mirror, &operation.meta().uid, &work)?;
+    change.set_work(informer, &operation.meta().uid, &work)?;
     if let Some(status) = operation.operation_status().filter(|status| status.phase != current.value.phase()) {
         event::record(context, &mut change, &operation.meta().namespace, operation.as_owner(), status)?;
     }

@@ -1,22 +1,26 @@
 //! ③ `runAfter`: looks up the operation that another one depends on.
 
-use fluvial_model::following::{self, Turn};
+use fluvial_model::dependency::{self, DependencyState};
 use fluvial_model::kinds::{Operation, OperationKind, OperationStatus};
 
-use crate::planner::mirror::Mirror;
+use crate::planner::informer::InformerCache;
 
 /// Whether its dependency lets the operation start; `None` if it has none.
-pub(super) fn turn(mirror: &Mirror, kind: OperationKind, operation: &impl Operation) -> Option<Turn> {
+pub(super) fn turn(
+    informer: &InformerCache,
+    kind: OperationKind,
+    operation: &impl Operation,
+) -> Option<DependencyState> {
     let after = operation.run_after()?;
     let meta = operation.meta();
     let find = |kind: OperationKind, name: &str| {
-        Some(mirror.operations.find(kind.as_str(), &meta.namespace, name)?.object.as_dependency())
+        Some(informer.operations.find(kind.as_str(), &meta.namespace, name)?.object.as_dependency())
     };
     let fresh = OperationStatus::default();
-    Some(following::turn((kind, &meta.name), after, operation.operation_status().unwrap_or(&fresh), find))
+    Some(dependency::turn((kind, &meta.name), after, operation.operation_status().unwrap_or(&fresh), find))
 }
 
 /// Whether the operation has no dependency, or one that is complete.
-pub(super) fn is_due(mirror: &Mirror, kind: OperationKind, operation: &impl Operation) -> bool {
-    turn(mirror, kind, operation).is_none_or(|turn| turn == Turn::Now)
+pub(super) fn is_due(informer: &InformerCache, kind: OperationKind, operation: &impl Operation) -> bool {
+    turn(informer, kind, operation).is_none_or(|turn| turn == DependencyState::Now)
 }

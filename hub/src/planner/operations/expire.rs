@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use crate::objects::ObjectError;
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::Mirror;
+use crate::planner::informer::InformerCache;
 
 /// Deletes the operations whose time to live is over, except those that repeat and those that another one still waits for.
-pub(in crate::planner) async fn expire(context: &PlannerContext, mirror: &Mirror) -> Result<(), ObjectError> {
+pub(in crate::planner) async fn expire(context: &PlannerContext, informer: &InformerCache) -> Result<(), ObjectError> {
     let now = context.clock.now();
     let mut awaited = BTreeSet::new();
-    for ((_, (namespace, _)), cached) in mirror.operations.iter() {
+    for ((_, (namespace, _)), cached) in informer.operations.iter() {
         awaited
             .extend(cached.object.awaits().map(|after| (after.kind.as_str(), (namespace.clone(), after.name.clone()))));
     }
-    for (key, cached) in mirror.operations.iter() {
+    for (key, cached) in informer.operations.iter() {
         let operation = &cached.object;
         if let Some(ttl) = operation.ttl_seconds()
             && let Some(finished) = operation.status().and_then(|status| status.finished_time)

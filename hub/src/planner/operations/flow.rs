@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use fluvial_model::field::FieldErrors;
-use fluvial_model::flowing::{self, Begin, Facts};
 use fluvial_model::kinds::{DataFlow, StepKind};
 use fluvial_model::meta::{ObjectMeta, OwnerReference};
 use fluvial_model::resource::Resource as _;
+use fluvial_model::workflow::{self, Inputs, StepLaunch};
 use fluvial_raft::Consistency;
 use serde_json::json;
 
@@ -20,7 +20,7 @@ use crate::clock;
 use crate::objects::ObjectError;
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{Mirror, Slots};
+use crate::planner::informer::{InformerCache, Slots};
 use crate::quota;
 
 /// The label that names the flow an operation is a step of.
@@ -48,9 +48,10 @@ impl Refused {
 }
 
 impl Handler for DataFlow {
-    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
-        let find =
-            |kind: StepKind, name: &str| mirror.operations.find(kind.kind().info.kind, &self.metadata.namespace, name);
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
+        let find = |kind: StepKind, name: &str| {
+            informer.operations.find(kind.kind().info.kind, &self.metadata.namespace, name)
+        };
         let mut operations = BTreeMap::new();
         for (step, spec) in self.status.iter().flat_map(|status| &status.steps).zip(&self.spec.steps) {
             // An operation of the same name that the flow does not own is none of its steps.
@@ -62,12 +63,12 @@ impl Handler for DataFlow {
             }
         }
         let now = context.clock.now();
-        let mut next = flowing::step(&Facts { flow: self, operations: &operations, now });
+        let mut next = workflow::step(&Inputs { flow: self, operations: &operations, now });
         let mut change = Change::default();
         if let Some(begin) = &next.begin
             && let Err(refused) = make(context, &mut change, self, begin).await?
         {
-            flowing::refuse(&mut next.status, begin, &refused.why, refused.for_good, now);
+            workflow::refuse(&mut next.status, begin, &refused.why, refused.for_good, now);
         }
         for step in next.cancel.iter().filter_map(|(kind, name)| find(*kind, name)) {
             change.cancel(context, &*step.object, step.revision)?;
@@ -86,7 +87,7 @@ async fn make(
     context: &PlannerContext,
     change: &mut Change,
     flow: &DataFlow,
-    begin: &Begin,
+    begin: &StepLaunch,
 ) -> Result<Result<(), Refused>, ObjectError> {
     let (kind, namespace) = (begin.kind.kind(), flow.metadata.namespace.as_str());
     let key = kind.info.key(namespace, &begin.name);

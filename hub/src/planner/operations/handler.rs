@@ -3,17 +3,17 @@
 use std::fmt::Debug;
 
 use fluvial_model::desired::Work;
-use fluvial_model::kinds::{Dataset, Repeated};
+use fluvial_model::kinds::{Dataset, Recurring};
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 
 use crate::objects::{ObjectError, Stored};
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{Dependent, Mirror, Slots};
+use crate::planner::informer::{Dependent, InformerCache, Slots};
 
 /// A kind of operation. Only [`Handler::plan`] is required.
-pub(super) trait Handler: Repeated + Debug + PartialEq {
+pub(super) trait Handler: Recurring + Debug + PartialEq {
     /// The finalizer that keeps a deleted operation until its plan releases it.
     const FINALIZER: Option<&'static str> = None;
 
@@ -21,7 +21,7 @@ pub(super) trait Handler: Repeated + Debug + PartialEq {
     fn plan(
         &self,
         context: &PlannerContext,
-        mirror: &Mirror,
+        informer: &InformerCache,
     ) -> impl Future<Output = Result<Plan<Self>, ObjectError>> + Send;
 
     /// The slots that it takes while it runs: by default one in the cluster that executes it.
@@ -35,7 +35,7 @@ pub(super) trait Handler: Repeated + Debug + PartialEq {
     }
 
     /// Why it has to pause although its user did not ask for that.
-    fn blocked(&self, _mirror: &Mirror, _now: Timestamp) -> Option<String> {
+    fn blocked(&self, _mirror: &InformerCache, _now: Timestamp) -> Option<String> {
         None
     }
 }
@@ -70,7 +70,7 @@ impl<O> Plan<O> {
 /// Reads the dataset that an operation works on: the informer cache does not keep whole datasets.
 pub(super) async fn dataset_of(
     context: &PlannerContext,
-    operation: &impl Repeated,
+    operation: &impl Recurring,
 ) -> Result<Option<Stored<Dataset>>, ObjectError> {
     let (namespace, name) = operation.dataset_of();
     context.objects.get(namespace, name, Consistency::Stale).await

@@ -2,39 +2,39 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_model::dataset_controller::rescan;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::{DataLoad, OperationKind};
-use fluvial_model::loading::{self, Facts};
-use fluvial_model::upkeep::rescan;
+use fluvial_model::prefetch::{self, Inputs};
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
 use crate::objects::{ObjectError, Stored};
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{Mirror, Slots, assignments};
+use crate::planner::informer::{InformerCache, Slots, assignments};
 
 impl Handler for DataLoad {
-    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
         let (mut caches, mut held) = (BTreeMap::new(), BTreeMap::new());
-        for cache in dataset.iter().flat_map(|stored| mirror.upkeep.caches(&stored.object.metadata)) {
+        for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
             caches.insert(cache.cluster.to_owned(), cache.root.to_owned());
             held.extend(cache.report.map(|report| (cache.cluster.to_owned(), report)));
         }
         let (mut assigned, mut reports) = (BTreeMap::new(), BTreeMap::new());
-        for load in assignments!(mirror, &self.metadata.uid, Load) {
+        for load in assignments!(informer, &self.metadata.uid, Load) {
             assigned.insert(load.cluster.to_owned(), load.work.clone());
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));
         }
-        let next = loading::step(&Facts {
+        let next = prefetch::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
-            clusters: &mirror.clusters.keys().cloned().collect(),
+            clusters: &informer.clusters.keys().cloned().collect(),
             caches: &caches,
             held: &held,
             assigned: &assigned,
             reports: &reports,
-            turn: dependencies::turn(mirror, OperationKind::DataLoad, self).as_ref(),
+            turn: dependencies::turn(informer, OperationKind::DataLoad, self).as_ref(),
             now: context.clock.now(),
         });
         let mut plan =

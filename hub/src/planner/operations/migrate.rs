@@ -4,33 +4,33 @@ use fluvial_model::bandwidth;
 use fluvial_model::desired::Work;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_model::kinds::{DataMigrate, Operation as _, OperationKind, OperationPhase};
-use fluvial_model::migration::{self, Facts, outside};
+use fluvial_model::migration::{self, Inputs, outside};
 use jiff::Timestamp;
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
 use crate::objects::{ObjectError, Stored};
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{DatasetName, Dependent, Mirror, Slots, assignments};
+use crate::planner::informer::{DatasetName, Dependent, InformerCache, Slots, assignments};
 
 impl Handler for DataMigrate {
     const FINALIZER: Option<&'static str> = Some(MIGRATE_FINALIZER);
 
-    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
-        let assigned = assignments!(mirror, &self.metadata.uid, Migrate).next();
-        let next = migration::step(&Facts {
+        let assigned = assignments!(informer, &self.metadata.uid, Migrate).next();
+        let next = migration::step(&Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
-            storages: &mirror.storages,
-            clusters: &mirror.clusters,
-            links: &mirror.links,
-            earlier: earlier_migration(mirror, self),
+            storages: &informer.storages,
+            clusters: &informer.clusters,
+            links: &informer.links,
+            earlier: earlier_migration(informer, self),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
-            not_served: assignments!(mirror, &self.metadata.uid, Serve)
+            not_served: assignments!(informer, &self.metadata.uid, Serve)
                 .find_map(|relay| relay.report?.problem.as_ref()),
-            turn: dependencies::turn(mirror, OperationKind::DataMigrate, self).as_ref(),
+            turn: dependencies::turn(informer, OperationKind::DataMigrate, self).as_ref(),
             now: context.clock.now(),
         });
         let cost = next.status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
@@ -68,20 +68,20 @@ impl Handler for DataMigrate {
     }
 
     /// A running migration pauses while a Link on its route is closed.
-    fn blocked(&self, mirror: &Mirror, now: Timestamp) -> Option<String> {
+    fn blocked(&self, informer: &InformerCache, now: Timestamp) -> Option<String> {
         let (from, to) = self
             .slots()
             .route
             .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))?;
-        bandwidth::closed(&mirror.links, &mirror.clusters, (&from, &to), now)
+        bandwidth::closed(&informer.links, &informer.clusters, (&from, &to), now)
     }
 }
 
 /// The name of the migration that this one waits for: those of one dataset run one at a time, oldest first.
-fn earlier_migration<'a>(mirror: &'a Mirror, migration: &DataMigrate) -> Option<&'a str> {
+fn earlier_migration<'a>(informer: &'a InformerCache, migration: &DataMigrate) -> Option<&'a str> {
     let (namespace, name) = migration.dataset().filter(|_| !migration.spec.dry_run)?;
-    let mut all = mirror.migrations_of(&DatasetName::new(namespace, name)).into_iter();
+    let mut all = informer.migrations_of(&DatasetName::new(namespace, name)).into_iter();
     let first =
-        all.find(|other| !other.spec.dry_run && dependencies::is_due(mirror, OperationKind::DataMigrate, *other))?;
+        all.find(|other| !other.spec.dry_run && dependencies::is_due(informer, OperationKind::DataMigrate, *other))?;
     (first.metadata.uid != migration.metadata.uid).then_some(&first.metadata.name)
 }

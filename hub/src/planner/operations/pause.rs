@@ -10,28 +10,28 @@ use super::handler::Handler;
 use crate::objects::ObjectError;
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{At, Mirror};
+use crate::planner::informer::{At, InformerCache};
 
 /// Returns whether the operation is paused or was just resumed; then it is not planned in this round.
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     current: &At<O>,
 ) -> Result<bool, ObjectError> {
     let (operation, meta) = (&current.value, current.value.meta());
     let reason = if operation.phase().is_final() || operation.is_cancelled() || meta.deletion_timestamp.is_some() {
         None
-    } else if operation.is_to_rest() {
+    } else if operation.is_pause_requested() {
         Some("it resumes from here when `spec.pause` is cleared".to_owned())
     } else {
-        operation.blocked(mirror, context.clock.now())
+        operation.blocked(informer, context.clock.now())
     };
     let is_paused = operation.phase() == OperationPhase::Paused;
     if is_paused == reason.is_some() {
         return Ok(is_paused);
     }
     let (mut desired, mut ends_pods) = (Vec::new(), false);
-    for assignment in mirror.work_of(&meta.uid) {
+    for assignment in informer.work_of(&meta.uid) {
         let mut work = assignment.work.itself().clone();
         ends_pods |= matches!(&work, Work::Process(process) if process.directory.is_empty());
         // A relay is idle anyway while its reader is paused.
@@ -49,7 +49,7 @@ pub(super) async fn reconcile<O: Handler>(
         None => status.resume(),
     }
     let mut change = Change::default();
-    change.set_work(mirror, &meta.uid, &desired)?;
+    change.set_work(informer, &meta.uid, &desired)?;
     change.put(context, &updated, Some(current.revision))?;
     change.commit(context).await?;
     Ok(true)

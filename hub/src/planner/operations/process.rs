@@ -1,49 +1,49 @@
 //! ③⑧ DataProcess: the dataset is mounted in the best-ranked cluster, whose agent runs a job or a script over it.
 
+use fluvial_model::dataset_controller::cache_status;
 use fluvial_model::desired::Work;
+use fluvial_model::job::{self, Inputs};
 use fluvial_model::kinds::cachelocation::CacheLocationSpec;
 use fluvial_model::kinds::{
     CacheLocation, ClusterChoice, DataProcess, Dataset, DatasetMount, DatasetMountSpec, Operation as _, OperationKind,
 };
 use fluvial_model::meta::OwnerReference;
-use fluvial_model::processing::{self, Facts};
 use fluvial_model::ranking;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::upkeep::cache_status;
 
 use super::dependencies;
 use super::handler::{Handler, Plan, dataset_of};
 use crate::clock::begin;
 use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{Mirror, assignments};
+use crate::planner::informer::{InformerCache, assignments};
 
 impl Handler for DataProcess {
-    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
-        let assigned = assignments!(mirror, &self.metadata.uid, Process).next();
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
+        let assigned = assignments!(informer, &self.metadata.uid, Process).next();
         // Once an agent has the work, nothing depends on the dataset any more.
         let dataset =
             if assigned.is_none() && !self.phase().is_final() { dataset_of(context, self).await? } else { None };
         let dataset = dataset.as_ref().map(|stored| &stored.object);
-        let caches = dataset.map(|dataset| caches(context, mirror, dataset)).unwrap_or_default();
+        let caches = dataset.map(|dataset| caches(context, informer, dataset)).unwrap_or_default();
         let ranked = dataset.map(|dataset| {
             let choice = ClusterChoice::default();
-            let (clusters, storages, links) = (&mirror.clusters, &mirror.storages, &mirror.links);
-            ranking::rank(&ranking::Facts { dataset, choice: &choice, clusters, storages, links, caches: &caches })
+            let (clusters, storages, links) = (&informer.clusters, &informer.storages, &informer.links);
+            ranking::rank(&ranking::Inputs { dataset, choice: &choice, clusters, storages, links, caches: &caches })
         });
         let prefix = mount_name(self, 0);
-        let from = mirror.mounts.range((self.metadata.namespace.clone(), prefix.clone())..);
+        let from = informer.mounts.range((self.metadata.namespace.clone(), prefix.clone())..);
         let mounts: Vec<_> = from.take_while(|((_, name), _)| name.starts_with(&prefix)).map(|(_, at)| at).collect();
-        let next = processing::step(&Facts {
+        let next = job::step(&Inputs {
             operation: self,
             dataset,
-            clusters: &mirror.clusters,
+            clusters: &informer.clusters,
             ranked: &ranked.unwrap_or_default(),
             caches: &caches.iter().map(|cache| cache.spec.cluster.clone()).collect(),
             mounts: &mounts.iter().map(|at| &at.value).collect::<Vec<_>>(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
-            turn: dependencies::turn(mirror, OperationKind::DataProcess, self).as_ref(),
+            turn: dependencies::turn(informer, OperationKind::DataProcess, self).as_ref(),
             now: context.clock.now(),
         });
         let mut plan =
@@ -61,9 +61,9 @@ impl Handler for DataProcess {
 }
 
 /// Where the dataset is cached, and how much of it.
-fn caches(context: &PlannerContext, mirror: &Mirror, dataset: &Dataset) -> Vec<CacheLocation> {
+fn caches(context: &PlannerContext, informer: &InformerCache, dataset: &Dataset) -> Vec<CacheLocation> {
     let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
-    let locations = mirror.upkeep.caches(&dataset.metadata).map(|cache| {
+    let locations = informer.dataset_work.caches(&dataset.metadata).map(|cache| {
         let spec = CacheLocationSpec { dataset: name.clone(), cluster: cache.cluster.to_owned() };
         let status = cache.report.map(|report| cache_status(report, context.clock.now()));
         CacheLocation { status, ..CacheLocation::new(namespace, &format!("{name}.{}", cache.cluster), spec) }

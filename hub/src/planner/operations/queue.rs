@@ -1,62 +1,65 @@
 //! ③ Concurrency limits: gathers which operations hold slots of clusters and Links, and which are queued for them.
 
 use fluvial_model::bandwidth::{closed, on_way};
+use fluvial_model::concurrency::{QueuedOperation, SlotPool, queue_reason};
 use fluvial_model::kinds::{OperationPhase, OperationStatus};
-use fluvial_model::queueing::{Host, Waiting, held_back};
 use jiff::Timestamp;
 
-use crate::planner::mirror::{AnyOperation, Mirror, Slots};
+use crate::planner::informer::{AnyOperation, InformerCache, Slots};
 
 /// Why an operation has to wait for these slots; `None` if it may start.
 pub(super) fn wait_reason(
-    mirror: &Mirror,
+    informer: &InformerCache,
     operation: &dyn AnyOperation,
     slots: &Slots,
     now: Timestamp,
 ) -> Option<String> {
-    let limit = |host: Host<'_>| match host {
-        Host::Cluster(name) => mirror.clusters.get(name)?.spec.max_operations,
-        Host::Link(name) => mirror.links.get(name)?.spec.max_migrations,
+    let limit = |host: SlotPool<'_>| match host {
+        SlotPool::Cluster(name) => informer.clusters.get(name)?.spec.max_operations,
+        SlotPool::Link(name) => informer.links.get(name)?.spec.max_migrations,
     };
-    let own = waiting(mirror, operation, slots);
+    let own = waiting(informer, operation, slots);
     if own.hosts.iter().all(|host| limit(*host).is_none()) {
         return None;
     }
     let (mut taken, mut queue) = (Vec::new(), Vec::new());
-    for (_, cached) in mirror.operations.iter() {
+    for (_, cached) in informer.operations.iter() {
         let other = &*cached.object;
         // The status of a schedule is that of its latest run, which is counted itself.
         if other.repeats() || other.meta().uid == own.uid {
             continue;
         }
-        if let Some(starting) = mirror.operations.starting.get(&other.meta().uid) {
-            taken.extend(hosts(mirror, starting));
+        if let Some(starting) = informer.operations.starting.get(&other.meta().uid) {
+            taken.extend(hosts(informer, starting));
         } else if other.phase() == OperationPhase::Executing {
-            taken.extend(hosts(mirror, &cached.slots));
-        } else if other.status().is_some_and(OperationStatus::is_held_back) && !is_closed(mirror, &cached.slots, now) {
-            queue.push(waiting(mirror, other, &cached.slots));
+            taken.extend(hosts(informer, &cached.slots));
+        } else if other.status().is_some_and(OperationStatus::is_queued) && !is_closed(informer, &cached.slots, now) {
+            queue.push(waiting(informer, other, &cached.slots));
         }
     }
-    held_back(own, taken, queue, limit)
+    queue_reason(own, taken, queue, limit)
 }
 
-fn waiting<'a>(mirror: &'a Mirror, operation: &'a dyn AnyOperation, slots: &'a Slots) -> Waiting<'a> {
+fn waiting<'a>(informer: &'a InformerCache, operation: &'a dyn AnyOperation, slots: &'a Slots) -> QueuedOperation<'a> {
     let meta = operation.meta();
-    Waiting {
+    QueuedOperation {
         uid: &meta.uid,
         priority: operation.priority(),
         created: meta.creation_timestamp,
-        hosts: hosts(mirror, slots),
+        hosts: hosts(informer, slots),
     }
 }
 
-fn hosts<'a>(mirror: &'a Mirror, slots: &'a Slots) -> Vec<Host<'a>> {
-    let clusters = slots.clusters.iter().map(|name| Host::Cluster(name));
-    let links = slots.route.iter().flat_map(|(from, to)| on_way(&mirror.links, &mirror.clusters, from, to));
-    clusters.chain(links.map(|(name, _)| Host::Link(name))).collect()
+fn hosts<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>> {
+    let clusters = slots.clusters.iter().map(|name| SlotPool::Cluster(name));
+    let links = slots.route.iter().flat_map(|(from, to)| on_way(&informer.links, &informer.clusters, from, to));
+    clusters.chain(links.map(|(name, _)| SlotPool::Link(name))).collect()
 }
 
 /// An operation that waits for a Link's window to open does not hold up the queue.
-fn is_closed(mirror: &Mirror, slots: &Slots, now: Timestamp) -> bool {
-    slots.route.as_ref().is_some_and(|(from, to)| closed(&mirror.links, &mirror.clusters, (from, to), now).is_some())
+fn is_closed(informer: &InformerCache, slots: &Slots, now: Timestamp) -> bool {
+    slots
+        .route
+        .as_ref()
+        .is_some_and(|(from, to)| closed(&informer.links, &informer.clusters, (from, to), now).is_some())
 }

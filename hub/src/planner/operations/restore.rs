@@ -9,20 +9,20 @@ use super::handler::{Handler, Plan, dataset_of};
 use crate::clock::fresh_uid;
 use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{Mirror, assignments};
+use crate::planner::informer::{InformerCache, assignments};
 
 impl Handler for DataRestore {
     const FINALIZER: Option<&'static str> = Some(RESTORE_FINALIZER);
 
-    async fn plan(&self, context: &PlannerContext, mirror: &Mirror) -> Result<Plan<Self>, ObjectError> {
+    async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let dataset = dataset_of(context, self).await?;
-        let assigned = assignments!(mirror, &self.metadata.uid, Restore).next();
-        let next = restore::step(&restore::Facts {
+        let assigned = assignments!(informer, &self.metadata.uid, Restore).next();
+        let next = restore::step(&restore::Inputs {
             operation: self,
             dataset: dataset.as_ref().map(|stored| &stored.object),
-            repository: mirror.repositories.get(&self.spec.repository).map(|at| &at.value),
-            storages: &mirror.storages,
-            clusters: &mirror.clusters,
+            repository: informer.repositories.get(&self.spec.repository).map(|at| &at.value),
+            storages: &informer.storages,
+            clusters: &informer.clusters,
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
             now: context.clock.now(),

@@ -4,10 +4,10 @@
 //! A run is created in the transaction that records its start, so a leader change cannot start it twice.
 
 use fluvial_model::kinds::trigger::Repetition;
-use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Repeated, SourceHook};
+use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
 use fluvial_model::meta::OwnerReference;
-use fluvial_model::repeating::{self, Facts, Run};
 use fluvial_model::report::Report;
+use fluvial_model::schedule::{self, Inputs, Run};
 use fluvial_raft::Consistency;
 
 use super::handler::Handler;
@@ -16,7 +16,7 @@ use crate::clock::begin;
 use crate::objects::{ObjectError, Objects};
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::{At, Mirror, Named};
+use crate::planner::informer::{At, InformerCache, Named};
 use crate::quota;
 
 /// The label that names a run's parent operation.
@@ -27,7 +27,7 @@ const OWN: &str = "fluvial.io/";
 /// Reconciles an operation that repeats.
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     at: &At<O>,
     repetition: &Repetition,
 ) -> Result<(), ObjectError> {
@@ -47,14 +47,14 @@ pub(super) async fn reconcile<O: Handler>(
         change.commit(context).await?;
         return Ok(());
     }
-    let mut own = runs_of::<O>(mirror, &meta.namespace, &meta.name);
+    let mut own = runs_of::<O>(informer, &meta.namespace, &meta.name);
     own.retain(|run| run.value.meta().owner_references.iter().any(|owner| owner.uid == meta.uid));
     let runs = own.iter().map(|at| Run { name: &at.value.meta().name, status: at.value.operation_status() });
     let runs: Vec<Run<'_>> = runs.collect();
     let fresh = Default::default();
-    let events = events(context, mirror, &operation, repetition).await?;
+    let events = events(context, informer, &operation, repetition).await?;
     let before = operation.operation_status();
-    let mut next = repeating::step(&Facts {
+    let mut next = schedule::step(&Inputs {
         name: &meta.name,
         created: meta.creation_timestamp.unwrap_or_else(|| context.clock.now()),
         generation: meta.generation,
@@ -90,11 +90,11 @@ pub(super) async fn reconcile<O: Handler>(
 /// Cancels the runs of a deleted operation. The garbage collector deletes them later.
 pub(super) async fn cancel_runs<O: Handler>(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     gone: &Named,
 ) -> Result<(), ObjectError> {
     let mut change = Change::default();
-    for at in runs_of::<O>(mirror, &gone.0, &gone.1) {
+    for at in runs_of::<O>(informer, &gone.0, &gone.1) {
         let is_owned = at.value.meta().owner_references.iter().any(|owner| owner.name == gone.1);
         if is_owned && !at.value.phase().is_final() {
             change.cancel(context, at.value, at.revision)?;
@@ -105,12 +105,12 @@ pub(super) async fn cancel_runs<O: Handler>(
 }
 
 /// The operations that are named like runs of this one.
-fn runs_of<'a, O: Handler>(mirror: &'a Mirror, namespace: &str, name: &str) -> Vec<At<&'a O>> {
-    mirror.operations.with_prefix(namespace, &format!("{name}-")).collect()
+fn runs_of<'a, O: Handler>(informer: &'a InformerCache, namespace: &str, name: &str) -> Vec<At<&'a O>> {
+    informer.operations.with_prefix(namespace, &format!("{name}-")).collect()
 }
 
 /// Adds the creation of a run to `change`, or returns why it cannot start now.
-async fn add_run<O: Repeated>(
+async fn add_run<O: Recurring>(
     context: &PlannerContext,
     change: &mut Change,
     of: &O,
@@ -140,9 +140,9 @@ async fn add_run<O: Repeated>(
 }
 
 /// The current state of each of the operation's event triggers.
-async fn events<O: Repeated>(
+async fn events<O: Recurring>(
     context: &PlannerContext,
-    mirror: &Mirror,
+    informer: &InformerCache,
     operation: &O,
     repetition: &Repetition,
 ) -> Result<Vec<String>, ObjectError> {
@@ -151,19 +151,19 @@ async fn events<O: Repeated>(
     for (number, rule) in repetition.trigger.events.iter().enumerate() {
         let seen = seen.and_then(|seen| seen.get(number)).map(String::as_str).unwrap_or_default();
         events.push(match rule.event {
-            EventKind::ClusterReady => turned(mirror, rule, ClusterState::Ready, seen),
-            EventKind::ClusterLost => turned(mirror, rule, ClusterState::Unreachable, seen),
-            EventKind::CacheBelow => below(mirror, rule, operation.dataset_of()),
+            EventKind::ClusterReady => turned(informer, rule, ClusterState::Ready, seen),
+            EventKind::ClusterLost => turned(informer, rule, ClusterState::Unreachable, seen),
+            EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
             EventKind::CloudEvent => told(&context.objects, &operation.meta().namespace, rule).await?,
             EventKind::SourceChanged => version(&context.objects, operation).await?,
-            EventKind::OperationEnded => ended(mirror, &operation.meta().namespace, rule).unwrap_or_default(),
+            EventKind::OperationEnded => ended(informer, &operation.meta().namespace, rule).unwrap_or_default(),
         });
     }
     Ok(events)
 }
 
 /// The version of the dataset that an operation works on.
-async fn version<O: Repeated>(objects: &Objects, operation: &O) -> Result<String, ObjectError> {
+async fn version<O: Recurring>(objects: &Objects, operation: &O) -> Result<String, ObjectError> {
     let (namespace, name) = operation.dataset_of();
     let dataset = objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
     Ok(dataset.and_then(|stored| stored.object.status?.root).unwrap_or_default())
@@ -182,9 +182,9 @@ async fn told(objects: &Objects, namespace: &str, rule: &EventRule) -> Result<St
 }
 
 /// The latest transition of a matching cluster into `state`, or `seen` if that is later.
-fn turned(mirror: &Mirror, rule: &EventRule, state: ClusterState, seen: &str) -> String {
+fn turned(informer: &InformerCache, rule: &EventRule, state: ClusterState, seen: &str) -> String {
     let is_meant = |name: &str| rule.cluster.as_deref().is_none_or(|meant| meant == name);
-    let turned = mirror.clusters.iter().filter(|(name, cluster)| is_meant(name) && cluster.state() == state);
+    let turned = informer.clusters.iter().filter(|(name, cluster)| is_meant(name) && cluster.state() == state);
     let times = turned.filter_map(|(name, cluster)| {
         let since = cluster.status.as_ref()?.state_since?;
         // Zero-padded so that the strings sort by time.
@@ -194,11 +194,11 @@ fn turned(mirror: &Mirror, rule: &EventRule, state: ClusterState, seen: &str) ->
 }
 
 /// Returns `below` while a matching cache holds less than the rule's percentage of the dataset.
-fn below(mirror: &Mirror, rule: &EventRule, (namespace, name): (&str, &str)) -> String {
+fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &str)) -> String {
     let is_meant = |cluster: &str| rule.cluster.as_deref().is_none_or(|meant| meant == cluster);
     let level = u128::from(rule.percent.unwrap_or_default());
     let dataset = format!("{namespace}/{name}");
-    let pieces = mirror.upkeep.of(&dataset);
+    let pieces = informer.dataset_work.of(&dataset);
     let mut reports = pieces.filter(|(cluster, _, piece)| is_meant(cluster) && piece.assigned.is_some());
     let is_below = reports.any(|(_, _, piece)| match piece.report.as_ref().map(|stored| &stored.report) {
         Some(Report::Cache(held)) => u128::from(held.cached_bytes) * 100 < u128::from(held.total_bytes) * level,
@@ -208,9 +208,9 @@ fn below(mirror: &Mirror, rule: &EventRule, (namespace, name): (&str, &str)) -> 
 }
 
 /// The uid and finish time of the rule's operation, if it ended in the expected phase.
-fn ended(mirror: &Mirror, namespace: &str, rule: &EventRule) -> Option<String> {
+fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule) -> Option<String> {
     let meant = rule.operation.as_ref()?;
-    let operation = &mirror.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
+    let operation = &informer.operations.find(meant.kind.as_str(), namespace, &meant.name)?.object;
     let status = operation.status().filter(|status| status.phase == rule.phase.unwrap_or(OperationPhase::Complete))?;
     Some(format!("{} {}", operation.meta().uid, status.finished_time?))
 }

@@ -4,7 +4,8 @@ use fluvial_model::desired::{DatasetKey, LoadWork, Work};
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{
-    Cluster, ClusterSpec, DataLoad, DataLoadSpec, Event, Operation, OperationPhase, OperationStatus, Repeated, RunAfter,
+    Cluster, ClusterSpec, DataLoad, DataLoadSpec, Event, Operation, OperationPhase, OperationStatus, Recurring,
+    RunAfter,
 };
 use fluvial_model::meta::ObjectMeta;
 use fluvial_model::resource::{DecodeError, KindInfo, Resource};
@@ -17,14 +18,14 @@ use super::{Registration, decoders, reconcile};
 use crate::api::tests::harness::Hub;
 use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
-use crate::planner::mirror::Mirror;
+use crate::planner::informer::InformerCache;
 
 /// The one line.
 const KINDS: &[Registration] = &[Registration::of::<DataProbe>()];
 
 /// The one file: it runs on cluster `a` until it is deleted.
 impl Handler for DataProbe {
-    async fn plan(&self, context: &PlannerContext, _: &Mirror) -> Result<Plan<Self>, ObjectError> {
+    async fn plan(&self, context: &PlannerContext, _: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let mut next = self.clone();
         if self.phase() == OperationPhase::Pending {
             next.operation_status_mut().begin("a", "probing".to_owned(), context.clock.now());
@@ -53,34 +54,34 @@ async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
 
     put(probe("first", json!({}))).await;
     put(probe("second", json!({}))).await;
-    let mirror = run_controller(&context).await;
+    let informer = run_controller(&context).await;
     assert_eq!(get("first").await.phase(), OperationPhase::Executing);
-    assert!(get("second").await.operation_status().unwrap().is_held_back());
-    assert_eq!((mirror.work_of("first").count(), mirror.work_of("second").count()), (1, 0));
+    assert!(get("second").await.operation_status().unwrap().is_queued());
+    assert_eq!((informer.work_of("first").count(), informer.work_of("second").count()), (1, 0));
     let events = objects.list::<Event>(Consistency::Linearizable).await.unwrap();
     assert_eq!(events.iter().map(|event| event.object.message.as_str()).collect::<Vec<_>>(), ["probing"]);
 
     let mut first = get("first").await;
     first.0.spec.pause = true;
     put(first.clone()).await;
-    let mirror = run_controller(&context).await;
-    assert!(matches!(mirror.work_of("first").next().unwrap().work, Work::Paused(_)));
+    let informer = run_controller(&context).await;
+    assert!(matches!(informer.work_of("first").next().unwrap().work, Work::Paused(_)));
     assert_eq!(get("second").await.phase(), OperationPhase::Executing, "a paused operation frees its slot");
 
     write(Op::Delete { key: first.key() }).await;
     put(probe("hourly", json!({ "policy": "Cron", "schedule": "0 * * * *" }))).await;
-    let mirror = run_controller(&context).await;
-    assert_eq!((mirror.work_of("first").count(), mirror.work_of("hourly").count()), (0, 0));
+    let informer = run_controller(&context).await;
+    assert_eq!((informer.work_of("first").count(), informer.work_of("hourly").count()), (0, 0));
     assert!(get("hourly").await.operation_status().unwrap().runs.as_ref().unwrap().next_schedule_time.is_some());
 }
 
 /// Runs two rounds, so that the second sees the writes of the first, and returns the resulting cache.
-async fn run_controller(context: &PlannerContext) -> Mirror {
-    let read = async || Mirror::follow(&context.objects, decoders(KINDS)).await.unwrap().0;
+async fn run_controller(context: &PlannerContext) -> InformerCache {
+    let read = async || InformerCache::follow(&context.objects, decoders(KINDS)).await.unwrap().0;
     for _ in 0..2 {
-        let mut mirror = read().await;
-        mirror.mark_all();
-        reconcile(context, &mut mirror, KINDS).await.unwrap();
+        let mut informer = read().await;
+        informer.enqueue_all();
+        reconcile(context, &mut informer, KINDS).await.unwrap();
     }
     read().await
 }
@@ -132,7 +133,7 @@ impl Operation for DataProbe {
         priority -> i32;
         repetition -> Option<Repetition>;
         is_cancelled -> bool;
-        is_to_rest -> bool;
+        is_pause_requested -> bool;
     }
     fn operation_status_mut(&mut self) -> &mut OperationStatus {
         self.0.operation_status_mut()
@@ -142,7 +143,7 @@ impl Operation for DataProbe {
     }
 }
 
-impl Repeated for DataProbe {
+impl Recurring for DataProbe {
     delegate! { dataset_of -> (&str, &str); }
     fn run(&self) -> Self {
         Self(self.0.run())

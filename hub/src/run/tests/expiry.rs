@@ -16,7 +16,7 @@ use super::session::register;
 use crate::clock::SystemClock;
 use crate::enrol::{Issuer, revocation};
 use crate::keys::Keys;
-use crate::run::home::Home;
+use crate::run::data_dir::Home;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

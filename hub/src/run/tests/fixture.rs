@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::clock::{Clock, SharedClock, SystemClock};
 use crate::enrol::{TokenRequest, mint};
 use crate::peers::dial;
-use crate::run::home::Home;
+use crate::run::data_dir::Home;
 use crate::run::{Hub, HubConfig, InitOptions, RunningHub, init};
 
 /// A generous timeout, so that only real hangs fail.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use fluvial_model::manifest::{Entry, RelativePath, Root};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, Place, Tag};
+use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -43,7 +43,7 @@ pub(super) struct Origin {
     pub file: Missing,
     shared: Weak<Shared>,
     /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
-    place: Mutex<Arc<dyn Place>>,
+    place: Mutex<Arc<dyn StorageBackend>>,
     path: RelativePath,
     /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
@@ -118,12 +118,12 @@ impl Origin {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
-    fn place(&self) -> MutexGuard<'_, Arc<dyn Place>> {
+    fn place(&self) -> MutexGuard<'_, Arc<dyn StorageBackend>> {
         self.place.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where the file would be read if it were opened now; nothing if the dataset has moved on to another version.
-    async fn current_place(&self) -> Option<Arc<dyn Place>> {
+    async fn current_place(&self) -> Option<Arc<dyn StorageBackend>> {
         let shared = self.shared.upgrade()?;
         let mounts = shared.mounts_of(&self.of.uid).ok()?;
         let (uid, file) = (self.of.uid.clone(), self.file.path.clone());
@@ -147,7 +147,7 @@ impl Origin {
         Ok(data)
     }
 
-    async fn read_from(&self, place: &dyn Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+    async fn read_from(&self, place: &dyn StorageBackend, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         if !self.unseen {
             let read = place.read(&self.path, self.tag.as_ref(), offset, length).await;
             return read.map_err(|error| self.of_source(error));

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use fluvial_model::manifest::{BlockHash, Digest, Entry, File, RelativePath, walk};
-use fluvial_transfer::database::{Durability, open_own};
+use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 
 use crate::engine::{CacheRequest, EngineError};
@@ -123,7 +123,7 @@ fn stored(number: u64) -> i64 {
 impl Index {
     pub(super) fn open(file: &Path) -> Result<Self, EngineError> {
         let open = || {
-            let connection = open_own(file, Durability::Later)?;
+            let connection = open_exclusive(file, Durability::Later)?;
             let shape: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
             if shape != SHAPE {
                 for table in ["objects", "datasets", "uses", "unfinished", "orders"] {

@@ -4,7 +4,7 @@
 //! fetched once. A claim is released when its holder fails or is dropped. The task that fetches the last part verifies
 //! the file and turns it into an object.
 //!
-//! Synced parts are checkpointed in the index periodically ([`super::upkeep`]). Closing an incomplete file suspends its
+//! Synced parts are checkpointed in the index periodically ([`super::maintenance`]). Closing an incomplete file suspends its
 //! download, which can resume even after a restart.
 //!
 //! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.

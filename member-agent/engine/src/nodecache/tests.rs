@@ -206,7 +206,7 @@ async fn begun(bed: &Bed, engine: &NodeCache, contents: &[u8], digested: bool) -
     let Contents::Filling(_, filling) = &open.contents else { panic!("it is not complete") };
     filling.fill(0, 3 << 20).await.unwrap();
     let shared = engine.shared.clone();
-    tokio::task::spawn_blocking(move || upkeep::note(&shared)).await.unwrap().unwrap();
+    tokio::task::spawn_blocking(move || maintenance::note(&shared)).await.unwrap().unwrap();
     filling.fill(4 << 20, 2 << 20).await.unwrap();
     request
 }

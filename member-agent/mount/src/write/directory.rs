@@ -20,7 +20,7 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, symlinkat, unlinkat};
 
 use crate::files::read_file;
-use crate::write::home::{Attr, Changes, Home, How, Kind, Listed, Maker, OpenFile, Space, Time, errno, split};
+use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Space, Time, errno, split};
 
 const SET_GROUP_ID: u32 = 0o2000;
 
@@ -129,7 +129,7 @@ fn spec(time: Option<Time>) -> TimeSpec {
 }
 
 /// The owner of a new entry. A setgid parent directory passes on its group.
-fn owner(parent: &OwnedFd, maker: Maker) -> io::Result<(Option<Uid>, Option<Gid>, u32)> {
+fn owner(parent: &OwnedFd, maker: CreateAttrs) -> io::Result<(Option<Uid>, Option<Gid>, u32)> {
     let stat = fstat(parent)?;
     let inherits = stat.st_mode & SET_GROUP_ID != 0;
     let group = if inherits { stat.st_gid } else { maker.owner.1 };
@@ -177,7 +177,7 @@ impl Home for Directory {
         Ok(Arc::new(Open::of(&parent, name, how)?))
     }
 
-    fn create(&self, path: &RelativePath, maker: Maker, how: How) -> io::Result<Arc<dyn OpenFile>> {
+    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>> {
         let (parent, name) = self.parent(path)?;
         // The creator can write to the file regardless of its mode.
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL;
@@ -194,7 +194,7 @@ impl Home for Directory {
         Ok(Arc::new(Open { file: file.into(), append }))
     }
 
-    fn make_directory(&self, path: &RelativePath, maker: Maker) -> io::Result<()> {
+    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         mkdirat(&parent, name, Mode::from_bits_truncate(0o700))?;
         let (user, group, inherited) = owner(&parent, maker)?;
@@ -203,7 +203,7 @@ impl Home for Directory {
         Ok(fchmod(&made, Mode::from_bits_truncate(maker.mode | inherited))?)
     }
 
-    fn make_link(&self, path: &RelativePath, target: &str, maker: Maker) -> io::Result<()> {
+    fn make_link(&self, path: &RelativePath, target: &str, maker: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         symlinkat(target, &parent, name)?;
         let (user, group, _) = owner(&parent, maker)?;

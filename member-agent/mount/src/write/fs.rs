@@ -23,21 +23,21 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::interrupt::{Pending, Reply, Requests};
-pub use crate::write::answers::HomeProbe;
-use crate::write::answers::{BLOCK_SIZE, Shared, answer, how, maker, set, text};
+use crate::write::debounce::WriteNotifier;
+pub use crate::write::handlers::HomeProbe;
+use crate::write::handlers::{BLOCK_SIZE, Shared, answer, how, maker, set, text};
 use crate::write::home::{Changes, Home, How, Space, errno};
 use crate::write::homes::Homes;
-use crate::write::news::News;
 
 /// TTL of kernel entry and attribute caches.
 const TTL: Duration = Duration::ZERO;
 /// Maximum size of one read or write.
-const MOST_BYTES: u32 = 1 << 20;
-/// Maximum concurrent reads and writes, each buffering up to [`MOST_BYTES`]. The kernel issues one write per file and
-/// [`MOST_BACKGROUND`] readaheads at a time, so reaching 64 MiB takes 64 files being written at once.
+const MAX_BYTES: u32 = 1 << 20;
+/// Maximum concurrent reads and writes, each buffering up to [`MAX_BYTES`]. The kernel issues one write per file and
+/// [`MAX_BACKGROUND`] readaheads at a time, so reaching 64 MiB takes 64 files being written at once.
 const TRANSFERS: usize = 64;
 /// Maximum in-flight readahead requests.
-const MOST_BACKGROUND: u16 = 16;
+const MAX_BACKGROUND: u16 = 16;
 
 /// The file system.
 pub struct HomeFs {
@@ -68,9 +68,9 @@ fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result
 }
 
 impl HomeFs {
-    /// Creates a file system over these homes that signals writes through `news`.
+    /// Creates a file system over these homes that signals writes through `debounce`.
     #[must_use]
-    pub fn new(home: Homes, news: Arc<News>, runtime: Handle) -> Self {
+    pub fn new(home: Homes, news: Arc<WriteNotifier>, runtime: Handle) -> Self {
         let shared = Shared::new(home, news, TRANSFERS);
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime), runtime }
     }
@@ -116,7 +116,7 @@ impl HomeFs {
         });
     }
 
-    /// Acquires a permit to buffer up to [`MOST_BYTES`]. Blocks, applying backpressure to the kernel.
+    /// Acquires a permit to buffer up to [`MAX_BYTES`]. Blocks, applying backpressure to the kernel.
     fn turn(&self) -> Option<OwnedSemaphorePermit> {
         self.runtime.block_on(self.shared.transfers.clone().acquire_owned()).ok()
     }
@@ -131,9 +131,9 @@ impl Filesystem for HomeFs {
             | InitFlags::FUSE_MAX_PAGES;
         // Skip features that this kernel lacks.
         let _ = config.add_capabilities(wanted & config.capabilities());
-        let _ = config.set_max_write(MOST_BYTES);
-        let _ = config.set_max_readahead(MOST_BYTES);
-        let _ = config.set_max_background(MOST_BACKGROUND);
+        let _ = config.set_max_write(MAX_BYTES);
+        let _ = config.set_max_readahead(MAX_BYTES);
+        let _ = config.set_max_background(MAX_BACKGROUND);
         let _ = config.set_time_granularity(Duration::from_nanos(1));
         Ok(())
     }
@@ -369,7 +369,7 @@ impl Filesystem for HomeFs {
         self.call([ino], reply, move |shared, reply| {
             shared.note_written(fh.0);
             let wrote = shared.file(ino, fh).and_then(|file| file.write(offset, &data, append));
-            let length = u32::try_from(data.len()).unwrap_or(MOST_BYTES);
+            let length = u32::try_from(data.len()).unwrap_or(MAX_BYTES);
             respond!(reply, wrote, |()| reply.written(length));
             drop(turn);
         });

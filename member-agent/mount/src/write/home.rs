@@ -62,7 +62,7 @@ pub struct Listed {
 
 /// The owner and mode of a new entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Maker {
+pub struct CreateAttrs {
     /// Permission bits, with the umask applied.
     pub mode: u32,
     /// Owner and group.
@@ -147,19 +147,19 @@ pub trait Home: Send + Sync + 'static {
     ///
     /// # Errors
     /// `EEXIST` with [`How::exclusive`], or a backend error.
-    fn create(&self, path: &RelativePath, maker: Maker, how: How) -> io::Result<Arc<dyn OpenFile>>;
+    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>>;
 
     /// Creates a directory.
     ///
     /// # Errors
     /// `EEXIST`, or a backend error.
-    fn make_directory(&self, path: &RelativePath, maker: Maker) -> io::Result<()>;
+    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()>;
 
     /// Creates a symlink to an already validated target.
     ///
     /// # Errors
     /// `EEXIST`, or a backend error.
-    fn make_link(&self, path: &RelativePath, target: &str, maker: Maker) -> io::Result<()>;
+    fn make_link(&self, path: &RelativePath, target: &str, maker: CreateAttrs) -> io::Result<()>;
 
     /// Returns a symlink's target.
     ///

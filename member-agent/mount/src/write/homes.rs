@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use fluvial_model::manifest::RelativePath;
 use nix::libc;
 
-use crate::write::home::{Attr, Changes, Home, How, Kind, Listed, Maker, OpenFile, Space, errno};
+use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Space, errno};
 
 /// The home's index is mixed into inode numbers above this many bits.
 const NUMBER_BITS: u32 = 56;
@@ -136,17 +136,17 @@ impl Home for Homes {
         }
     }
 
-    fn create(&self, path: &RelativePath, maker: Maker, how: How) -> io::Result<Arc<dyn OpenFile>> {
+    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>> {
         let (placed, inside) = self.named(path)?;
         placed.home.create(&inside, maker, how)
     }
 
-    fn make_directory(&self, path: &RelativePath, maker: Maker) -> io::Result<()> {
+    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()> {
         let (placed, inside) = self.named(path)?;
         placed.home.make_directory(&inside, maker)
     }
 
-    fn make_link(&self, path: &RelativePath, target: &str, maker: Maker) -> io::Result<()> {
+    fn make_link(&self, path: &RelativePath, target: &str, maker: CreateAttrs) -> io::Result<()> {
         let (placed, inside) = self.named(path)?;
         placed.home.make_link(&inside, target, maker)
     }

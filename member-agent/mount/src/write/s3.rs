@@ -2,7 +2,7 @@
 //!
 //! The layout matches the transfer crate's S3 backend, so scans see these writes: a file is an object with mode and
 //! mtime metadata, a symlink is a marked object, and a directory is an empty `dir/` marker, written before its last
-//! entry is removed so that it persists. Every open queries the store; only attributes are cached, for [`SEEN_FOR`].
+//! entry is removed so that it persists. Every open queries the store; only attributes are cached, for [`ATTR_CACHE_TTL`].
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,24 +11,24 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_model::manifest::{Entry, File as FileEntry, RelativePath};
-use fluvial_transfer::place::s3::S3Place;
-use fluvial_transfer::place::s3::live::{Level, MOST_COPIED};
-use fluvial_transfer::place::{Found, Place, Tag};
+use fluvial_transfer::place::s3::S3Backend;
+use fluvial_transfer::place::s3::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_transfer::place::{Found, StorageBackend, Tag};
 use fluvial_transfer::{Location, TransferError};
 use nix::libc;
 use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
-use crate::write::home::{Attr, Changes, Home, How, Kind, Listed, Maker, OpenFile, Space, Time, errno, split};
+use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Space, Time, errno, split};
 use crate::write::staged::{Context, Staged, everyone, nanoseconds, system_time};
 use crate::write::staging::{Staging, Unfinished};
 
 /// Attribute cache TTL.
-const SEEN_FOR: Duration = Duration::from_secs(1);
+const ATTR_CACHE_TTL: Duration = Duration::from_secs(1);
 /// Attribute cache capacity, at about 300 bytes per file.
 const SEEN: usize = 20_000;
 /// Number of lock stripes that serialize operations on the same path.
-const TURNS: usize = 64;
+const LOCK_STRIPES: usize = 64;
 /// Links have no mode of their own.
 const LINK_MODE: u32 = 0o777;
 /// The nominal capacity reported, since a bucket has none to query.
@@ -39,7 +39,7 @@ const BUCKET_FILES: u64 = 1 << 40;
 pub struct S3Home {
     context: Arc<Context>,
     open: Mutex<HashMap<RelativePath, Weak<Staged>>>,
-    turns: [Mutex<()>; TURNS],
+    turns: [Mutex<()>; LOCK_STRIPES],
     since: SystemTime,
 }
 
@@ -50,7 +50,7 @@ impl S3Home {
     /// If the location is invalid.
     pub fn open(location: &Location, staging: Staging, number: usize, runtime: Handle) -> Result<Self, TransferError> {
         let rest = location.uri.strip_prefix("s3://").unwrap_or_default();
-        let place = S3Place::new(location, rest)?;
+        let place = S3Backend::new(location, rest)?;
         Ok(Self {
             context: Arc::new(Context { place, staging, home: number, runtime, seen: Cache::new(SEEN) }),
             open: Mutex::default(),
@@ -68,7 +68,7 @@ impl S3Home {
         self.context.place.abort(&path, &upload.upload).await
     }
 
-    fn place(&self) -> &S3Place {
+    fn place(&self) -> &S3Backend {
         &self.context.place
     }
 
@@ -89,7 +89,7 @@ impl S3Home {
     /// Locks the stripes of these paths.
     fn turn(&self, paths: &[&RelativePath]) -> Vec<MutexGuard<'_, ()>> {
         let mut numbers: Vec<usize> =
-            paths.iter().map(|path| usize::try_from(hash(path) % TURNS as u64).unwrap_or(0)).collect();
+            paths.iter().map(|path| usize::try_from(hash(path) % LOCK_STRIPES as u64).unwrap_or(0)).collect();
         // Lock in sorted order to avoid deadlock.
         numbers.sort_unstable();
         numbers.dedup();
@@ -121,9 +121,9 @@ impl S3Home {
     }
 
     /// Stats a path through the attribute cache.
-    fn glance(&self, path: &RelativePath) -> io::Result<Found> {
+    fn stat_cached(&self, path: &RelativePath) -> io::Result<Found> {
         match self.context.seen.get(path) {
-            Some((at, found)) if at.elapsed() < SEEN_FOR => Ok(found),
+            Some((at, found)) if at.elapsed() < ATTR_CACHE_TTL => Ok(found),
             _ => self.look(path),
         }
     }
@@ -251,7 +251,7 @@ impl Home for S3Home {
         if let Some(staged) = staged.as_ref().filter(|staged| staged.is_newer()) {
             return staged.attr();
         }
-        let found = self.glance(path)?;
+        let found = self.stat_cached(path)?;
         match staged.filter(|staged| staged.is_of(&found.tag)) {
             Some(staged) => staged.attr(),
             None => Ok(self.attr(&found)),
@@ -273,7 +273,7 @@ impl Home for S3Home {
         }
         // Files that were made and are not closed yet.
         for (open, staged) in self.table().iter() {
-            let new = staged.upgrade().is_some_and(|staged| !staged.is_at_home());
+            let new = staged.upgrade().is_some_and(|staged| !staged.exists_in_store());
             if new && let Some(name) = open.name().filter(|_| open.parent().as_ref() == Some(path)) {
                 listed.insert(name.to_owned(), Kind::File);
             }
@@ -294,7 +294,7 @@ impl Home for S3Home {
         Ok(staged)
     }
 
-    fn create(&self, path: &RelativePath, maker: Maker, how: How) -> io::Result<Arc<dyn OpenFile>> {
+    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>> {
         let _turn = self.turn(&[path]);
         let known = match self.staged(path).filter(|staged| staged.is_newer()) {
             Some(staged) => Some(staged),
@@ -314,7 +314,7 @@ impl Home for S3Home {
         Ok(staged)
     }
 
-    fn make_directory(&self, path: &RelativePath, maker: Maker) -> io::Result<()> {
+    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()> {
         let _turn = self.turn(&[path]);
         if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
@@ -322,7 +322,7 @@ impl Home for S3Home {
         self.context.wait(self.place().put_directory(path, maker.mode & 0o7777))
     }
 
-    fn make_link(&self, path: &RelativePath, target: &str, _maker: Maker) -> io::Result<()> {
+    fn make_link(&self, path: &RelativePath, target: &str, _maker: CreateAttrs) -> io::Result<()> {
         let _turn = self.turn(&[path]);
         if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
@@ -331,7 +331,7 @@ impl Home for S3Home {
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
-        match self.glance(path)?.entry {
+        match self.stat_cached(path)?.entry {
             Entry::Symlink { target } => Ok(target),
             _ => Err(errno(libc::EINVAL)),
         }
@@ -339,7 +339,7 @@ impl Home for S3Home {
 
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
         let _turn = self.turn(&[path]);
-        let new = self.staged(path).is_some_and(|staged| !staged.is_at_home());
+        let new = self.staged(path).is_some_and(|staged| !staged.exists_in_store());
         if !new && self.look(path)?.entry.is_directory() {
             return Err(errno(libc::EISDIR));
         }
@@ -378,7 +378,7 @@ impl Home for S3Home {
             return Err(errno(libc::EISDIR));
         }
         let size = |found: &Found| if let Entry::File(file) = &found.entry { file.size } else { 0 };
-        if staged.is_none() && found.as_ref().is_some_and(|found| size(found) > MOST_COPIED) {
+        if staged.is_none() && found.as_ref().is_some_and(|found| size(found) > MAX_SERVER_SIDE_COPY_BYTES) {
             return Err(errno(libc::EXDEV));
         }
         let replaced = self.detach(to)?;
@@ -435,7 +435,7 @@ impl Home for S3Home {
             Some(Time::At(time)) => nanoseconds(time),
         };
         let file = FileEntry { mtime_ns, mode: changes.mode.unwrap_or(entry.mode), ..*entry };
-        if file.size > MOST_COPIED {
+        if file.size > MAX_SERVER_SIDE_COPY_BYTES {
             return Err(errno(libc::EPERM));
         }
         let copied = self.context.wait(self.place().copy(path, path, file.size, Some(&file)))?;

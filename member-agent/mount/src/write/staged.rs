@@ -13,9 +13,9 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 use fluvial_model::manifest::{File as FileEntry, RelativePath};
 use fluvial_transfer::TransferError;
-use fluvial_transfer::place::s3::S3Place;
-use fluvial_transfer::place::s3::live::MOST_COPIED;
-use fluvial_transfer::place::{Found, Place, Tag};
+use fluvial_transfer::place::s3::S3Backend;
+use fluvial_transfer::place::s3::live::MAX_SERVER_SIDE_COPY_BYTES;
+use fluvial_transfer::place::{Found, StorageBackend, Tag};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc;
 use quick_cache::sync::Cache;
@@ -34,7 +34,7 @@ const PARTS_AT_ONCE: usize = 4;
 
 /// State shared by a home's open files.
 pub(super) struct Context {
-    pub place: S3Place,
+    pub place: S3Backend,
     pub staging: Staging,
     /// The home's index within the mount.
     pub home: usize,
@@ -210,7 +210,7 @@ impl Staged {
     }
 
     /// Whether it has a base object in the store.
-    pub(super) fn is_at_home(&self) -> bool {
+    pub(super) fn exists_in_store(&self) -> bool {
         self.content().base.is_some()
     }
 
@@ -356,7 +356,7 @@ impl Staged {
     /// Uploads the file to its path; what is not staged of it comes from the version that it is based on, at `from`.
     fn upload(&self, content: &mut Content, from: &RelativePath) -> io::Result<()> {
         let (place, entry, path) = (&self.context.place, content.entry(), content.path.clone());
-        let unchanged = !content.dirty && content.base.is_some() && content.size <= MOST_COPIED;
+        let unchanged = !content.dirty && content.base.is_some() && content.size <= MAX_SERVER_SIDE_COPY_BYTES;
         let tag = if unchanged && content.dirty_metadata && *from == path {
             self.context.wait(place.copy(&path, &path, content.size, Some(&entry)))?.tag
         } else if content.size <= PART_BYTES {

@@ -106,7 +106,7 @@ pub fn choose<'a>(pod: &Value, machines: impl Iterator<Item = (&'a str, &'a Labe
 }
 
 /// Restricts a pod to nodes with an agent.
-pub fn keep_to_agents(pod: &mut Value) {
+pub fn require_agent_node(pod: &mut Value) {
     let rule = |(key, value): (&str, &str)| json!({ "key": key, "operator": "NotIn", "values": [value] });
     require(&mut pod["spec"]["affinity"]["nodeAffinity"][REQUIRED], &WITHOUT_AGENT.map(rule));
     pod["metadata"]["annotations"][SERVED_BY] = "the agent of its machine".into();

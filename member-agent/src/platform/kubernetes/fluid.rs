@@ -27,7 +27,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// The problem that blocks the load.
-    pub async fn look_at_load(&self, work: &LoadWork) -> Result<LoadReport, Problem> {
+    pub async fn reconcile_load(&self, work: &LoadWork) -> Result<LoadReport, Problem> {
         let Some(dataset) = self.adopted(&work.dataset) else {
             let message = "it is not known yet what Fluid serves in the cluster".to_owned();
             return Err(problem("NotReady", message, true));

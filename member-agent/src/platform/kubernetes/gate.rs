@@ -22,7 +22,7 @@ use crate::csi;
 use crate::ledger::Ledger;
 
 /// Maximum concurrent joins. Each costs one API server request and one hub request.
-const TURNS: usize = 16;
+const MAX_CONCURRENT_JOINS: usize = 16;
 /// The token review field that holds the pod's node, since Kubernetes 1.30.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
@@ -41,7 +41,7 @@ impl Gate {
     #[must_use]
     pub fn new(client: Client, link: HubLink, ledger: Ledger) -> Self {
         let account = format!("system:serviceaccount:{}:{NODE}", client.default_namespace());
-        Self { client, link, ledger, account, turns: Semaphore::new(TURNS) }
+        Self { client, link, ledger, account, turns: Semaphore::new(MAX_CONCURRENT_JOINS) }
     }
 
     /// Authenticates a token with a TokenReview.

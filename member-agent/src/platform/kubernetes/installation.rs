@@ -38,7 +38,7 @@ const KEY: &str = "key.pem";
 /// The identity files. `agent.json` comes last, because its presence implies the others.
 const FILES: [&str; 4] = [KEY, "ca.pem", "cert.pem", "agent.json"];
 /// Poll interval for certificate renewal. The old certificate stays valid for hours afterwards.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why an installation cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -180,7 +180,7 @@ impl Installation {
                     }
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

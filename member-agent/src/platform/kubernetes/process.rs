@@ -6,7 +6,7 @@ use fluvial_model::desired::ProcessWork;
 use fluvial_model::kinds::{DataProcess, DataProcessStatus, OperationPhase};
 use fluvial_model::report::{Problem, ProcessPhase, ProcessReport};
 use fluvial_model::resource::Resource as _;
-use fluvial_operator::by_us;
+use fluvial_operator::apply_params;
 use fluvial_operator::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use fluvial_operator::jobs::OPERATION;
 use k8s_openapi::api::core::v1::Pod;
@@ -29,11 +29,11 @@ impl Kubernetes {
     ///
     /// # Errors
     /// The problem that blocks the job.
-    pub async fn look_at_process(&self, work: &ProcessWork, has_begun: bool) -> Result<ProcessReport, Problem> {
+    pub async fn reconcile_process(&self, work: &ProcessWork, has_begun: bool) -> Result<ProcessReport, Problem> {
         let (namespace, name) = (&work.dataset.namespace, &work.name);
         let all = self.processes(namespace);
         let there = all.get_opt(name).await.map_err(|error| away(&error))?;
-        if there.as_ref().is_some_and(|there| !is_its(there, work)) {
+        if there.as_ref().is_some_and(|there| !belongs_to_work(there, work)) {
             let message = format!("the cluster has another DataProcess {name} in namespace {namespace}");
             return Err(problem("NameTaken", message, false));
         }
@@ -48,7 +48,7 @@ impl Kubernetes {
         let there = match there.filter(is_told) {
             Some(there) => there,
             None => {
-                let made = all.patch(name, &by_us(), &Patch::Apply(wanted(work))).await;
+                let made = all.patch(name, &apply_params(), &Patch::Apply(wanted(work))).await;
                 made.map_err(|error| refused(&error))?
             }
         };
@@ -74,10 +74,10 @@ impl Kubernetes {
     pub async fn pause_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
         let there = all.get_opt(&work.name).await.map_err(|error| away(&error))?;
-        if there.is_some_and(|there| is_its(&there, work)) {
+        if there.is_some_and(|there| belongs_to_work(&there, work)) {
             let mut resting = wanted(work);
             resting["spec"]["pause"] = json!(true);
-            let told = all.patch(&work.name, &by_us(), &Patch::Apply(resting)).await;
+            let told = all.patch(&work.name, &apply_params(), &Patch::Apply(resting)).await;
             told.map_err(|error| refused(&error))?;
         }
         Ok(())
@@ -90,7 +90,7 @@ impl Kubernetes {
     pub async fn remove_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
         let there = all.get_opt(&work.name).await.map_err(|error| away(&error))?;
-        if there.is_some_and(|there| is_its(&there, work)) {
+        if there.is_some_and(|there| belongs_to_work(&there, work)) {
             match all.delete(&work.name, &DeleteParams::foreground()).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 gone => drop(gone.map_err(|error| away(&error))?),
@@ -132,7 +132,7 @@ impl Kubernetes {
 }
 
 /// Whether the object was created for this work.
-fn is_its(object: &DynamicObject, work: &ProcessWork) -> bool {
+fn belongs_to_work(object: &DynamicObject, work: &ProcessWork) -> bool {
     object.annotations().get(OPERATION) == Some(&work.operation)
 }
 

@@ -6,13 +6,13 @@ use fluvial_model::desired::{CacheWork, LoadWork};
 use fluvial_model::report::{CacheReport, LoadPhase, Report};
 
 use super::cache::FOLLOW_EVERY;
-use super::{Trouble, Works};
+use super::{WorkContext, WorkError};
 use crate::platform::kubernetes::Kubernetes;
 
 /// Poll interval for a load's status.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const API_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Works {
+impl WorkContext {
     /// Reports Fluid's cache status until cancelled. Fluvial's own mounts are served on demand by the native engine.
     pub(super) async fn follow_adopted(
         &self,
@@ -20,7 +20,7 @@ impl Works {
         generation: u64,
         work: &CacheWork,
         kubernetes: &Kubernetes,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         let mut told = None;
         loop {
             // Wait for Fluid's status; an earlier report would look like an empty cache.
@@ -38,11 +38,11 @@ impl Works {
     }
 
     /// Delegates a load to Fluid and polls until it finishes.
-    pub(super) async fn adopted_load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, Trouble> {
-        let Some(kubernetes) = &self.peers.kubernetes else { return Err(Trouble::Cancelled) };
+    pub(super) async fn adopted_load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, WorkError> {
+        let Some(kubernetes) = &self.peers.kubernetes else { return Err(WorkError::Cancelled) };
         let mut told = None;
         loop {
-            let now = kubernetes.look_at_load(work).await.map_err(Trouble::Problem)?;
+            let now = kubernetes.reconcile_load(work).await.map_err(WorkError::Problem)?;
             if now.phase != LoadPhase::Loading {
                 return Ok(Report::Load(now));
             }
@@ -50,14 +50,14 @@ impl Works {
                 self.tell(id, generation, Report::Load(now.clone())).await?;
                 told = Some(now);
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(API_POLL_INTERVAL).await;
         }
     }
 
     /// Deletes the Fluid DataLoad.
-    pub(super) async fn remove_adopted_load(&self, work: &LoadWork) -> Result<(), Trouble> {
+    pub(super) async fn remove_adopted_load(&self, work: &LoadWork) -> Result<(), WorkError> {
         match &self.peers.kubernetes {
-            Some(kubernetes) => kubernetes.remove_load(work).await.map_err(Trouble::Problem),
+            Some(kubernetes) => kubernetes.remove_load(work).await.map_err(WorkError::Problem),
             None => Ok(()),
         }
     }

@@ -15,11 +15,11 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Works, ticker};
+use super::{WorkContext, ticker};
 use crate::blocks;
 use crate::ledger::Secrets;
 use crate::reconciler::locate;
-use crate::reconciler::report::{self, Trouble};
+use crate::reconciler::report::{self, WorkError};
 
 /// The host name that restic shows for our snapshots.
 const HOST: &str = "fluvial";
@@ -29,7 +29,7 @@ pub(super) fn unfinished(copy: MigrateReport) -> Report {
     Report::Restore(RestoreReport { copy, snapshot: None, catalog: None })
 }
 
-impl Works {
+impl WorkContext {
     pub(super) async fn backup(
         &self,
         id: &str,
@@ -37,7 +37,7 @@ impl Works {
         work: &BackupWork,
         secrets: &Secrets,
         cancel: &CancellationToken,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         let repository = target(&work.repository, secrets)?;
         let source_root = work.root.as_deref().map(str::parse).transpose()?;
         if let Some(root) = source_root {
@@ -55,8 +55,8 @@ impl Works {
         };
         let (meter, began) = (Arc::new(Meter::default()), Instant::now());
         let saving = async {
-            let _turn = self.copies.acquire().await.map_err(|_| Trouble::Cancelled)?;
-            save(job, &self.blocks, meter.clone(), cancel.clone()).await.map_err(Trouble::from)
+            let _turn = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            save(job, &self.blocks, meter.clone(), cancel.clone()).await.map_err(WorkError::from)
         };
         let mut saving = Box::pin(saving);
         let mut tick = ticker();
@@ -74,7 +74,7 @@ impl Works {
             bytes_read: saved.bytes_read,
             ..WrittenSnapshot::default()
         };
-        self.look_after(work, repository, &mut written, cancel).await?;
+        self.prune_and_check(work, repository, &mut written, cancel).await?;
         let totals = report::totals(saved.totals);
         let mut progress = progress(&meter, began);
         (progress.files_done, progress.bytes_done) = (totals.files, totals.bytes);
@@ -84,28 +84,28 @@ impl Works {
 
     /// Applies retention and checks the repository after a backup. The snapshot is already saved, so failures only add
     /// a remark.
-    async fn look_after(
+    async fn prune_and_check(
         &self,
         work: &BackupWork,
         repository: Target,
         written: &mut WrittenSnapshot,
         cancel: &CancellationToken,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), WorkError> {
         if let Some(keep) = work.retention.clone() {
             let pruned = with_repository(repository.clone(), cancel, move |open| open.prune(&retention(&keep))).await;
-            match pruned.map_err(Trouble::from) {
+            match pruned.map_err(WorkError::from) {
                 Ok(forgotten) => written.forgotten = forgotten as u64,
-                Err(Trouble::Cancelled) => return Err(Trouble::Cancelled),
-                Err(Trouble::Problem(problem)) => {
+                Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
+                Err(WorkError::Problem(problem)) => {
                     written.remark = format!("retention was not applied: {}: {}", problem.reason, problem.message);
                 }
             }
         }
         if work.check {
-            match with_repository(repository, cancel, |open| open.check(false)).await.map_err(Trouble::from) {
+            match with_repository(repository, cancel, |open| open.check(false)).await.map_err(WorkError::from) {
                 Ok(checked) => written.check_problems = Some(checked.problems),
-                Err(Trouble::Cancelled) => return Err(Trouble::Cancelled),
-                Err(Trouble::Problem(problem)) => {
+                Err(WorkError::Cancelled) => return Err(WorkError::Cancelled),
+                Err(WorkError::Problem(problem)) => {
                     written.remark.push_str(&format!("not checked: {}: {}", problem.reason, problem.message));
                 }
             }
@@ -120,8 +120,8 @@ impl Works {
         work: &RestoreWork,
         secrets: &Secrets,
         cancel: &CancellationToken,
-    ) -> Result<Report, Trouble> {
-        let place = work.copy.sources.first().ok_or(Trouble::Cancelled)?;
+    ) -> Result<Report, WorkError> {
+        let place = work.copy.sources.first().ok_or(WorkError::Cancelled)?;
         let job = Restore {
             id: work.copy.operation.clone(),
             repository: target(place, secrets)?,
@@ -136,7 +136,7 @@ impl Works {
         let news = progress.subscribe();
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
-            let _turn = self.copies.acquire().await.map_err(|_| Trouble::Cancelled)?;
+            let _turn = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
             Box::pin(restore(job, context)).await.map_err(|error| match error {
                 BackupError::Transfer(error) => self.copy_trouble(&work.copy, error),
                 error => error.into(),
@@ -156,7 +156,7 @@ impl Works {
         work: &RepositoryWork,
         secrets: &Secrets,
         cancel: &CancellationToken,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         let place = target(&work.place, secrets)?;
         let task = work.task.clone();
         if let RepositoryTask::List { create: true } = task {
@@ -187,7 +187,7 @@ impl Works {
 }
 
 /// Resolves a repository's location and password.
-fn target(endpoint: &Endpoint, secrets: &Secrets) -> Result<Target, Trouble> {
+fn target(endpoint: &Endpoint, secrets: &Secrets) -> Result<Target, WorkError> {
     let mut location = locate::location(endpoint, secrets)?;
     let password = location.secrets.remove(REPOSITORY_PASSWORD).unwrap_or_else(|| SecretString::from(""));
     Ok(Target { location, password })

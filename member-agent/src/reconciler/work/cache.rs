@@ -12,12 +12,12 @@ use fluvial_transfer::place::readonly::ReadOnly;
 use tokio::time::Instant;
 
 use super::super::locate;
-use super::super::report::{self, Trouble};
-use super::{Works, ticker};
+use super::super::report::{self, WorkError};
+use super::{WorkContext, ticker};
 use crate::blocks;
 use crate::ledger::Secrets;
 use crate::nodes::FILLING;
-use crate::share::NodesPlace;
+use crate::share::NodesBackend;
 
 /// Minimum interval between reports for an on-demand cache.
 pub(super) const FOLLOW_EVERY: Duration = Duration::from_secs(2);
@@ -27,13 +27,13 @@ const FOLLOW_ONE: Duration = Duration::from_millis(4);
 /// workers are.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
-impl Works {
+impl WorkContext {
     /// Opens the dataset's sources or, if the assignment has none, a backend that reads from the nodes.
-    fn places(&self, work: &CacheWork, secrets: &Secrets) -> Result<Vec<OpenMount>, Trouble> {
+    fn places(&self, work: &CacheWork, secrets: &Secrets) -> Result<Vec<OpenMount>, WorkError> {
         if !work.sources.is_empty() {
             return self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?);
         }
-        let place = NodesPlace::new(self.peers.share.clone(), self.blocks.clone(), &work.dataset, work.root.parse()?);
+        let place = NodesBackend::new(self.peers.share.clone(), self.blocks.clone(), &work.dataset, work.root.parse()?);
         Ok(vec![OpenMount { path: RelativePath::root(), place: Arc::new(ReadOnly(place)) }])
     }
 
@@ -43,7 +43,7 @@ impl Works {
         generation: u64,
         work: &CacheWork,
         secrets: &Secrets,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         let request = CacheRequest {
             dataset: work.dataset.clone(),
             root: work.root.parse()?,
@@ -70,8 +70,8 @@ impl Works {
             return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..held }));
         }
         let load = async {
-            let _turn = self.loads.acquire().await.map_err(|_| Trouble::Cancelled)?;
-            self.engine.load(&request).await.map_err(Trouble::from)
+            let _turn = self.loads.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            self.engine.load(&request).await.map_err(WorkError::from)
         };
         tokio::pin!(load);
         let mut tick = ticker();
@@ -101,7 +101,7 @@ impl Works {
         let Some(Work::Cache(work)) = self.ledger.assignment(id).map(|assignment| assignment.work) else { return true };
         let unused = async {
             self.volumes.until_unused(&work.dataset.uid).await;
-            self.peers.nodes.until_unread(&work.dataset.uid).await;
+            self.peers.nodes.until_no_readers(&work.dataset.uid).await;
         };
         let assigned_again = async {
             let mut changes = self.ledger.changes();
@@ -124,7 +124,7 @@ impl Works {
         generation: u64,
         work: &CacheWork,
         mut known: CacheReport,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
         let followed = self.followed.clone();
         let mut given_up = None;
@@ -134,7 +134,7 @@ impl Works {
             let media = known.nodes.iter().flat_map(|node| &node.media);
             let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Choosing workers scans all nodes, so skip it when nothing is cached.
-            let is_kept = held == 0 || self.peers.workers.keep_here(uid) || self.mounts.show(uid);
+            let is_kept = held == 0 || self.peers.workers.is_local_worker(uid) || self.mounts.show(uid);
             given_up = if is_kept { None } else { given_up.or_else(|| Some(Instant::now())) };
             let is_over = given_up.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
             let most = if is_over { Some(0) } else { work.quota_bytes };

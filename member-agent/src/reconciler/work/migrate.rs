@@ -12,12 +12,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::super::locate;
-use super::super::report::{self, Trouble};
-use super::{Works, ticker};
+use super::super::report::{self, WorkError};
+use super::{WorkContext, ticker};
 use crate::blocks;
 use crate::ledger::Secrets;
 
-impl Works {
+impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation.
     async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> Vec<OpenMount> {
         let rate = self.peers.rates.of(operation).await;
@@ -34,7 +34,7 @@ impl Works {
         work: &MigrateWork,
         secrets: &Secrets,
         cancel: &CancellationToken,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         let source_root = work.root.as_deref().map(str::parse).transpose()?;
         let target = locate::location(&work.target, secrets)?;
         let (mounts, sources) = self.sources(work, secrets)?;
@@ -58,7 +58,7 @@ impl Works {
         let news = progress.subscribe();
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
-            let _turn = self.copies.acquire().await.map_err(|_| Trouble::Cancelled)?;
+            let _turn = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
             let sources = self.limited(&work.operation, sources).await;
             fluvial_transfer::copy::copy_between(job, context, sources, to)
                 .await
@@ -71,7 +71,7 @@ impl Works {
 
     /// Losing access in mid-copy is retried: failing would throw away what was copied, and could not even remove it.
     /// Credentials that never worked, and single files of the source that cannot be read, still fail at once.
-    pub(super) fn copy_trouble(&self, work: &MigrateWork, error: TransferError) -> Trouble {
+    pub(super) fn copy_trouble(&self, work: &MigrateWork, error: TransferError) -> WorkError {
         let lost_access = match &error {
             TransferError::CredentialsRefused { .. } => true,
             TransferError::Denied { place, .. } | TransferError::Refused { place, .. } => {
@@ -79,13 +79,13 @@ impl Works {
             }
             _ => false,
         };
-        match Trouble::from(error) {
-            Trouble::Problem(mut problem)
+        match WorkError::from(error) {
+            WorkError::Problem(mut problem)
                 if lost_access && self.journal.has_progress(&work.operation).unwrap_or(true) =>
             {
                 problem.retrying = true;
                 problem.message.push_str("; it continues when access is restored or the Secret has new credentials");
-                Trouble::Problem(problem)
+                WorkError::Problem(problem)
             }
             trouble => trouble,
         }
@@ -96,9 +96,9 @@ impl Works {
         &self,
         (id, generation): (&str, u64),
         mut news: watch::Receiver<Progress>,
-        copy: impl Future<Output = Result<T, Trouble>>,
+        copy: impl Future<Output = Result<T, WorkError>>,
         told: fn(MigrateReport) -> Report,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, WorkError> {
         tokio::pin!(copy);
         let mut tick = ticker();
         loop {
@@ -116,7 +116,7 @@ impl Works {
         }
     }
 
-    pub(super) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, Trouble> {
+    pub(super) async fn discard(&self, work: &MigrateWork, secrets: &Secrets) -> Result<MigrateReport, WorkError> {
         let target = locate::location(&work.target, secrets)?;
         fluvial_transfer::discard(&work.operation, &target, &self.journal)
             .await
@@ -125,11 +125,11 @@ impl Works {
         Ok(MigrateReport { phase: MigratePhase::Discarded, progress, version: None, problem: None, unchanged_bytes: 0 })
     }
 
-    pub(super) async fn remove(&self, work: &RemoveWork, secrets: &Secrets) -> Result<Report, Trouble> {
+    pub(super) async fn remove(&self, work: &RemoveWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets)?;
         // Whatever is in the way, the copy must not stay for good; the dataset shows the problem meanwhile.
-        fluvial_transfer::remove_tree(&target).await.map_err(|error| match Trouble::from(error) {
-            Trouble::Problem(problem) => Trouble::Problem(Problem { retrying: true, ..problem }),
+        fluvial_transfer::remove_tree(&target).await.map_err(|error| match WorkError::from(error) {
+            WorkError::Problem(problem) => WorkError::Problem(Problem { retrying: true, ..problem }),
             cancelled => cancelled,
         })?;
         Ok(Report::Remove(RemoveReport { removed: true, problem: None }))

@@ -4,16 +4,16 @@ use std::path::Path;
 
 use fluvial_model::desired::MountWork;
 use fluvial_model::report::{MountReport, Problem, Report};
-use fluvial_mount::serve::Shows;
+use fluvial_mount::serve::MountContent;
 
 use super::super::locate;
-use super::super::report::{self, Trouble};
-use super::Works;
+use super::super::report::{self, WorkError};
+use super::WorkContext;
 use crate::blocks;
 use crate::ledger::Secrets;
-use crate::mounts::{self, MountWish};
+use crate::mounts::{self, DesiredMount};
 
-impl Works {
+impl WorkContext {
     /// Maintains a mount and reports status changes until cancelled.
     pub(super) async fn mount(
         &self,
@@ -21,19 +21,19 @@ impl Works {
         generation: u64,
         work: &MountWork,
         secrets: &Secrets,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         let shows = if work.homes.is_empty() {
             let root = work.root.parse()?;
             blocks::pull(&self.link, &self.blocks, root).await?;
-            Shows::Version(root)
+            MountContent::Version(root)
         } else {
             let homes = locate::homes(&work.homes, &work.read_only_paths, secrets)?;
             // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.
             let has_owners = work.homes.iter().any(|home| home.uri.is_folder());
-            let for_all = !has_owners && mounts::is_of_process(&work.directory).await?;
-            Shows::Homes { homes, staging: self.mounts.staging(&work.mount), for_all }
+            let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
+            MountContent::Homes { homes, staging: self.mounts.staging(&work.mount), for_all }
         };
-        let wish = MountWish {
+        let wish = DesiredMount {
             id: work.mount.clone(),
             uid: work.dataset.uid.clone(),
             source: mounts::source(&work.dataset, &work.mount),
@@ -45,13 +45,18 @@ impl Works {
             let now = state.borrow_and_update().clone();
             self.tell(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
             if state.changed().await.is_err() {
-                return Err(Trouble::Cancelled);
+                return Err(WorkError::Cancelled);
             }
         }
     }
 
     /// Forwards a node's mount status until cancelled.
-    pub(super) async fn mount_elsewhere(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, Trouble> {
+    pub(super) async fn mount_elsewhere(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &MountWork,
+    ) -> Result<Report, WorkError> {
         let nodes = &self.peers.nodes;
         let mut changed = nodes.changed();
         loop {
@@ -70,7 +75,7 @@ impl Works {
             };
             self.tell(id, generation, report).await?;
             if changed.changed().await.is_err() {
-                return Err(Trouble::Cancelled);
+                return Err(WorkError::Cancelled);
             }
         }
     }

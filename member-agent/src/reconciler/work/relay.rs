@@ -6,28 +6,28 @@ use fluvial_model::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use fluvial_model::report::{Problem, Report, ServeReport};
 use fluvial_model::uri::Uri;
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::Place;
+use fluvial_transfer::place::StorageBackend;
 use fluvial_transfer::place::readonly::ReadOnly;
 use fluvial_transfer::{Location, SourceMount};
 
 use super::super::locate;
-use super::super::report::Trouble;
-use super::Works;
+use super::super::report::WorkError;
+use super::WorkContext;
 use crate::ledger::Secrets;
-use crate::relay::{GivenPlace, RelayPlace, reverse};
+use crate::relay::{ExportedBackend, RelayBackend, reverse};
 
-impl Works {
+impl WorkContext {
     /// Sources of a dataset, opened; nothing is contacted yet.
     pub(in crate::reconciler) fn open(
         &self,
         dataset: &DatasetKey,
         mounts: &[SourceMount],
-    ) -> Result<Vec<OpenMount>, Trouble> {
+    ) -> Result<Vec<OpenMount>, WorkError> {
         let open = |mount: &SourceMount| {
             let share = || self.peers.share.clone();
             let place = match Uri::parse(&mount.location.uri) {
-                Ok(uri) if uri.is_claim() => GivenPlace::claim(share(), &dataset.namespace, &uri),
-                Ok(uri) if uri.is_folder() && !self.peers.caches => GivenPlace::folder(share(), &uri),
+                Ok(uri) if uri.is_claim() => ExportedBackend::claim(share(), &dataset.namespace, &uri),
+                Ok(uri) if uri.is_folder() && !self.peers.caches => ExportedBackend::folder(share(), &uri),
                 _ => return Ok(mount.open()?),
             };
             Ok(OpenMount { path: mount.path.clone(), place: Arc::new(ReadOnly(place)) })
@@ -42,13 +42,13 @@ impl Works {
         generation: u64,
         work: &ServeWork,
         secrets: &Secrets,
-    ) -> Result<Report, Trouble> {
+    ) -> Result<Report, WorkError> {
         if !self.peers.front.awaited.port && work.peer_address.is_empty() {
             let message = format!(
                 "serve sources: neither this agent nor that of {} listens: run one of them with --listen and --advertise",
                 work.peer
             );
-            return Err(Trouble::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
+            return Err(WorkError::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
         }
         let mounts = locate::mounts(&work.sources, secrets)?;
         let places = self.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.place).collect();
@@ -66,7 +66,7 @@ impl Works {
         &self,
         work: &MigrateWork,
         secrets: &Secrets,
-    ) -> Result<(Vec<SourceMount>, Vec<OpenMount>), Trouble> {
+    ) -> Result<(Vec<SourceMount>, Vec<OpenMount>), WorkError> {
         let Some(Relay { cluster, address }) = &work.relay else {
             let mounts = locate::mounts(&work.sources, secrets)?;
             let open = self.open(&work.dataset, &mounts)?;
@@ -75,7 +75,7 @@ impl Works {
         let awaited = &self.peers.front.awaited;
         let channel = awaited.channel(&self.peers.dialler, cluster, address, &work.operation).map_err(|error| {
             let message = fluvial_model::causes::chain(&error);
-            Trouble::Problem(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
+            WorkError::Problem(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
         })?;
         let (mut mounts, mut open) = (Vec::new(), Vec::new());
         for (number, endpoint) in (0..).zip(&work.sources) {
@@ -83,8 +83,8 @@ impl Works {
             let path =
                 locate::path(&endpoint.path).map_err(|source| locate::Error::Path { uri: uri.clone(), source })?;
             let name = format!("{uri} through the agent of {cluster}");
-            let place = ReadOnly(RelayPlace::new(channel.clone(), name, &work.operation, number));
-            let place: Arc<dyn Place> = Arc::new(place);
+            let place = ReadOnly(RelayBackend::new(channel.clone(), name, &work.operation, number));
+            let place: Arc<dyn StorageBackend> = Arc::new(place);
             open.push(OpenMount { path: path.clone(), place });
             mounts.push(SourceMount { path, location: Location::new(uri) });
         }

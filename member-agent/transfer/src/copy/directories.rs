@@ -11,7 +11,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use crate::TransferError;
 use crate::listing::{Listed, Listing, OpenMount};
 use crate::place::local::blocking;
-use crate::place::{Detail, Place};
+use crate::place::{Detail, StorageBackend};
 
 /// Read, write and search for the owner.
 const OWNER: u32 = 0o700;
@@ -20,7 +20,7 @@ const LOOKUPS_AT_ONCE: usize = 32;
 
 /// Makes a directory that the copy can write into.
 pub(super) async fn create(
-    target: Arc<dyn Place>,
+    target: Arc<dyn StorageBackend>,
     path: RelativePath,
     mode: u32,
     empty: bool,
@@ -30,7 +30,7 @@ pub(super) async fn create(
 }
 
 /// Gives the top directory, which no manifest describes, the mode of the source's.
-pub(super) async fn create_top(sources: &[OpenMount], target: &Arc<dyn Place>) -> Result<(), TransferError> {
+pub(super) async fn create_top(sources: &[OpenMount], target: &Arc<dyn StorageBackend>) -> Result<(), TransferError> {
     let Some(top) = sources.iter().find(|mount| mount.path.is_root()) else { return Ok(()) };
     let Some(mode) = top.place.directory_mode(&top.path).await? else { return Ok(()) };
     create(target.clone(), RelativePath::root(), mode, false).await
@@ -57,7 +57,7 @@ async fn read_mode(listing: &Listing, mount: &OpenMount, path: &RelativePath) ->
 }
 
 /// Takes back the access that [`create`] added.
-pub(super) async fn restrict(listing: &Listing, target: &dyn Place) -> Result<(), TransferError> {
+pub(super) async fn restrict(listing: &Listing, target: &dyn StorageBackend) -> Result<(), TransferError> {
     let mut cursor = None;
     while let Some(page) = next_page(listing, &mut cursor).await? {
         for row in page {

@@ -19,7 +19,7 @@ use crate::digest::{merge, part_value};
 use crate::journal::{Done, DoneFile, DonePart, Journal, Upload};
 use crate::listing::{Listed, Listing, OpenMount};
 use crate::place::local::blocking;
-use crate::place::{Detail, PartLimits, Place, Tag, Written};
+use crate::place::{Detail, PartLimits, StorageBackend, Tag, Written};
 use crate::{BlockStore, TransferError};
 
 /// Memory permits are counted in units of this size.
@@ -30,14 +30,14 @@ const HASH_INLINE: usize = 128 << 10;
 /// The last complete copy of a series: its job in the journal, and where it is.
 pub(super) struct Previous {
     pub(super) job: String,
-    pub(super) place: Arc<dyn Place>,
+    pub(super) place: Arc<dyn StorageBackend>,
 }
 
 /// What all streams of a round share.
 pub(super) struct Shared {
     pub(super) job: String,
     pub(super) sources: Vec<OpenMount>,
-    pub(super) target: Arc<dyn Place>,
+    pub(super) target: Arc<dyn StorageBackend>,
     pub(super) journal: Journal,
     pub(super) recorder: Recorder,
     pub(super) meter: Arc<Meter>,
@@ -194,7 +194,12 @@ impl Shared {
     }
 
     /// Whether the source still has what an earlier job copied, by digest or by version tag; size and time alone prove nothing.
-    async fn is_unchanged(&self, row: &Listed, place: &dyn Place, copied: &DoneFile) -> Result<bool, TransferError> {
+    async fn is_unchanged(
+        &self,
+        row: &Listed,
+        place: &dyn StorageBackend,
+        copied: &DoneFile,
+    ) -> Result<bool, TransferError> {
         if let Some(file) = self.in_manifest(&row.path).await?.filter(|file| file.digest.is_some()) {
             return Ok(Entry::File(file) == copied.entry);
         }
@@ -210,14 +215,18 @@ impl Shared {
     }
 
     /// Takes an unchanged file from the previous copy. If that one is gone or damaged, the file is copied as any other.
-    async fn reuse_unchanged(self: &Arc<Self>, row: &Listed, place: &dyn Place) -> Result<bool, TransferError> {
+    async fn reuse_unchanged(
+        self: &Arc<Self>,
+        row: &Listed,
+        place: &dyn StorageBackend,
+    ) -> Result<bool, TransferError> {
         let Some(previous) = &self.previous else { return Ok(false) };
         let Some(old) = self.journal.done_file(&previous.job, &row.path)? else { return Ok(false) };
         let Entry::File(file) = old.entry else { return Ok(false) };
         if self.journal.upload(&self.job, &row.path)?.is_some() || !self.is_unchanged(row, place, &old).await? {
             return Ok(false);
         }
-        let copied = self.target.copy_inside(&row.path, &file, &*previous.place, &row.path, &old.target_tag).await;
+        let copied = self.target.copy_server_side(&row.path, &file, &*previous.place, &row.path, &old.target_tag).await;
         let Written { tag, checked } = match copied {
             Ok(Some(written)) => written,
             Err(error) if error.is_throttled() || matches!(error, TransferError::Unreachable { .. }) => {
@@ -234,13 +243,13 @@ impl Shared {
     }
 
     /// Tries a server-side copy, which needs store support and a digest in the manifest.
-    async fn inside(self: &Arc<Self>, row: &Listed, place: &dyn Place) -> Result<bool, TransferError> {
+    async fn inside(self: &Arc<Self>, row: &Listed, place: &dyn StorageBackend) -> Result<bool, TransferError> {
         if place.as_s3().is_none() || self.target.as_s3().is_none() {
             return Ok(false);
         }
         let Some(file) = self.in_manifest(&row.path).await? else { return Ok(false) };
         let Some(digest) = file.digest.filter(|_| file.size == row_size(row)) else { return Ok(false) };
-        let copied = self.target.copy_inside(&row.path, &file, place, &self.below(row), &row.tag).await;
+        let copied = self.target.copy_server_side(&row.path, &file, place, &self.below(row), &row.tag).await;
         let Some(written) = self.settled(row, copied)? else { return Ok(true) };
         let Some(Written { tag, checked }) = written else { return Ok(false) };
         if !self.trusts(checked) && self.digest_at_target(&row.path, &tag, file.size).await? != Some(digest) {

@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::TransferError;
 use crate::journal::{Done, Journal};
-use crate::place::Place;
+use crate::place::StorageBackend;
 use crate::place::local::blocking;
 
 /// Queue capacity. Each stream and in-flight small file waits on at most one record (256 streams × 8).
@@ -39,7 +39,7 @@ impl Recorder {
 pub(super) fn recorder(
     job: String,
     journal: Journal,
-    target: Arc<dyn Place>,
+    target: Arc<dyn StorageBackend>,
 ) -> (Recorder, impl Future<Output = Result<(), TransferError>>) {
     let (sender, mut receiver) = mpsc::channel::<Waiting>(QUEUE);
     let run = async move {

@@ -15,7 +15,7 @@ use super::{CopyContext, CopyJob, CopyReport, directories, verify};
 use crate::journal::{DoneFile, Journal, Stage};
 use crate::listing::{Listed, Listing, OpenMount, Rows};
 use crate::place::local::blocking;
-use crate::place::{Detail, Place};
+use crate::place::{Detail, StorageBackend};
 use crate::{Location, TransferError};
 
 /// Maximum rounds before a copy fails because its source keeps changing.
@@ -46,7 +46,7 @@ pub(super) async fn run(
     job: CopyJob,
     ctx: CopyContext,
     sources: Vec<OpenMount>,
-    target: Arc<dyn Place>,
+    target: Arc<dyn StorageBackend>,
     mut nothing_there: bool,
 ) -> Result<CopyReport, TransferError> {
     let meter = Arc::new(Meter::new(ctx.progress.clone(), ctx.clock.clone()));
@@ -73,7 +73,7 @@ pub(super) struct Round {
     pub(super) job: CopyJob,
     pub(super) ctx: CopyContext,
     pub(super) sources: Vec<OpenMount>,
-    pub(super) target: Arc<dyn Place>,
+    pub(super) target: Arc<dyn StorageBackend>,
     pub(super) meter: Arc<Meter>,
 }
 
@@ -161,7 +161,7 @@ impl Round {
                 let is_directory = row.entry.is_directory();
                 let stays = match listing.get(&row.path)? {
                     Some(wanted) => wanted.entry.is_directory() == is_directory,
-                    None => is_directory && listing.holds_something(&row.path)?,
+                    None => is_directory && listing.has_children(&row.path)?,
                 };
                 if !stays {
                     extra.push(row.path);
@@ -273,7 +273,7 @@ impl Round {
             let mut work = Vec::with_capacity(page.len());
             for row in page {
                 if let Entry::Directory { mode } = row.entry {
-                    let empty = !listing.holds_something(&row.path)?;
+                    let empty = !listing.has_children(&row.path)?;
                     work.push(Work::Directory { path: row.path, mode, empty });
                 } else {
                     let earlier = shared.earlier(&row)?;

@@ -42,12 +42,12 @@ pub(super) struct Dal {
 }
 
 /// A transport that runs mutating requests to completion even if the caller is dropped.
-struct Finishing {
+struct DetachedTransport {
     inner: HttpTransporter,
     calls: Calls,
 }
 
-impl HttpTransport for Finishing {
+impl HttpTransport for DetachedTransport {
     async fn fetch(&self, request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
         if !changes(request.method(), request.uri().query()) {
             return self.inner.fetch(request).await;
@@ -68,7 +68,7 @@ impl HttpTransport for Finishing {
 /// If the HTTP client cannot be built.
 pub(super) fn transport(redirect: Policy, name: &str) -> Result<HttpTransporter, String> {
     let inner = HttpTransporter::new(ReqwestTransport::new(client(redirect)?));
-    Ok(HttpTransporter::new(Finishing { inner, calls: Calls::of(name) }))
+    Ok(HttpTransporter::new(DetachedTransport { inner, calls: Calls::of(name) }))
 }
 
 impl Dal {
@@ -142,7 +142,7 @@ impl Dal {
     }
 
     /// Awaits a response with a timeout.
-    pub(super) async fn in_time<T>(
+    pub(super) async fn with_timeout<T>(
         &self,
         op: &'static str,
         limit: Duration,
@@ -167,7 +167,7 @@ impl Dal {
         F: Future<Output = opendal::Result<T>>,
     {
         retried(|| {
-            let call = self.in_time(op, limit, call());
+            let call = self.with_timeout(op, limit, call());
             async move { call.await?.map_err(|error| self.failed(op, path, &error)) }
         })
         .await

@@ -1,7 +1,7 @@
 //! A rate-limited backend: every content read passes through a token bucket.
 //!
 //! Invariants: in any interval, the reads started under one [`Limit`] total at most rate × time, plus the burst
-//! allowance ([`SAVED`]) and one read; readers proceed in FIFO order; a rate change takes effect within [`LOOK_AGAIN`].
+//! allowance ([`BURST`]) and one read; readers proceed in FIFO order; a rate change takes effect within [`RECHECK_INTERVAL`].
 //! Listings and server-side copies move no content here and are not limited.
 
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use fluvial_model::manifest::{Entry, File, RelativePath};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
-use super::s3::S3Place;
+use super::s3::S3Backend;
 use super::skipped::Skipped;
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written};
+use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
 
 /// Burst allowance, so that millisecond-long reads of small files lose no throughput to timer granularity.
-const SAVED: Duration = Duration::from_millis(50);
+const BURST: Duration = Duration::from_millis(50);
 /// How often a waiting reader rechecks the rate.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Bytes per second at this moment; `None` for no limit.
 pub type Rate = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
@@ -46,10 +46,10 @@ impl Bucket {
     fn take(&mut self, bytes: u64, rate: u64, now: Instant) -> Result<(), Duration> {
         let rate = rate.max(1) as f64;
         let passed = now.saturating_duration_since(self.filled).as_secs_f64();
-        self.left = (self.left + passed * rate).min(SAVED.as_secs_f64() * rate);
+        self.left = (self.left + passed * rate).min(BURST.as_secs_f64() * rate);
         self.filled = now;
         if self.left < 0.0 {
-            return Err(Duration::try_from_secs_f64(-self.left / rate).unwrap_or(LOOK_AGAIN));
+            return Err(Duration::try_from_secs_f64(-self.left / rate).unwrap_or(RECHECK_INTERVAL));
         }
         self.left -= bytes as f64;
         Ok(())
@@ -74,7 +74,7 @@ impl Limit {
             };
             match bucket.take(bytes, rate, now) {
                 Ok(()) => return,
-                Err(wait) => tokio::time::sleep(wait.clamp(Duration::from_millis(1), LOOK_AGAIN)).await,
+                Err(wait) => tokio::time::sleep(wait.clamp(Duration::from_millis(1), RECHECK_INTERVAL)).await,
             }
         }
     }
@@ -82,20 +82,20 @@ impl Limit {
 
 /// A rate-limited backend.
 pub struct Limited {
-    place: Arc<dyn Place>,
+    place: Arc<dyn StorageBackend>,
     limit: Arc<Limit>,
 }
 
 impl Limited {
     /// `place`, read within `limit`.
     #[must_use]
-    pub fn new(place: Arc<dyn Place>, limit: Arc<Limit>) -> Self {
+    pub fn new(place: Arc<dyn StorageBackend>, limit: Arc<Limit>) -> Self {
         Self { place, limit }
     }
 }
 
 #[async_trait]
-impl Place for Limited {
+impl StorageBackend for Limited {
     fn name(&self) -> &str {
         self.place.name()
     }
@@ -165,19 +165,19 @@ impl Place for Limited {
         self.place.put_checked(path, file, data).await
     }
 
-    fn as_s3(&self) -> Option<&S3Place> {
+    fn as_s3(&self) -> Option<&S3Backend> {
         self.place.as_s3()
     }
 
-    async fn copy_inside(
+    async fn copy_server_side(
         &self,
         path: &RelativePath,
         file: &File,
-        from: &dyn Place,
+        from: &dyn StorageBackend,
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
-        self.place.copy_inside(path, file, from, below, tag).await
+        self.place.copy_server_side(path, file, from, below, tag).await
     }
 
     async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError> {
@@ -298,7 +298,7 @@ mod tests {
         let start = Instant::now();
         limit.take(u64::MAX >> 1).await;
         limit.take(1).await;
-        assert!(start.elapsed() <= LOOK_AGAIN, "{:?}", start.elapsed());
+        assert!(start.elapsed() <= RECHECK_INTERVAL, "{:?}", start.elapsed());
     }
 
     proptest! {
@@ -317,7 +317,7 @@ mod tests {
                     largest = largest.max(bytes);
                 }
                 #[allow(clippy::cast_precision_loss, reason = "far below 2^53")]
-                let most = (now - start + SAVED).as_secs_f64() * rate as f64 * (1.0 + 1e-9) + largest as f64 + 1.0;
+                let most = (now - start + BURST).as_secs_f64() * rate as f64 * (1.0 + 1e-9) + largest as f64 + 1.0;
                 #[allow(clippy::cast_precision_loss, reason = "far below 2^53")]
                 let got = taken as f64;
                 prop_assert!(got <= most, "{got} of {most}");

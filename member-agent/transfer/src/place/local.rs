@@ -20,12 +20,12 @@ use tokio::sync::mpsc;
 
 use super::calls::{Calls, joined};
 use super::skipped::{SkipLog, Skipped};
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written};
+use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
 
 /// A directory, as a source or as the target of a copy.
-pub struct LocalPlace {
+pub struct LocalBackend {
     inner: Inner,
 }
 
@@ -42,7 +42,7 @@ struct Inner {
     skipped: Option<SkipLog>,
 }
 
-impl LocalPlace {
+impl LocalBackend {
     /// A directory that is read, removed, or written in place.
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
@@ -167,7 +167,7 @@ fn read_range(file: &FsFile, offset: u64, length: u64) -> io::Result<Vec<u8>> {
 }
 
 #[async_trait]
-impl Place for LocalPlace {
+impl StorageBackend for LocalBackend {
     fn name(&self) -> &str {
         &self.inner.name
     }
@@ -201,15 +201,15 @@ impl Place for LocalPlace {
         self.run("set mode", path, move |inner, full| write::set_directory_mode(&inner.root, full, mode)).await
     }
 
-    fn as_local(&self) -> Option<&LocalPlace> {
+    fn as_local(&self) -> Option<&LocalBackend> {
         Some(self)
     }
 
-    async fn copy_inside(
+    async fn copy_server_side(
         &self,
         path: &RelativePath,
         file: &File,
-        from: &dyn Place,
+        from: &dyn StorageBackend,
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
@@ -233,7 +233,7 @@ impl Place for LocalPlace {
         blocking(move || {
             let full = inner.full(&path);
             let io = |error| inner.failed("look at", path.as_str(), error);
-            let metadata = write::look_inside(&inner.root, &full).map_err(io)?;
+            let metadata = write::stat_inside(&inner.root, &full).map_err(io)?;
             walk::look("look at", &inner.name, &path, &full, metadata)
         })
         .await

@@ -8,8 +8,8 @@
 //! Uploads carry no checksum, so everything is read back.
 
 mod azblob;
+mod capabilities;
 mod gcs;
-mod manner;
 mod open;
 mod oss;
 
@@ -25,12 +25,12 @@ use opendal::layers::{RetryEvent, RetryInterceptor, RetryLayer};
 use opendal::{ErrorKind, Lister, Metadata, Operator, Writer};
 use tokio::sync::mpsc;
 
-use self::manner::{Manner, Version};
+use self::capabilities::{StoreCapabilities, Version};
 use super::dal::{Dal, mtime_of};
 use super::http::{FIRST_PAUSE, LONGEST_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
 use super::s3::{parse_seconds, show_seconds};
 use super::skipped::{SkipLog, Skipped};
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState, check_link, if_present};
+use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, check_link, if_present};
 use crate::TransferError;
 use crate::location::Access;
 
@@ -50,7 +50,7 @@ const MTIME: &str = "mtime";
 /// A prefix of a bucket.
 pub(crate) struct Objects {
     dal: Dal,
-    manner: Manner,
+    manner: StoreCapabilities,
     /// The same operator with OpenDAL's retry layer, which retries beneath lister and writer state. Retrying from
     /// outside is unsafe: after an error the lister ends as if complete, and the writer drops its buffered part.
     again: Operator,
@@ -72,10 +72,10 @@ struct Upload {
 
 impl Objects {
     /// Wraps a prefix of `dal`. `in_parts` is the transport that OSS needs to start multipart uploads.
-    fn new(dal: Dal, prefix: String, manner: Manner, in_parts: Option<oss::Transport>) -> Self {
+    fn new(dal: Dal, prefix: String, manner: StoreCapabilities, in_parts: Option<oss::Transport>) -> Self {
         let again = RetryLayer::new()
             .with_jitter()
-            .with_notify(Again)
+            .with_notify(RetryLogger)
             .with_min_delay(FIRST_PAUSE)
             .with_max_delay(LONGEST_PAUSE)
             .with_max_times(TRIES as usize - 1);
@@ -109,7 +109,7 @@ impl Objects {
     async fn page(&self, lister: &mut Lister, most: usize) -> Result<Vec<opendal::Entry>, TransferError> {
         let mut page = Vec::new();
         while page.len() < most {
-            let next = self.dal.in_time("list", STEP_LIMIT, lister.try_next()).await?;
+            let next = self.dal.with_timeout("list", STEP_LIMIT, lister.try_next()).await?;
             let Some(entry) = next.map_err(|error| self.dal.failed("list", "", &error))? else { break };
             page.push(entry);
         }
@@ -239,16 +239,16 @@ fn user_metadata<'a>(metadata: &'a Metadata, key: &str) -> Option<&'a str> {
 }
 
 /// Logs retries without the error text, which may contain a URL with a token.
-struct Again;
+struct RetryLogger;
 
-impl RetryInterceptor for Again {
+impl RetryInterceptor for RetryLogger {
     fn intercept(&self, event: RetryEvent<'_>) {
         tracing::debug!(attempt = event.attempt, "a page or a part failed, trying again");
     }
 }
 
 #[async_trait]
-impl Place for Objects {
+impl StorageBackend for Objects {
     fn name(&self) -> &str {
         &self.dal.name
     }
@@ -406,7 +406,7 @@ impl Place for Objects {
             return Err(TransferError::BadJob { what });
         }
         upload.taken = None;
-        let write = self.dal.in_time("write", STEP_LIMIT + body_limit(length), upload.writer.write(data)).await?;
+        let write = self.dal.with_timeout("write", STEP_LIMIT + body_limit(length), upload.writer.write(data)).await?;
         write.map_err(|error| self.dal.failed("write", path.as_str(), &error))?;
         upload.taken = Some(taken + length);
         Ok(String::new())
@@ -429,7 +429,7 @@ impl Place for Objects {
         entry.taken = None;
         // The last part is sent with it: 64 MiB at most in files of up to 640 GB.
         let limit = STEP_LIMIT + body_limit(file.size.min(64 << 20));
-        let close = self.dal.in_time("complete", limit, entry.writer.close()).await?;
+        let close = self.dal.with_timeout("complete", limit, entry.writer.close()).await?;
         let tag = match close {
             Ok(said) => self.written(path, &said, file.size).await?,
             Err(error) if error.kind() == ErrorKind::NotFound => self.completed(path, file).await?,

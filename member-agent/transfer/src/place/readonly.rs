@@ -1,32 +1,32 @@
-//! Read-only backends: the trait they implement, and a [`Place`] adapter that rejects writes.
+//! Read-only backends: the trait they implement, and a [`StorageBackend`] adapter that rejects writes.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
 use tokio::sync::mpsc;
 
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState};
+use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use crate::TransferError;
 use crate::location::Access;
 
-/// The read-only subset of [`Place`], with the same semantics.
+/// The read-only subset of [`StorageBackend`], with the same semantics.
 #[async_trait]
 pub trait Source: Send + Sync + 'static {
-    /// [`Place::name`].
+    /// [`StorageBackend::name`].
     fn name(&self) -> &str;
-    /// [`Place::probe`] for reading.
+    /// [`StorageBackend::probe`] for reading.
     async fn probe(&self) -> Result<(), TransferError>;
-    /// [`Place::list`].
+    /// [`StorageBackend::list`].
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
-    /// [`Place::stat`].
+    /// [`StorageBackend::stat`].
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
-    /// [`Place::fetch`].
+    /// [`StorageBackend::fetch`].
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let found = self.stat(path).await?;
         let data = self.read(path, Some(&found.tag), 0, size).await?;
         Ok((found, data))
     }
-    /// [`Place::read`].
+    /// [`StorageBackend::read`].
     async fn read(
         &self,
         path: &RelativePath,
@@ -47,7 +47,7 @@ impl<S: Source> ReadOnly<S> {
 }
 
 #[async_trait]
-impl<S: Source> Place for ReadOnly<S> {
+impl<S: Source> StorageBackend for ReadOnly<S> {
     fn name(&self) -> &str {
         self.0.name()
     }

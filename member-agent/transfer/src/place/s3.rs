@@ -30,7 +30,7 @@ use self::checksum::{Receipts, Sum};
 use self::client::{Client, Header, Reply};
 use super::local::blocking;
 use super::skipped::{SkipLog, Skipped};
-use super::{Detail, Found, PartLimits, Place, Tag, TargetState, Written, check_link, if_present};
+use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, Written, check_link, if_present};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
@@ -56,7 +56,7 @@ const MODE: &str = "x-amz-meta-fluvial-mode";
 const KIND: &str = "x-amz-meta-fluvial-kind";
 
 /// A prefix of a bucket.
-pub struct S3Place {
+pub struct S3Backend {
     client: Client,
     name: String,
     /// Empty, or with a `/` at its end.
@@ -72,7 +72,7 @@ pub struct S3Place {
     skipped: SkipLog,
 }
 
-impl S3Place {
+impl S3Backend {
     /// Opens a location whose URI is `s3://` followed by `rest`.
     ///
     /// # Errors
@@ -303,7 +303,7 @@ fn metadata(file: &File) -> Vec<Header> {
 }
 
 #[async_trait]
-impl Place for S3Place {
+impl StorageBackend for S3Backend {
     fn name(&self) -> &str {
         &self.name
     }
@@ -428,15 +428,15 @@ impl Place for S3Place {
         self.put_object(path, metadata(file), data).await
     }
 
-    fn as_s3(&self) -> Option<&S3Place> {
+    fn as_s3(&self) -> Option<&S3Backend> {
         Some(self)
     }
 
-    async fn copy_inside(
+    async fn copy_server_side(
         &self,
         path: &RelativePath,
         file: &File,
-        from: &dyn Place,
+        from: &dyn StorageBackend,
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {

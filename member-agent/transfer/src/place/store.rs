@@ -25,7 +25,7 @@ use crate::location::Location;
 /// Permission bits of every file.
 const MODE: u32 = 0o644;
 /// Redirects that are followed.
-const MOST_REDIRECTS: usize = 3;
+const MAX_REDIRECTS: usize = 3;
 
 /// A directory of a store.
 pub(crate) struct Store {
@@ -65,7 +65,7 @@ impl Store {
             }
             let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
             // The name node redirects reads to a data node.
-            Dal::new(operator, Policy::limited(MOST_REDIRECTS), location.shown()).map_err(bad)
+            Dal::new(operator, Policy::limited(MAX_REDIRECTS), location.shown()).map_err(bad)
         };
         let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
         let mut endpoints = endpoints.split(',');
@@ -95,7 +95,7 @@ impl Store {
     {
         retried(|| async {
             let node = self.active.load(Ordering::Relaxed);
-            let answer = self.dal.in_time(op, limit, call(&self.nodes[node])).await;
+            let answer = self.dal.with_timeout(op, limit, call(&self.nodes[node])).await;
             let answer = answer.and_then(|answer| answer.map_err(|error| self.dal.failed(op, path, &error)));
             if matches!(answer, Err(TransferError::Unreachable { .. })) {
                 self.active.store((node + 1) % self.nodes.len(), Ordering::Relaxed);
@@ -120,7 +120,7 @@ impl Store {
         let mut entries = self.request("list", shown, REQUEST_LIMIT, |node| node.lister(key)).await?;
         let mut below = Vec::new();
         loop {
-            let next = self.dal.in_time("list", REQUEST_LIMIT, entries.try_next()).await?;
+            let next = self.dal.with_timeout("list", REQUEST_LIMIT, entries.try_next()).await?;
             let Some(entry) = next.map_err(|error| self.dal.failed("list", shown, &error))? else {
                 return Ok(Some(below));
             };

@@ -26,7 +26,7 @@ use crate::TransferError;
 use crate::location::Location;
 
 /// Maximum redirects to follow; mirror sites use them.
-const MOST_REDIRECTS: usize = 5;
+const MAX_REDIRECTS: usize = 5;
 /// The longest index page: some 100,000 entries.
 const MOST_INDEX: u64 = 16 << 20;
 /// Concurrent HEAD requests when listing.
@@ -104,7 +104,7 @@ impl Web {
             }
             (None, None) => None,
         };
-        let http = client(Policy::limited(MOST_REDIRECTS)).map_err(bad)?;
+        let http = client(Policy::limited(MAX_REDIRECTS)).map_err(bad)?;
         Ok(Self { http, url, single, is_directory: OnceCell::new(), authorization, name: location.shown() })
     }
 

@@ -6,11 +6,11 @@ use std::sync::Mutex;
 use fluvial_transfer::Location;
 use serde_json::{Value, json};
 
-use super::recorded::{Answer, BUCKET, Contents, InParts, Object, Request, lock, serve};
+use super::recorded::{Answer, BUCKET, Contents, MultipartDialect, Object, Request, lock, serve};
 
 /// The accepted bearer token.
 pub const TOKEN: &str = "ya29.hidden-token";
-const IN_PARTS: InParts = InParts {
+const IN_PARTS: MultipartDialect = MultipartDialect {
     metadata: "x-goog-meta-",
     smallest: 5 << 20,
     error: xml_error,

@@ -268,7 +268,7 @@ pub fn make_tree_without(bench: &Bench, names: &[&str]) {
 }
 
 /// Copies `source` to `first`, then to `second` and back, and checks scanning, reading and removal.
-pub async fn there_across_and_back(bench: &Bench, first: Location, second: Location) {
+pub async fn assert_round_trip(bench: &Bench, first: Location, second: Location) {
     let source = bench.path("source");
     let there = copy(job("1", local(&source), first.clone()), bench.context()).await.unwrap();
     let mut across = job("2", first.clone(), second.clone());
@@ -299,7 +299,7 @@ pub async fn there_across_and_back(bench: &Bench, first: Location, second: Locat
 }
 
 /// Copies `source` to `target` with thirty interruptions after up to `longest` milliseconds each, then copies it back.
-pub async fn dropped_and_back(bench: &Bench, target: Location, longest: u64) {
+pub async fn assert_interrupted_round_trip(bench: &Bench, target: Location, longest: u64) {
     let (report, dropped) = interrupted(bench, &job("1", local(&bench.path("source")), target.clone()), longest).await;
     assert!(dropped > 0, "no run was dropped");
     let back = copy(job("2", target.clone(), local(&bench.path("back"))), bench.context()).await.unwrap();

@@ -10,13 +10,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha1::Sha1;
 use sha2::{Digest as _, Sha256};
 
-use super::recorded::{Answer, BUCKET, Contents, InParts, Object, Request, escaped, lock, serve};
+use super::recorded::{Answer, BUCKET, Contents, MultipartDialect, Object, Request, escaped, lock, serve};
 
 /// The accepted credentials.
 pub const KEY_ID: &str = "LTAI5tTester";
 pub const KEY_SECRET: &str = "oss-hidden-secret";
 const METADATA: &str = "x-oss-meta-";
-const IN_PARTS: InParts = InParts {
+const IN_PARTS: MultipartDialect = MultipartDialect {
     metadata: METADATA,
     smallest: 100 << 10,
     error,

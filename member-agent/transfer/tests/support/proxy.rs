@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// A request without its body.
-pub struct Asked {
+pub struct ProxiedRequest {
     pub method: String,
     /// The path and query.
     pub target: String,
     pub head: String,
 }
 
-impl Asked {
+impl ProxiedRequest {
     /// Whether it is about an object, not about the bucket.
     pub fn object(&self) -> bool {
         self.target.split('?').next().unwrap().trim_matches('/').contains('/')
@@ -59,7 +59,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub fn start(store: u16, rule: impl Fn(&Asked) -> Act + Send + Sync + 'static) -> Self {
+    pub fn start(store: u16, rule: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let asked = Arc::new(Mutex::new(Vec::new()));
@@ -104,11 +104,16 @@ fn head(stream: &mut TcpStream) -> Option<(String, Vec<u8>)> {
     }
 }
 
-fn pass(mut client: TcpStream, store: u16, seen: &Mutex<Vec<String>>, rule: &dyn Fn(&Asked) -> Act) -> Option<()> {
+fn pass(
+    mut client: TcpStream,
+    store: u16,
+    seen: &Mutex<Vec<String>>,
+    rule: &dyn Fn(&ProxiedRequest) -> Act,
+) -> Option<()> {
     client.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
     let (head_text, mut body) = head(&mut client)?;
     let mut words = head_text.split(' ').map(str::to_owned);
-    let asked = Asked { method: words.next()?, target: words.next()?, head: head_text };
+    let asked = ProxiedRequest { method: words.next()?, target: words.next()?, head: head_text };
     let length: usize = asked.value("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     let mut rest = vec![0; length.saturating_sub(body.len())];
     client.read_exact(&mut rest).ok()?;

@@ -119,7 +119,7 @@ enum Incomplete {
 }
 
 /// How OSS and GCS differ in their S3-style multipart APIs.
-pub struct InParts {
+pub struct MultipartDialect {
     /// The header prefix for user metadata.
     pub metadata: &'static str,
     /// Minimum size of all parts but the last.
@@ -196,7 +196,7 @@ impl Contents {
     }
 
     /// Handles a multipart request, or returns `None` for any other.
-    pub fn in_parts(&mut self, store: &InParts, key: &str, request: &Request) -> Option<Answer> {
+    pub fn in_parts(&mut self, store: &MultipartDialect, key: &str, request: &Request) -> Option<Answer> {
         let no_upload = || (store.error)("404 Not Found", "NoSuchUpload");
         let (upload, number) = (request.parameter("uploadId"), request.parameter("partNumber"));
         let answer = match (request.method.as_str(), upload, number) {

@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 
 /// The server's capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Manner {
+pub struct ServerCapabilities {
     /// Whether it sends strong ETags, or only modification times.
     pub etags: bool,
     /// Heeds `Range` and `If-Match`.
@@ -17,7 +17,7 @@ pub struct Manner {
 }
 
 /// Serves a folder for as long as the process lives; returns its URL.
-pub fn serve(folder: &Path, manner: Manner) -> String {
+pub fn serve(folder: &Path, manner: ServerCapabilities) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let folder = folder.to_owned();
@@ -50,7 +50,7 @@ fn encoded(text: &str) -> String {
         .collect()
 }
 
-fn answer(mut stream: TcpStream, folder: &Path, manner: Manner) -> Option<()> {
+fn answer(mut stream: TcpStream, folder: &Path, manner: ServerCapabilities) -> Option<()> {
     let mut lines = BufReader::new(stream.try_clone().ok()?).lines();
     let first = lines.next()?.ok()?;
     let headers: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();

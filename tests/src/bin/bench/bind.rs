@@ -100,7 +100,7 @@ impl Bed {
         let mut cluster = Cluster::start();
         cluster.fake_nodes(nodes, &["a", "b", "c"]);
         cluster.define_kinds();
-        let federation = cluster.looked_after(MEMBER, &[]);
+        let federation = cluster.start_hub_and_agent(MEMBER, &[]);
         let source = federation.folder().join("source");
         std::fs::create_dir(&source)?;
         std::fs::write(source.join("file"), "content")?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_tests::members::{Count, Crowd, Issuing, members};
+use fluvial_tests::members::{CertificateIssuer, Count, MemberStats, members};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
@@ -38,8 +38,8 @@ pub(crate) struct Arguments {
 /// Runs a member process until stdin closes.
 pub(crate) async fn serve(arguments: Arguments) -> Result<()> {
     let Arguments { hub, hubs, from, count } = arguments;
-    let crowd = Arc::new(Crowd::default());
-    let mut waiting = members(&Issuing::of_hub(&hub)?, &hubs, from..from + count, &crowd)?;
+    let crowd = Arc::new(MemberStats::default());
+    let mut waiting = members(&CertificateIssuer::of_hub(&hub)?, &hubs, from..from + count, &crowd)?;
     let mut running = tokio::task::JoinSet::new();
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     let mut out = tokio::io::stdout();
@@ -68,12 +68,12 @@ struct Process {
 }
 
 /// All members, in as many processes as they take.
-pub(crate) struct Crowds {
+pub(crate) struct MemberProcesses {
     processes: Vec<Process>,
 }
 
-impl Crowds {
-    /// Starts the processes. Members connect only after `go` is sent with [`Crowds::say`].
+impl MemberProcesses {
+    /// Starts the processes. Members connect only after `go` is sent with [`MemberProcesses::say`].
     pub(crate) async fn start(hub: &Path, hubs: &[String], members: usize) -> Result<Self> {
         let program = std::env::current_exe().context("finding this program")?;
         let mut processes = Vec::new();

@@ -1,7 +1,7 @@
 //! Fills a hub's store with cached datasets, as if each had been planned and loaded.
 //!
 //! Writes go through the hub's Raft node, in transactions of a few hundred writes, run concurrently to share fsyncs.
-//! The data matches the dataset controller's output (`fluvial_model::upkeep`), so a hub started on it has nothing to
+//! The data matches the dataset controller's output (`fluvial_model::dataset_controller`), so a hub started on it has nothing to
 //! do. The exception is the last dataset, whose phase is deliberately wrong: its correction shows that all datasets
 //! were reconciled. The planner is disabled while filling.
 
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fluvial_hub::run::{Hub, HubConfig, RunningHub};
+use fluvial_model::dataset_controller::{Inputs, plan};
 use fluvial_model::desired::assignment_key;
 use fluvial_model::kinds::placement::{ClusterChoice, DatasetChoice};
 use fluvial_model::kinds::{
@@ -22,7 +23,6 @@ use fluvial_model::report::{CacheReport, Report, ScanReport, StoredReport, Total
 use fluvial_model::resource::Resource;
 use fluvial_model::selector::LabelSelector;
 use fluvial_model::store::{Compare, Op, Txn};
-use fluvial_model::upkeep::{Facts, plan};
 use fluvial_raft::Store as _;
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use jiff::Timestamp;
@@ -178,7 +178,7 @@ impl Filler {
         let mut reports: BTreeMap<(String, String), StoredReport> = BTreeMap::new();
         loop {
             dataset.status = Some(status.clone());
-            let next = plan(&Facts {
+            let next = plan(&Inputs {
                 dataset: &dataset,
                 storages: &storages,
                 clusters: &self.clusters,

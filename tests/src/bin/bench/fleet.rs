@@ -12,7 +12,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::crowds::Crowds;
+use crate::crowds::MemberProcesses;
 use crate::figures::{Case, DESIGN, Report, Unit, milliseconds, percentile};
 use crate::footprint::{cores, resident_kib};
 use crate::hubs::Hubs;
@@ -77,7 +77,7 @@ pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -
 /// A fleet that runs.
 struct Fleet<'a> {
     hubs: Hubs,
-    crowds: Crowds,
+    crowds: MemberProcesses,
     plan: &'a Plan,
     report: &'a mut Report,
     /// Each hub's baseline RSS, without members.
@@ -91,7 +91,7 @@ impl<'a> Fleet<'a> {
         let hubs = Hubs::start(programs::fluvial()?, count).await?;
         tokio::time::sleep(Duration::from_secs(3)).await;
         let addresses: Vec<String> = (0..count).map(|hub| hubs.address(hub)).collect();
-        let mut crowds = Crowds::start(&hubs.data_dir(0), &addresses, plan.members).await?;
+        let mut crowds = MemberProcesses::start(&hubs.data_dir(0), &addresses, plan.members).await?;
         crowds.say("look").await?;
         let empty_kib = resident(&hubs)?;
         Ok(Self { hubs, crowds, plan, report, empty_kib, changes: 0 })

@@ -95,7 +95,7 @@ enum Area {
 
 fn main() -> Result<()> {
     // As the agent does.
-    fluvial_mount::bound_heaps();
+    fluvial_mount::limit_malloc_arenas();
     tokio::runtime::Runtime::new().context("starting the runtime")?.block_on(run())
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum End {
 
 /// A program with its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Mover {
+pub(crate) enum CopyTool {
     Rclone(Setting),
     /// Does not copy between two endpoints.
     S5cmd,
@@ -30,7 +30,7 @@ pub(crate) enum Mover {
 /// Concurrency for tools with a single setting, matching rclone's fast setting.
 const THREADS: &str = "32";
 
-impl Mover {
+impl CopyTool {
     /// The tools that support this source and target.
     pub(crate) fn all(from: &End, to: &End) -> Vec<Self> {
         let mut all: Vec<_> = Setting::ALL.into_iter().map(Self::Rclone).collect();
@@ -60,14 +60,14 @@ impl Mover {
 }
 
 /// All copy tools, configured for one server.
-pub(crate) struct Movers {
+pub(crate) struct CopyTools {
     pub(crate) rclone: Rclone,
     minio: (String, String, String),
     bucket: &'static str,
     home: PathBuf,
 }
 
-impl Movers {
+impl CopyTools {
     pub(crate) fn new(minio: &Minio, bucket: &'static str, folder: &Path) -> Result<Self> {
         let rclone = Rclone::new(minio, folder)?;
         let access = (minio.endpoint.clone(), minio.access_key.clone(), minio.secret_key.clone());
@@ -75,14 +75,14 @@ impl Movers {
     }
 
     /// Copies a tree with one of them.
-    pub(crate) async fn copy(&self, mover: Mover, from: &End, to: &End) -> Result<Usage> {
+    pub(crate) async fn copy(&self, mover: CopyTool, from: &End, to: &End) -> Result<Usage> {
         let (endpoint, access, secret) = &self.minio;
         let bucket = self.bucket;
         let mut command = match mover {
-            Mover::Rclone(setting) => {
+            CopyTool::Rclone(setting) => {
                 return self.rclone.copy(setting, &self.remote("one", from), &self.remote("two", to)).await;
             }
-            Mover::S5cmd => {
+            CopyTool::S5cmd => {
                 let at = |end: &End, all: &str| match end {
                     End::Folder(folder) => format!("{}/", folder.display()),
                     End::Prefix(prefix) => format!("s3://{bucket}/{prefix}/{all}"),
@@ -91,7 +91,7 @@ impl Movers {
                 command.args(["--endpoint-url", endpoint, "--numworkers", THREADS, "cp", &at(from, "*"), &at(to, "")]);
                 command
             }
-            Mover::Juicefs => {
+            CopyTool::Juicefs => {
                 let host = endpoint.trim_start_matches("http://");
                 let at = |end: &End| match end {
                     End::Folder(folder) => format!("{}/", folder.display()),

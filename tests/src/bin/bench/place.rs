@@ -50,7 +50,7 @@ fn measure(nodes: usize, labels: &Value) -> Result<[usize; 2]> {
     cluster.define_kinds();
     let [first, others @ ..] = HOLDERS;
     let webhook = format!("--webhook={}:0", cluster.network.address(0));
-    let mut federation = cluster.looked_after(first, &[&webhook, "--listen=127.0.0.1:0"]);
+    let mut federation = cluster.start_hub_and_agent(first, &[&webhook, "--listen=127.0.0.1:0"]);
     let api = federation.api.clone();
     api.wait_until("cluster", first, "/status/address", |address| address.as_str().is_some_and(|a| !a.is_empty()));
     for node in others {

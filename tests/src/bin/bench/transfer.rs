@@ -15,7 +15,7 @@ use tokio::process::Command;
 
 use crate::figures::{Case, Report, Unit};
 use crate::measured::{self, Usage};
-use crate::movers::{End, Mover, Movers};
+use crate::movers::{CopyTool, CopyTools, End};
 use crate::rclone::Setting;
 use crate::{Size, copy_once, programs};
 
@@ -96,7 +96,7 @@ struct Rounds {
 /// Servers, trees and programs.
 struct Bench {
     minio: Minio,
-    movers: Movers,
+    movers: CopyTools,
     this: PathBuf,
     folder: TempDir,
     /// Numbers targets, so that each copy has one of its own.
@@ -110,7 +110,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let folder = tempfile::Builder::new().prefix("bench-transfer-").tempdir()?;
     let minio = Minio::start();
     minio.create_bucket(BUCKET);
-    let movers = Movers::new(&minio, BUCKET, folder.path())?;
+    let movers = CopyTools::new(&minio, BUCKET, folder.path())?;
     let this = std::env::current_exe().context("finding this program")?;
     let mut bench = Bench { minio, movers, this, folder, copies: 0 };
 
@@ -137,7 +137,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     })
 }
 
-fn add_lines(report: &mut Report, tree: &Tree, route: Route, rounds: &Rounds, mover: Mover) -> Result<()> {
+fn add_lines(report: &mut Report, tree: &Tree, route: Route, rounds: &Rounds, mover: CopyTool) -> Result<()> {
     let Shape { name, files, unit, .. } = tree.shape;
     let amount = if unit == Unit::FilesPerSecond { files as f64 } else { tree.bytes as f64 / MIB };
     let speed = |runs: &[Usage]| runs.iter().map(|run| amount / run.seconds).collect::<Vec<_>>();
@@ -184,7 +184,7 @@ impl Bench {
     }
 
     /// Alternates Fluvial and the peer. The first round tries every tool, and later rounds use the fastest.
-    async fn measure(&mut self, tree: &Tree, route: Route, rounds: usize) -> Result<(Rounds, Mover)> {
+    async fn measure(&mut self, tree: &Tree, route: Route, rounds: usize) -> Result<(Rounds, CopyTool)> {
         let name = tree.shape.name;
         let case = route.case(name);
         let mut measured = Rounds::default();
@@ -192,7 +192,7 @@ impl Bench {
         measured.ours.push(self.ours(name, route).await?);
         let mut tried = Vec::new();
         let (from, to) = self.ends(name, "", route);
-        for mover in Mover::all(&from, &to) {
+        for mover in CopyTool::all(&from, &to) {
             tried.push((self.theirs(name, route, mover, false).await?, mover));
         }
         tried.sort_by(|(one, _), (other, _)| one.seconds.total_cmp(&other.seconds));
@@ -206,7 +206,7 @@ impl Bench {
         if route == Route::S3ToS3 {
             for round in 1..=rounds {
                 eprintln!("{case}-checked: round {round} of {rounds}");
-                measured.checked.push(self.theirs(name, route, Mover::Rclone(Setting::Checksum), true).await?);
+                measured.checked.push(self.theirs(name, route, CopyTool::Rclone(Setting::Checksum), true).await?);
             }
         }
         Ok((measured, mover))
@@ -247,7 +247,7 @@ impl Bench {
         Ok(usage)
     }
 
-    async fn theirs(&mut self, tree: &str, route: Route, mover: Mover, check: bool) -> Result<Usage> {
+    async fn theirs(&mut self, tree: &str, route: Route, mover: CopyTool, check: bool) -> Result<Usage> {
         let target = self.next_target();
         let (from, to) = self.ends(tree, &target, route);
         let mut usage = self.movers.copy(mover, &from, &to).await?;

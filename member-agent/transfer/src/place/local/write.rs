@@ -37,7 +37,7 @@ pub(super) fn open_inside(root: &Path, full: &Path) -> io::Result<FsFile> {
 }
 
 /// Stats an entry without following symlinks.
-pub(super) fn look_inside(root: &Path, full: &Path) -> io::Result<fs::Metadata> {
+pub(super) fn stat_inside(root: &Path, full: &Path) -> io::Result<fs::Metadata> {
     check_ancestors(root, full)?;
     fs::symlink_metadata(full)
 }

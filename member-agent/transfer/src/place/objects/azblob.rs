@@ -4,7 +4,7 @@ use opendal::{Operator, services};
 use reqwest::redirect::Policy;
 
 use super::Objects;
-use super::manner::{Manner, Version};
+use super::capabilities::{StoreCapabilities, Version};
 use super::open::{Opened, endpoint_of, known_options, split};
 use crate::TransferError;
 use crate::location::Location;
@@ -14,7 +14,7 @@ use crate::place::dal::Dal;
 /// The options that are known.
 const OPTIONS: [&str; 4] = ["endpoint", "account_name", "account_key", "sas_token"];
 /// Azure's ETag changes on every write, including metadata updates. Metadata names cannot contain `-`.
-const MANNER: Manner = Manner {
+const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::ETag,
     mode: "fluvial_mode",
     kind: "fluvial_kind",
@@ -58,6 +58,6 @@ impl Objects {
         };
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
         let dal = Dal::new(operator, Policy::none(), location.shown()).map_err(bad)?;
-        Ok(Self::new(dal, prefix, MANNER, None))
+        Ok(Self::new(dal, prefix, CAPABILITIES, None))
     }
 }

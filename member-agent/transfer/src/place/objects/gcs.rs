@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 
 use super::Objects;
-use super::manner::{Manner, Version};
+use super::capabilities::{StoreCapabilities, Version};
 use super::open::{Opened, endpoint_of, known_options, refuses, split};
 use crate::TransferError;
 use crate::location::Location;
@@ -23,7 +23,7 @@ use crate::place::dal::Dal;
 const OPTIONS: [&str; 3] = ["endpoint", "credential", "token"];
 /// The default endpoint.
 const ENDPOINT: &str = "https://storage.googleapis.com";
-const MANNER: Manner = Manner {
+const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::Generation,
     mode: "fluvial-mode",
     kind: "fluvial-kind",
@@ -55,7 +55,7 @@ impl Objects {
         };
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
         let dal = Dal::new(operator, Policy::none(), location.shown()).map_err(bad)?;
-        Ok(Self::new(dal, prefix, MANNER, None))
+        Ok(Self::new(dal, prefix, CAPABILITIES, None))
     }
 }
 

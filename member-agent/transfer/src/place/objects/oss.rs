@@ -15,7 +15,7 @@ use reqsign_core::{Context, Signer};
 use reqwest::redirect::Policy;
 
 use super::Objects;
-use super::manner::{Manner, Version};
+use super::capabilities::{StoreCapabilities, Version};
 use super::open::{Opened, endpoint_of, known_options, refuses, split};
 use crate::TransferError;
 use crate::location::Location;
@@ -26,7 +26,7 @@ use crate::place::dal::{Dal, transport};
 const OPTIONS: [&str; 6] =
     ["endpoint", "region", "addressing_style", "access_key_id", "access_key_secret", "security_token"];
 /// Metadata of OSS have letters, digits and `-` in their names.
-const MANNER: Manner = Manner {
+const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::ETag,
     mode: "fluvial-mode",
     kind: "fluvial-kind",
@@ -69,7 +69,7 @@ impl Objects {
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
         let transport = Transport { inner, signer, metadata: HeaderMap::new() };
         let dal = Dal::over(operator, HttpTransporter::new(transport.clone()), location.shown());
-        Ok(Self::new(dal, prefix, MANNER, Some(transport)))
+        Ok(Self::new(dal, prefix, CAPABILITIES, Some(transport)))
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     use http::request::Parts;
 
     use super::*;
-    use crate::place::Place as _;
+    use crate::place::StorageBackend as _;
 
     /// Records request headers and fails every request.
     #[derive(Clone, Default)]

@@ -138,14 +138,14 @@ impl<'a> Signer<'a> {
 }
 
 /// A transport-level failure.
-enum Broken {
+enum TransportError {
     /// Without the URL, which holds the signature.
     Http(reqwest::Error),
     TooLong,
     Stalled,
 }
 
-impl From<reqwest::Error> for Broken {
+impl From<reqwest::Error> for TransportError {
     fn from(error: reqwest::Error) -> Self {
         Self::Http(error.without_url())
     }
@@ -156,7 +156,7 @@ async fn exchange(
     request: reqwest::RequestBuilder,
     most: u64,
     watchdog: &Watchdog,
-) -> Result<(StatusCode, Reply), Broken> {
+) -> Result<(StatusCode, Reply), TransportError> {
     let mut response = request.send().await?;
     let (status, headers) = (response.status(), response.headers().clone());
     // Stream into one buffer; collecting frames first would double the memory.
@@ -165,7 +165,7 @@ async fn exchange(
     let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
     while let Some(frame) = response.chunk().await? {
         if body.len() as u64 + frame.len() as u64 > most {
-            return Err(Broken::TooLong);
+            return Err(TransportError::TooLong);
         }
         body.extend_from_slice(&frame);
         watchdog.progress();
@@ -287,14 +287,16 @@ impl Client {
         let exchange = Box::pin(async move {
             tokio::select! {
                 answer = exchange(builder, most, &watchdog) => answer,
-                () = watchdog.stalled(limit) => Err(Broken::Stalled),
+                () = watchdog.stalled(limit) => Err(TransportError::Stalled),
             }
         });
         let done = if lasts { self.calls.finish(exchange).await } else { Some(exchange.await) };
         done.ok_or(TransferError::Cancelled { op })?.map_err(|broken| match broken {
-            Broken::TooLong => self.malformed(op, path, "too many bytes"),
-            Broken::Stalled => timed_out(op, &self.place, limit),
-            Broken::Http(error) => TransferError::Unreachable { op, place: self.place.clone(), why: innermost(&error) },
+            TransportError::TooLong => self.malformed(op, path, "too many bytes"),
+            TransportError::Stalled => timed_out(op, &self.place, limit),
+            TransportError::Http(error) => {
+                TransferError::Unreachable { op, place: self.place.clone(), why: innermost(&error) }
+            }
         })
     }
 

@@ -8,14 +8,14 @@ use std::sync::atomic::Ordering;
 
 use fluvial_model::manifest::{Entry, File, RelativePath};
 
-use super::{S3Place, etag_of, file_of, is_link, sum_of, tag_of};
+use super::{S3Backend, etag_of, file_of, is_link, sum_of, tag_of};
 use crate::TransferError;
 use crate::place::{Tag, Written};
 
 /// The largest object that one request copies (Amazon S3 API reference, CopyObject).
-pub const MOST_COPIED: u64 = 5 << 30;
+pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;
 
-impl S3Place {
+impl S3Backend {
     /// Copies `file` server-side from `below` in `from`. Returns `None` if the store cannot or will not, or the object
     /// differs from the manifest; the caller then copies it normally.
     pub(super) async fn copy_between(
@@ -26,7 +26,9 @@ impl S3Place {
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
-        if file.size > MOST_COPIED || self.without_copies.load(Ordering::Relaxed) || !self.client.reaches(&from.client)
+        if file.size > MAX_SERVER_SIDE_COPY_BYTES
+            || self.without_copies.load(Ordering::Relaxed)
+            || !self.client.reaches(&from.client)
         {
             return Ok(None);
         }

@@ -10,11 +10,11 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rusty_s3::actions::list_objects_v2::ListObjectsContent;
 use tokio::sync::mpsc;
 
-use super::{DEFAULT_MODE, HEADS_AT_ONCE, PROBE, S3Place, tag};
+use super::{DEFAULT_MODE, HEADS_AT_ONCE, PROBE, S3Backend, tag};
 use crate::TransferError;
-use crate::place::{Detail, Found, Place as _, Tag, if_present};
+use crate::place::{Detail, Found, StorageBackend as _, Tag, if_present};
 
-impl S3Place {
+impl S3Backend {
     /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.
     pub(crate) fn or_single_object(self) -> Self {
         Self { single: Some(AtomicBool::new(false)), ..self }

@@ -3,13 +3,13 @@
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{DEFAULT_MODE, HEADS_AT_ONCE, LINK_LIMIT, S3Place, metadata, tag};
+use super::{DEFAULT_MODE, HEADS_AT_ONCE, LINK_LIMIT, S3Backend, metadata, tag};
 use crate::TransferError;
-use crate::place::{Found, Place, Tag};
+use crate::place::{Found, StorageBackend, Tag};
 
-pub use super::copy::MOST_COPIED;
+pub use super::copy::MAX_SERVER_SIDE_COPY_BYTES;
 
-impl S3Place {
+impl S3Backend {
     /// Lists one directory with types, sizes and version tokens. Mode and mtime are omitted for objects too large to be
     /// symlinks.
     ///
@@ -84,7 +84,7 @@ impl S3Place {
     /// Copies a file of `size` bytes server-side, overwriting `to`. If given, `file` replaces the metadata.
     ///
     /// # Errors
-    /// As [`Place::stat`], or if the store rejects the copy.
+    /// As [`StorageBackend::stat`], or if the store rejects the copy.
     pub async fn copy(
         &self,
         from: &RelativePath,

@@ -1,0 +1,192 @@
+//! The operations in the informer cache: all kinds in one table, so that code which treats them alike names none of them.
+
+use std::any::Any;
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
+
+use fluvial_model::dependency::Predecessor;
+use fluvial_model::kinds::{Operation, OperationPhase, OperationStatus, RunAfter};
+use fluvial_model::meta::ObjectMeta;
+use fluvial_model::resource::Resource;
+use fluvial_model::store::{KeyValue, Revision};
+use serde_json::Value;
+
+use super::entry::{At, Named};
+use super::names::DatasetName;
+use crate::objects::{ObjectError, Objects};
+
+/// The kind of an operation, and its namespace and name.
+pub(in crate::planner) type OperationKey = (&'static str, Named);
+
+/// [`Operation`] as a trait object.
+pub(in crate::planner) trait AnyOperation: Any + Debug + Send + Sync {
+    fn meta(&self) -> &ObjectMeta;
+    fn store_key(&self) -> String;
+    fn status(&self) -> Option<&OperationStatus>;
+    /// The whole status, with the fields of its kind.
+    fn status_value(&self) -> Option<Value>;
+    fn priority(&self) -> i32;
+    fn ttl_seconds(&self) -> Option<i64>;
+    /// Whether it only starts runs, on a schedule or on events.
+    fn repeats(&self) -> bool;
+    /// The operation that it still waits for.
+    fn awaits(&self) -> Option<&RunAfter>;
+    fn as_dependency(&self) -> Predecessor;
+    /// The object to store in order to cancel it; `None` if it is cancelled already.
+    fn cancelled(&self, objects: &Objects) -> Result<Option<Vec<u8>>, ObjectError>;
+
+    fn phase(&self) -> OperationPhase {
+        self.status().map(|status| status.phase).unwrap_or_default()
+    }
+}
+
+impl<O: Operation + Debug> AnyOperation for O {
+    fn meta(&self) -> &ObjectMeta {
+        Resource::meta(self)
+    }
+    fn store_key(&self) -> String {
+        self.key()
+    }
+    fn status(&self) -> Option<&OperationStatus> {
+        self.operation_status()
+    }
+    fn status_value(&self) -> Option<Value> {
+        self.to_value().ok().map(|mut object| object["status"].take())
+    }
+    fn priority(&self) -> i32 {
+        Operation::priority(self)
+    }
+    fn ttl_seconds(&self) -> Option<i64> {
+        self.ttl_seconds_after_finished()
+    }
+    fn repeats(&self) -> bool {
+        self.repetition().is_some()
+    }
+    fn awaits(&self) -> Option<&RunAfter> {
+        self.run_after().filter(|_| self.is_blocked_by_predecessor())
+    }
+    fn as_dependency(&self) -> Predecessor {
+        Predecessor::of(self)
+    }
+    fn cancelled(&self, objects: &Objects) -> Result<Option<Vec<u8>>, ObjectError> {
+        if self.is_cancelled() {
+            return Ok(None);
+        }
+        let mut cancelled = self.clone();
+        cancelled.cancel();
+        objects.encode(&cancelled).map(Some)
+    }
+}
+
+/// The concurrency limits that a running operation counts against.
+#[derive(Debug, Clone, Default)]
+pub(in crate::planner) struct Slots {
+    pub clusters: Vec<String>,
+    /// The clusters that its bytes go from and to: it takes a slot on each Link between them.
+    pub route: Option<(String, String)>,
+}
+
+/// An object to reconcile whenever an operation changes.
+#[derive(Debug, Clone)]
+pub(in crate::planner) enum Dependent {
+    Dataset(DatasetName),
+    Repository(String),
+}
+
+/// An operation of any kind.
+#[derive(Debug)]
+pub(in crate::planner) struct CachedOperation {
+    pub object: Box<dyn AnyOperation>,
+    pub revision: Revision,
+    pub slots: Slots,
+    pub dependent: Option<Dependent>,
+}
+
+impl CachedOperation {
+    fn typed<O: Operation>(&self) -> Option<At<&O>> {
+        let object: &dyn Any = &*self.object;
+        Some(At { value: object.downcast_ref()?, revision: self.revision })
+    }
+}
+
+/// Reads the stored operations of one kind.
+#[derive(Debug)]
+pub(in crate::planner) struct Decoder {
+    pub kind: &'static str,
+    /// The prefix of their keys in the store.
+    pub prefix: String,
+    pub decode: fn(&Objects, &KeyValue) -> Result<CachedOperation, ObjectError>,
+}
+
+/// All operations.
+#[derive(Debug, Default)]
+pub(in crate::planner) struct Operations {
+    decoders: Vec<Decoder>,
+    by_key: BTreeMap<OperationKey, CachedOperation>,
+    by_uid: HashMap<String, OperationKey>,
+    /// The slots of operations that were just started, by uid: the cache shows them as Pending until the watch catches up.
+    pub starting: HashMap<String, Slots>,
+}
+
+impl Operations {
+    pub(super) fn new(decoders: Vec<Decoder>) -> Self {
+        Self { decoders, ..Self::default() }
+    }
+
+    /// The operation that a key of the store names, if it names one.
+    pub(super) fn parse_key(&self, key: &str) -> Option<(OperationKey, &Decoder)> {
+        self.decoders.iter().find_map(|decoder| {
+            let (namespace, name) = key.strip_prefix(&decoder.prefix)?.split_once('/')?;
+            Some(((decoder.kind, (namespace.to_owned(), name.to_owned())), decoder))
+        })
+    }
+
+    pub(super) fn insert(&mut self, key: OperationKey, operation: CachedOperation) {
+        let uid = operation.object.meta().uid.clone();
+        if let Some(replaced) = self.by_key.insert(key.clone(), operation) {
+            self.by_uid.remove(&replaced.object.meta().uid);
+        }
+        self.by_uid.insert(uid, key);
+    }
+
+    pub(super) fn remove(&mut self, key: &OperationKey) -> Option<CachedOperation> {
+        let removed = self.by_key.remove(key)?;
+        self.by_uid.remove(&removed.object.meta().uid);
+        self.starting.remove(&removed.object.meta().uid);
+        Some(removed)
+    }
+
+    pub fn key_of(&self, uid: &str) -> Option<&OperationKey> {
+        self.by_uid.get(uid)
+    }
+
+    pub fn find(&self, kind: &'static str, namespace: &str, name: &str) -> Option<&CachedOperation> {
+        self.by_key.get(&(kind, (namespace.to_owned(), name.to_owned())))
+    }
+
+    pub fn get<O: Operation>(&self, (namespace, name): &Named) -> Option<At<&O>> {
+        self.find(O::INFO.kind, namespace, name)?.typed()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&OperationKey, &CachedOperation)> {
+        self.by_key.iter()
+    }
+
+    pub fn of_kind<O: Operation>(&self) -> impl Iterator<Item = &O> {
+        let from = self.by_key.range((O::INFO.kind, Named::default())..);
+        from.map_while(|(_, cached)| Some(cached.typed()?.value))
+    }
+
+    /// The operations of a kind and namespace whose names start with `prefix`.
+    pub fn with_prefix<'a, O: Operation>(
+        &'a self,
+        namespace: &str,
+        prefix: &str,
+    ) -> impl Iterator<Item = At<&'a O>> + use<'a, O> {
+        let first = (namespace.to_owned(), prefix.to_owned());
+        self.by_key
+            .range((O::INFO.kind, first.clone())..)
+            .take_while(move |((_, named), _)| named.0 == first.0 && named.1.starts_with(&first.1))
+            .map_while(|(_, cached)| cached.typed())
+    }
+}

@@ -1,0 +1,209 @@
+//! The request handler in front of all services: authentication, deny list and access rules.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, Response, StatusCode, header};
+use axum::response::IntoResponse as _;
+use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer};
+use fluvial_certs::{Identity, UserSecret};
+use hyper::body::Incoming;
+use jiff::Timestamp;
+use secrecy::{ExposeSecret as _, SecretString};
+use tower::ServiceExt as _;
+
+use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_token};
+use super::{Services, expired};
+use crate::api::Caller;
+use crate::api::access::{Bearer, Proof};
+use crate::api::impersonation::acts_as;
+use crate::api::status::ApiError;
+use crate::audit::call::Call;
+use crate::audit::{Notes, Origin};
+use crate::clock::SharedClock;
+use crate::oidc::{OidcIdentity, Providers};
+use crate::rights::Rights;
+
+/// HTTP/2 flow control windows: 256 KiB per stream (a quarter of the largest block), 1 MiB per connection.
+const STREAM_WINDOW: u32 = 256 * 1024;
+const CONNECTION_WINDOW: u32 = 1024 * 1024;
+/// Larger windows for the few hubs, whose log entries and snapshots must not wait for window updates.
+const HUB_STREAM_WINDOW: u32 = 4 * 1024 * 1024;
+const HUB_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
+/// An agent needs one stream for its session and a few for blocks; hubs and users watch many things at a time.
+const AGENT_STREAMS: u32 = 16;
+const STREAMS: u32 = 256;
+
+/// The hub's rules and services; clones share them.
+#[derive(Clone)]
+pub(super) struct RequestHandler {
+    pub(super) guard: Guard,
+    pub(super) services: Arc<Services>,
+    pub(super) rights: Rights,
+    pub(super) providers: Arc<Providers>,
+    pub(super) notes: Notes,
+    pub(super) clock: SharedClock,
+    pub(super) grace_period: Duration,
+}
+
+impl listen::RequestHandler for RequestHandler {
+    fn limits(&self, peer: &Peer) -> Limits {
+        let (streams, stream_window, connection_window) = match peer.verified.as_ref().map(|v| &v.identity) {
+            Some(Identity::Hub { .. }) => (STREAMS, HUB_STREAM_WINDOW, HUB_CONNECTION_WINDOW),
+            Some(Identity::Cluster { .. } | Identity::Node { .. }) => (AGENT_STREAMS, STREAM_WINDOW, CONNECTION_WINDOW),
+            _ => (STREAMS, STREAM_WINDOW, CONNECTION_WINDOW),
+        };
+        Limits { streams, stream_window, connection_window }
+    }
+
+    fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer {
+        let (front, peer) = (self.clone(), peer.clone());
+        Box::pin(async move {
+            let started = tokio::time::Instant::now();
+            let is_grpc = is_grpc(request.uri().path(), request.headers());
+            let (method, uri) = (request.method().clone(), request.uri().clone());
+            let mut origin = Origin::new(&peer);
+            let response = match front.admit(&peer, &mut origin, request).await {
+                Ok((router, request)) => match router.oneshot(request.map(Body::new)).await {
+                    Ok(response) => response,
+                    Err(never) => match never {},
+                },
+                Err(refusal) => *refusal,
+            };
+            front.services.requests.record(is_grpc, &response, started.elapsed());
+            if Call::may_matter(is_grpc, &uri, &response)
+                && let Some(entry) = Call::new(origin, is_grpc, &method, &uri).note(&response, front.clock.now())
+            {
+                front.notes.put(entry);
+            }
+            response
+        })
+    }
+}
+
+impl RequestHandler {
+    /// Authenticates and authorizes a request. Returns its router or an error response, and records the caller in
+    /// `origin`.
+    async fn admit(
+        &self,
+        peer: &Peer,
+        origin: &mut Origin,
+        mut request: Request<Incoming>,
+    ) -> Result<(axum::Router, Request<Incoming>), Box<Response<Body>>> {
+        let peer = &self.check_expiry(peer, origin, &request)?;
+        let verified = peer.verified.as_deref();
+        let bearer = if verified.is_none() { self.bearer(&request).await? } else { None };
+        let identity = verified.map(|v| &v.identity).or(bearer.as_ref().map(|(_, identity)| identity));
+        origin.is(identity);
+        let family = decide(request.uri().path(), request.headers(), identity).map_err(|denial| denied(&denial))?;
+        if let Some(Err(error)) = verified.map(|v| self.guard.denied.check(v)) {
+            return Err(refusal(family, StatusCode::FORBIDDEN, &error.to_string()).into());
+        }
+        // Most requests are unavailable until the caches have synced once.
+        let known = *self.guard.denied_changed.borrow() > 0 && (family == Family::Grpc || self.rights.are_known());
+        if !known && !precedes_deny_list(request.uri().path()) {
+            return Err(starting(family));
+        }
+        request.extensions_mut().insert(peer.clone());
+        let router = match family {
+            Family::Grpc => &self.services.grpc,
+            Family::Rest => {
+                let caller = acts_as(request.headers(), &self.rights, Caller(identity.cloned()));
+                let caller = caller.map_err(|error| Box::new(error.into_response()))?;
+                origin.acts_as(&caller);
+                request.extensions_mut().insert(caller);
+                request.extensions_mut().insert(self.rights.clone());
+                if let Some((bearer, _)) = bearer {
+                    peer.known.store(true, Ordering::Relaxed);
+                    request.extensions_mut().insert(bearer);
+                }
+                &self.services.rest
+            }
+        };
+        request.extensions_mut().insert(origin.clone());
+        Ok((router.clone(), request))
+    }
+
+    /// The peer as this request sees it: one whose certificate has expired is authenticated for a renewal only.
+    fn check_expiry(
+        &self,
+        peer: &Peer,
+        origin: &mut Origin,
+        request: &Request<Incoming>,
+    ) -> Result<Peer, Box<Response<Body>>> {
+        // The clock of the handshake. It may have jumped since the connection was opened.
+        let now = Timestamp::now();
+        let lapsed = peer.verified.as_ref().filter(|leaf| leaf.identity.has_grace_period() && leaf.not_after < now);
+        let Some(leaf) = peer.expired.as_ref().or(lapsed) else { return Ok(peer.clone()) };
+        origin.is(Some(&leaf.identity));
+        let path = request.uri().path();
+        expired::check(leaf, path, now, self.grace_period).map_err(|error| {
+            let family = if is_grpc(path, request.headers()) { Family::Grpc } else { Family::Rest };
+            Box::new(refusal(family, error.code(), &error.to_string()))
+        })?;
+        Ok(Peer { verified: Some(leaf.clone()), ..peer.clone() })
+    }
+
+    /// Authenticates the request's bearer token, if any.
+    async fn bearer(&self, request: &Request<Incoming>) -> Result<Option<(Bearer, Identity)>, Box<Response<Body>>> {
+        let text = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let token = text.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
+        let Some(token) = token.filter(|_| takes_token(request.uri().path(), request.headers())) else {
+            return Ok(None);
+        };
+        if !self.rights.are_known() {
+            return Err(starting(Family::Rest));
+        }
+        let refused = |message: String| Box::new(ApiError::TokenRefused { message }.into_response());
+        let token = SecretString::from(token);
+        let now = self.clock.now();
+        if !UserSecret::has_prefix(token.expose_secret()) {
+            let known = self.providers.authenticate(&self.rights, token.expose_secret(), now).await;
+            let OidcIdentity { identity, until, provider } = known.map_err(|problem| refused(problem.to_string()))?;
+            return Ok(Some((Bearer { proof: Proof::Provider(provider), until }, identity)));
+        }
+        let known = self.rights.authenticate(token.expose_secret(), now);
+        let (identity, until) = known.map_err(|problem| refused(problem.to_string()))?;
+        Ok(Some((Bearer { proof: Proof::Own(Arc::new(token)), until }, identity)))
+    }
+}
+
+fn denied(denial: &Denial) -> Box<Response<Body>> {
+    let (family, code) = match denial {
+        Denial::NoCertificate { family, .. } => (*family, StatusCode::UNAUTHORIZED),
+        Denial::Forbidden { family, .. } => (*family, StatusCode::FORBIDDEN),
+    };
+    refusal(family, code, &denial.to_string()).into()
+}
+
+/// The response while the access rules are not loaded yet.
+fn starting(family: Family) -> Box<Response<Body>> {
+    refusal(family, StatusCode::SERVICE_UNAVAILABLE, "this hub is starting: try again").into()
+}
+
+/// An error response for the protocol: a gRPC status or a Kubernetes Status.
+fn refusal(family: Family, code: StatusCode, message: &str) -> Response<Body> {
+    let (grpc, reason) = match code {
+        StatusCode::UNAUTHORIZED => (tonic::Code::Unauthenticated, "Unauthorized"),
+        StatusCode::FORBIDDEN => (tonic::Code::PermissionDenied, "Forbidden"),
+        _ => (tonic::Code::Unavailable, "ServiceUnavailable"),
+    };
+    match family {
+        Family::Grpc => tonic::Status::new(grpc, message).into_http(),
+        Family::Rest => {
+            let status = serde_json::json!({
+                "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "message": message,
+                "reason": reason, "code": code.as_u16(),
+            });
+            let mut response = Response::new(Body::from(status.to_string()));
+            *response.status_mut() = code;
+            response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
+            if code == StatusCode::SERVICE_UNAVAILABLE {
+                response.headers_mut().insert(header::RETRY_AFTER, header::HeaderValue::from_static("1"));
+            }
+            response
+        }
+    }
+}

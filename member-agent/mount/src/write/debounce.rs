@@ -1,0 +1,69 @@
+//! Debounced write notifications.
+
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+/// Notify after this long without writes.
+const QUIET: Duration = Duration::from_secs(2);
+/// Maximum notification delay under continuous writes.
+const LATEST: Duration = Duration::from_secs(10);
+
+/// Debounces write events.
+#[derive(Debug, Default)]
+pub struct WriteNotifier {
+    wrote: Notify,
+}
+
+impl WriteNotifier {
+    /// Something was written.
+    pub fn wrote(&self) {
+        self.wrote.notify_one();
+    }
+
+    /// Waits until a notification is due.
+    pub async fn next(&self) {
+        self.wrote.notified().await;
+        let latest = Instant::now() + LATEST;
+        while Instant::now() < latest {
+            let quiet = QUIET.min(latest.saturating_duration_since(Instant::now()));
+            if timeout(quiet, self.wrote.notified()).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn writes_are_debounced_with_a_maximum_delay() {
+        let news = Arc::new(WriteNotifier::default());
+        let begun = Instant::now();
+        news.wrote();
+        news.next().await;
+        assert_eq!(begun.elapsed(), QUIET);
+        assert!(timeout(LATEST * 2, news.next()).await.is_err(), "nothing more to tell");
+
+        let writer = tokio::spawn({
+            let news = news.clone();
+            async move {
+                loop {
+                    news.wrote();
+                    tokio::time::sleep(QUIET / 2).await;
+                }
+            }
+        });
+        let begun = Instant::now();
+        for _ in 0..3 {
+            news.next().await;
+        }
+        assert!((LATEST * 3..LATEST * 3 + QUIET).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+        writer.abort();
+    }
+}

@@ -1,0 +1,366 @@
+//! A writable mount's request handlers, backed by its homes and inode table.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::time::SystemTime;
+
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::manifest::path::MAX_COMPONENT_BYTES;
+use fuser::{
+    Errno, FileAttr, FileHandle, FileType, Generation, INodeNo, Notifier, OpenAccMode, OpenFlags, ReplyDirectory,
+    Request, TimeOrNow,
+};
+use nix::libc;
+use tokio::sync::Semaphore;
+
+use crate::write::debounce::WriteNotifier;
+use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Time, errno};
+use crate::write::homes::Homes;
+use crate::write::nodes::{Nodes, bad_path};
+
+/// The preferred I/O size reported to programs.
+pub(super) const BLOCK_SIZE: u32 = 128 << 10;
+/// Inode count (about 300 bytes each) at which the kernel is asked to forget some.
+const MOST_NODES: usize = 200_000;
+/// Inodes to invalidate per batch.
+const FORGET_AT_ONCE: usize = 20_000;
+
+/// State shared by the handler threads.
+pub(super) struct Shared {
+    /// Replaced when the dataset's sources or credentials change. Open files keep the old homes.
+    home: RwLock<Arc<Homes>>,
+    nodes: Mutex<Nodes>,
+    /// Read-locked by path operations; write-locked by directory renames.
+    paths: RwLock<()>,
+    /// Distinguishes this process's inodes and handles from a predecessor's, which the kernel may still hold.
+    pub(super) generation: Generation,
+    pub(super) directories: Mutex<HashMap<u64, Arc<Vec<Listed>>>>,
+    written: Mutex<HashMap<u64, bool>>,
+    pub(super) next_handle: AtomicU64,
+    pub(super) transfers: Arc<Semaphore>,
+    pub(super) news: Arc<WriteNotifier>,
+    notifier: OnceLock<Notifier>,
+    forgetting: AtomicBool,
+}
+
+/// A handle for inspecting and updating the running file system.
+#[derive(Clone)]
+pub struct HomeProbe(Arc<Shared>);
+
+impl HomeProbe {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self(shared)
+    }
+
+    /// Open files.
+    #[must_use]
+    pub fn open_files(&self) -> usize {
+        self.0.written.lock().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
+    /// Switches to new homes.
+    pub fn replace(&self, homes: Homes) {
+        *self.0.home.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(homes);
+    }
+
+    /// Sets the notifier for invalidating kernel entries.
+    pub fn notify_by(&self, notifier: Notifier) {
+        // Set only once, when the session starts.
+        let _ = self.0.notifier.set(notifier);
+    }
+}
+
+/// A result whose error is returned to the calling program.
+type Done<T> = io::Result<T>;
+
+impl Shared {
+    pub(super) fn new(home: Homes, news: Arc<WriteNotifier>, transfers: usize) -> Self {
+        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        // The kernel keeps 31 bits: the milliseconds of 24 days.
+        let generation = u64::try_from(since.as_millis()).unwrap_or_default() & u64::from(u32::MAX >> 1);
+        Self {
+            generation: Generation(generation),
+            home: RwLock::new(Arc::new(home)),
+            nodes: Mutex::default(),
+            paths: RwLock::default(),
+            directories: Mutex::default(),
+            written: Mutex::default(),
+            next_handle: AtomicU64::new((generation << 32) + 1),
+            transfers: Arc::new(Semaphore::new(transfers)),
+            news,
+            notifier: OnceLock::new(),
+            forgetting: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn home(&self) -> Arc<Homes> {
+        self.home.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn nodes(&self) -> MutexGuard<'_, Nodes> {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn written(&self) -> MutexGuard<'_, HashMap<u64, bool>> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn path(&self, ino: INodeNo) -> Done<RelativePath> {
+        self.nodes().path(ino.0)
+    }
+
+    pub(super) fn child(&self, parent: INodeNo, name: &str) -> Done<RelativePath> {
+        self.nodes().path(parent.0)?.join(name).map_err(|error| bad_path(&error))
+    }
+
+    /// Runs `call` with directory renames blocked, so that paths stay valid.
+    pub(super) fn with_paths<T>(&self, call: impl FnOnce() -> Done<T>) -> Done<T> {
+        let _paths = self.paths.read().unwrap_or_else(PoisonError::into_inner);
+        call()
+    }
+
+    /// Signals a write if the operation succeeded.
+    pub(super) fn changed<T>(&self, done: Done<T>) -> Done<T> {
+        if done.is_ok() {
+            self.news.wrote();
+        }
+        done
+    }
+
+    pub(super) fn enter(&self, parent: INodeNo, name: &str, path: &RelativePath) -> Done<FileAttr> {
+        let attr = self.home().stat(path)?;
+        let number = self.nodes().enter(parent.0, name, &attr);
+        Ok(shown(number, &attr))
+    }
+
+    pub(super) fn attr(&self, ino: INodeNo, fh: Option<FileHandle>) -> Done<FileAttr> {
+        // Prefer the open handle: the path may now refer to another file.
+        let handle = {
+            let nodes = self.nodes();
+            fh.and_then(|fh| nodes.handle(ino.0, fh.0)).or_else(|| nodes.any_handle(ino.0))
+        };
+        match handle {
+            Some(file) => Ok(shown(ino.0, &file.attr()?)),
+            None => Ok(shown(ino.0, &self.home().stat(&self.path(ino)?)?)),
+        }
+    }
+
+    pub(super) fn change(&self, ino: INodeNo, fh: Option<FileHandle>, changes: &Changes) -> Done<FileAttr> {
+        let handle = {
+            let nodes = self.nodes();
+            let given = fh.filter(|_| changes.size.is_some()).and_then(|fh| nodes.handle(ino.0, fh.0));
+            given.or_else(|| if nodes.is_gone(ino.0) { nodes.any_handle(ino.0) } else { None })
+        };
+        match handle {
+            Some(file) => {
+                file.change(changes)?;
+                if let Some(fh) = fh {
+                    self.note_written(fh.0);
+                }
+            }
+            None => self.home().change(&self.path(ino)?, changes)?,
+        }
+        self.attr(ino, fh)
+    }
+
+    pub(super) fn note_written(&self, handle: u64) {
+        if let Some(written) = self.written().get_mut(&handle) {
+            *written = true;
+        }
+    }
+
+    /// A new handle of an open file.
+    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: How) -> Done<FileHandle> {
+        let identity = file.attr().map(|attr| attr.identity).ok();
+        let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
+        self.written().insert(handle, how.truncate);
+        self.nodes().opened(number, handle, file, identity);
+        Ok(FileHandle(handle))
+    }
+
+    pub(super) fn open(&self, ino: INodeNo, how: How) -> Done<FileHandle> {
+        let file = if self.nodes().is_gone(ino.0) {
+            // An unlinked but open file, reopened through `/proc/PID/fd`.
+            self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?
+        } else {
+            self.home().open(&self.path(ino)?, how)?
+        };
+        self.add(ino.0, file, how)
+    }
+
+    pub(super) fn create(
+        &self,
+        parent: INodeNo,
+        name: &str,
+        maker: CreateAttrs,
+        how: How,
+    ) -> Done<(FileAttr, FileHandle)> {
+        let file = self.home().create(&self.child(parent, name)?, maker, how)?;
+        let attr = file.attr()?;
+        let number = self.nodes().enter(parent.0, name, &attr);
+        let handle = self.add(number, file, How { truncate: true, ..how })?;
+        Ok((shown(number, &attr), handle))
+    }
+
+    pub(super) fn file(&self, ino: INodeNo, fh: FileHandle) -> Done<Arc<dyn OpenFile>> {
+        self.nodes().handle(ino.0, fh.0).ok_or_else(|| errno(libc::EBADF))
+    }
+
+    /// Runs the flush for `close` or `fsync`, and signals any writes.
+    pub(super) fn settle(
+        &self,
+        ino: INodeNo,
+        fh: FileHandle,
+        settle: impl FnOnce(&dyn OpenFile) -> Done<()>,
+    ) -> Done<()> {
+        settle(self.file(ino, fh)?.as_ref())?;
+        let wrote = self.written().get_mut(&fh.0).is_some_and(std::mem::take);
+        if wrote {
+            self.news.wrote();
+        }
+        Ok(())
+    }
+
+    /// Handles the last close, flushing any mmap writes made since the last flush.
+    pub(super) fn release(&self, ino: INodeNo, fh: FileHandle) {
+        let wrote = self.written().remove(&fh.0).unwrap_or_default();
+        let Some(file) = self.nodes().closed(ino.0, fh.0) else { return };
+        if wrote {
+            if let Err(error) = file.flush() {
+                tracing::error!(%error, "what was written after the last close did not reach the home");
+            }
+            self.news.wrote();
+        }
+    }
+
+    pub(super) fn rename(
+        &self,
+        (parent, name): (INodeNo, &str),
+        (to, new_name): (INodeNo, &str),
+        replace: bool,
+    ) -> Done<()> {
+        let kind = {
+            let nodes = self.nodes();
+            let number = nodes.shown(parent.0, name, 0);
+            nodes.kind(number)
+        };
+        let moved = || {
+            self.home().rename(&self.child(parent, name)?, &self.child(to, new_name)?, replace)?;
+            self.nodes().renamed((parent.0, name), (to.0, new_name));
+            Ok(())
+        };
+        if kind == Some(Kind::File) {
+            return self.with_paths(moved);
+        }
+        let _paths = self.paths.write().unwrap_or_else(PoisonError::into_inner);
+        moved()
+    }
+
+    pub(super) fn listed(&self, ino: INodeNo, fh: FileHandle, offset: u64) -> Done<Arc<Vec<Listed>>> {
+        let directories = || self.directories.lock().unwrap_or_else(PoisonError::into_inner);
+        // Offset 0 refreshes the listing.
+        if offset > 0
+            && let Some(listed) = directories().get(&fh.0)
+        {
+            return Ok(listed.clone());
+        }
+        let listed = Arc::new(self.home().list(&self.path(ino)?)?);
+        directories().insert(fh.0, listed.clone());
+        Ok(listed)
+    }
+
+    pub(super) fn read_directory(&self, ino: INodeNo, listed: &[Listed], offset: u64, reply: &mut ReplyDirectory) {
+        for (dots, at) in [(".", 0_u64), ("..", 1)] {
+            if offset <= at && reply.add(ino, at + 1, FileType::Directory, dots) {
+                return;
+            }
+        }
+        let from = usize::try_from(offset.saturating_sub(2)).unwrap_or(usize::MAX);
+        let nodes = self.nodes();
+        for (at, entry) in listed.iter().enumerate().skip(from) {
+            let number = nodes.shown(ino.0, &entry.name, entry.number);
+            if reply.add(INodeNo(number), at as u64 + 3, file_type(entry.kind), &entry.name) {
+                break;
+            }
+        }
+    }
+
+    /// Invalidates unused kernel entries if the inode table is too large.
+    pub(super) fn forget_some(&self) {
+        let Some(notifier) = self.notifier.get() else { return };
+        if self.nodes().len() < MOST_NODES || self.forgetting.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let idle = self.nodes().idle(FORGET_AT_ONCE);
+        for (parent, name) in idle {
+            // The kernel may have dropped the entry already.
+            let _ = notifier.inval_entry(INodeNo(parent), OsStr::new(&*name));
+        }
+        self.forgetting.store(false, Ordering::Release);
+    }
+}
+
+fn file_type(kind: Kind) -> FileType {
+    match kind {
+        Kind::File => FileType::RegularFile,
+        Kind::Directory => FileType::Directory,
+        Kind::Link => FileType::Symlink,
+    }
+}
+
+fn shown(number: u64, attr: &Attr) -> FileAttr {
+    FileAttr {
+        ino: INodeNo(number),
+        size: attr.size,
+        blocks: attr.blocks,
+        atime: attr.accessed,
+        mtime: attr.modified,
+        ctime: attr.changed,
+        crtime: attr.changed,
+        kind: file_type(attr.kind),
+        perm: u16::try_from(attr.mode & 0o7777).unwrap_or_default(),
+        nlink: attr.links,
+        uid: attr.owner.0,
+        gid: attr.owner.1,
+        rdev: 0,
+        blksize: BLOCK_SIZE,
+        flags: 0,
+    }
+}
+
+/// Validates a file name's length and encoding.
+pub(super) fn text(name: &OsStr) -> Done<String> {
+    if name.as_bytes().len() > MAX_COMPONENT_BYTES {
+        return Err(errno(libc::ENAMETOOLONG));
+    }
+    name.to_str().map(str::to_owned).ok_or_else(|| errno(libc::EILSEQ))
+}
+
+pub(super) fn answer(error: &io::Error) -> Errno {
+    Errno::from_i32(error.raw_os_error().unwrap_or(libc::EIO))
+}
+
+pub(super) fn how(flags: OpenFlags) -> How {
+    let has = |flag: i32| flags.0 & flag != 0;
+    How {
+        write: flags.acc_mode() != OpenAccMode::O_RDONLY,
+        append: has(libc::O_APPEND),
+        truncate: has(libc::O_TRUNC),
+        exclusive: has(libc::O_EXCL),
+    }
+}
+
+pub(super) fn set(time: Option<TimeOrNow>) -> Option<Time> {
+    time.map(|time| match time {
+        TimeOrNow::Now => Time::Now,
+        TimeOrNow::SpecificTime(time) => Time::At(time),
+    })
+}
+
+pub(super) fn maker(req: &Request, mode: u32, umask: u32) -> CreateAttrs {
+    CreateAttrs { mode: mode & 0o7777 & !umask, owner: (req.uid(), req.gid()) }
+}

@@ -1,0 +1,121 @@
+//! Reads storage exported within the cluster: a host directory through a node, or a PVC through an exporter pod.
+//!
+//! An exporter can disappear at any time; readers wait for a replacement.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::uri::Uri;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::place::readonly::Source;
+use fluvial_transfer::place::{Detail, Found, Tag};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::RelayBackend;
+use crate::share::{SILENT_FOR, Sharing};
+
+/// How long a reader waits for an exporter.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// A directory exported by another node or pod of this cluster.
+pub struct ExportedBackend {
+    name: String,
+    /// The absolute path of a host directory, or `CLAIM/DIR` for a PVC.
+    path: String,
+    /// The PVC's namespace; `None` for a host directory.
+    namespace: Option<String>,
+    sharing: Arc<Sharing>,
+}
+
+impl ExportedBackend {
+    /// The PVC directory that `uri` names in the namespace.
+    #[must_use]
+    pub fn claim(sharing: Arc<Sharing>, namespace: &str, uri: &Uri) -> Self {
+        let path = format!("{}{}", uri.authority(), uri.path());
+        Self { name: format!("{uri} in namespace {namespace}"), path, namespace: Some(namespace.to_owned()), sharing }
+    }
+
+    /// A folder that all machines of the cluster have.
+    #[must_use]
+    pub fn folder(sharing: Arc<Sharing>, uri: &Uri) -> Self {
+        Self { name: format!("{uri} of the cluster's machines"), path: uri.path().to_owned(), namespace: None, sharing }
+    }
+
+    /// Returns the current exporter's name and a relay to it.
+    fn relay(&self) -> Result<(String, RelayBackend), TransferError> {
+        let (giver, none) = match &self.namespace {
+            Some(namespace) => (
+                self.sharing.giving(&format!("{namespace}/{}", self.path)),
+                "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
+                 fluvial.io/claims-of, which are created by an agent installed in its cluster",
+            ),
+            None => (self.sharing.machine(), "none of them is here (yet), or none answers"),
+        };
+        let (giver, channel) = giver.ok_or_else(|| TransferError::Unreachable {
+            op: "reach",
+            place: self.name.clone(),
+            why: none.to_owned(),
+        })?;
+        Ok((giver, RelayBackend::new(channel, self.name.clone(), &self.path, 0)))
+    }
+
+    /// Retries a request while no exporter is reachable, up to the timeout.
+    async fn ask<T, F: Future<Output = Result<T, TransferError>> + Send>(
+        &self,
+        ask: impl Fn(RelayBackend) -> F + Send + Sync,
+    ) -> Result<T, TransferError> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let (giver, answer) = match self.relay() {
+                Ok((giver, relay)) => (Some(giver), ask(relay).await),
+                Err(error) => (None, Err(error)),
+            };
+            if !matches!(answer, Err(TransferError::Unreachable { .. })) || Instant::now() >= deadline {
+                return answer;
+            }
+            if let Some(giver) = giver {
+                self.sharing.exclude_node(&giver, SILENT_FOR);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Source for ExportedBackend {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        self.ask(|relay| async move { relay.probe().await }).await
+    }
+
+    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        // No retry here: sent entries cannot be recalled, so the caller restarts the listing.
+        self.relay()?.1.list(detail, found).await
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.ask(|relay| async move { relay.stat(path).await }).await
+    }
+
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        self.ask(|relay| async move { relay.fetch(path, size).await }).await
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        self.ask(|relay| async move { relay.read(path, tag, offset, length).await }).await
+    }
+}

@@ -1,0 +1,125 @@
+//! ⑥ Prefetch before pod start ([`LABEL`](fluvial_model::dataset_controller::preload::LABEL)): staging succeeds only once the data is
+//! cached.
+//!
+//! The load continues between the kubelet's retries, whose errors show its progress in the pod's events. Data that
+//! cannot be loaded does not block the pod and is read on demand.
+
+use std::collections::BTreeMap;
+use std::sync::{MutexGuard, PoisonError};
+
+use fluvial_engine::{EngineError, WarmRequest, Warmed};
+use fluvial_model::causes::chain;
+use fluvial_model::dataset_controller::human_bytes;
+use fluvial_model::desired::{CacheWork, DatasetKey};
+use fluvial_model::kinds::LoadTier;
+use fluvial_model::manifest::Root;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{Error, RETRY_DELAY, Volumes};
+
+/// Version and status of running loads, by dataset uid. Finished loads are not kept, because their data may be evicted
+/// before the next pod starts.
+pub(super) type Loads = BTreeMap<String, (Root, watch::Receiver<LoadProgress>)>;
+
+/// The progress of a pre-start load.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LoadProgress {
+    over: bool,
+    bytes_done: u64,
+    bytes_total: u64,
+}
+
+impl Volumes {
+    fn loads(&self) -> MutexGuard<'_, Loads> {
+        self.shared.loads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for the dataset to load, if it must be loaded before pods start.
+    ///
+    /// # Errors
+    /// If it is not loaded by `until`. Loading continues.
+    pub(super) async fn until_loaded(&self, dataset: &DatasetKey, until: Instant) -> Result<(), Error> {
+        let Some((root, tier)) = self.wanted_first(dataset) else { return Ok(()) };
+        let mut standing = {
+            let mut loads = self.loads();
+            match loads.get(&dataset.uid) {
+                Some((known, standing)) if *known == root => standing.clone(),
+                _ => {
+                    let standing = self.begin(dataset.clone(), root, tier);
+                    loads.insert(dataset.uid.clone(), (root, standing.clone()));
+                    standing
+                }
+            }
+        };
+        if let Ok(over) = tokio::time::timeout_at(until, standing.wait_for(|standing| standing.over)).await {
+            return over.map(drop).map_err(|_| Error::Ending);
+        }
+        let LoadProgress { bytes_done, bytes_total, .. } = *standing.borrow();
+        Err(Error::Loading {
+            dataset: format!("{}/{}", dataset.namespace, dataset.name),
+            done: human_bytes(bytes_done),
+            total: human_bytes(bytes_total),
+        })
+    }
+
+    /// The version and tier to load before pods start, if any.
+    fn wanted_first(&self, dataset: &DatasetKey) -> Option<(Root, LoadTier)> {
+        let (CacheWork { load_first: Some(tier), root, .. }, _) = self.shared.cache_work(dataset)? else {
+            return None;
+        };
+        // An invalid root is reported by the code that mounts the version.
+        root.parse().ok().map(|root| (root, tier))
+    }
+
+    fn begin(&self, dataset: DatasetKey, root: Root, tier: LoadTier) -> watch::Receiver<LoadProgress> {
+        let (told, standing) = watch::channel(LoadProgress::default());
+        let (volumes, cancel) = (self.clone(), self.shared.cancel.clone());
+        self.shared
+            .tasks
+            .spawn(async move { cancel.run_until_cancelled(volumes.load(dataset, root, tier, told)).await });
+        standing
+    }
+
+    async fn load(&self, dataset: DatasetKey, root: Root, tier: LoadTier, told: watch::Sender<LoadProgress>) {
+        let page_cache = tier == LoadTier::PageCache;
+        let request = WarmRequest { uid: dataset.uid.clone(), root, paths: Vec::new(), page_cache, most_bytes: None };
+        let progress = watch::Sender::new(Warmed::default());
+        let mut news = progress.subscribe();
+        let warm = async {
+            loop {
+                match self.shared.engine.warm(&request, &progress).await {
+                    Err(error) if error.is_transient() || matches!(error, EngineError::NotPrepared { .. }) => {
+                        tokio::time::sleep(RETRY_DELAY).await;
+                    }
+                    ended => return ended,
+                }
+            }
+        };
+        tokio::pin!(warm);
+        let ended = loop {
+            tokio::select! {
+                ended = &mut warm => break ended,
+                Ok(()) = news.changed() => {
+                    let Warmed { bytes_done, bytes_total, .. } = *news.borrow_and_update();
+                    told.send_replace(LoadProgress { over: false, bytes_done, bytes_total });
+                }
+            }
+        };
+        let left_out = match ended {
+            Ok(Warmed { without_room, page_cache_left_out: 0, .. }) => without_room,
+            Ok(Warmed { page_cache_left_out, .. }) => Some(format!("{page_cache_left_out} bytes are on disk only")),
+            Err(error) => Some(chain(&error)),
+        };
+        if let Some(why) = left_out {
+            tracing::warn!(dataset = dataset.name, "pods are starting before the dataset is fully loaded: {why}");
+        }
+        {
+            let mut loads = self.loads();
+            if loads.get(&dataset.uid).is_some_and(|(of, _)| *of == root) {
+                loads.remove(&dataset.uid);
+            }
+        }
+        told.send_modify(|standing| standing.over = true);
+    }
+}

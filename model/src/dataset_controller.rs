@@ -1,0 +1,478 @@
+//! ③⑧ The dataset controller: computes the scans, caches and removals that one dataset needs, and its status.
+//!
+//! A pure function of the dataset, related objects and agent reports, so a lost write is repaired by reconciling again.
+//!
+//! Invariants: one cluster at a time scans a source, and the next is tried only after the previous one found nothing; a
+//! version is replaced only by one that a scan found; a home leaves the status only after its data is removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+
+use crate::desired::{CacheWork, DatasetKey, RemoveWork, ScanWork, Work, WorkerNodes};
+use crate::kinds::cachelocation::CacheLocationSpec;
+use crate::kinds::{
+    CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountStatus, DatasetPhase,
+    DatasetSpec, DatasetStatus, Home, HomeState, Placement, Storage,
+};
+use crate::meta::{Condition, ConditionStatus, set_condition};
+use crate::offer;
+use crate::placement::Decision;
+use crate::report::{CacheReport, Report, ScanReport, StoredReport};
+use crate::route;
+use crate::uri::Uri;
+
+pub mod first;
+mod mounts;
+pub mod rescan;
+pub mod writes;
+
+/// The engine that fills caches.
+pub const ENGINE: &str = "nodecache";
+
+/// The inputs for reconciling a dataset.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub dataset: &'a Dataset,
+    pub storages: &'a BTreeMap<String, Storage>,
+    pub clusters: &'a BTreeMap<String, Cluster>,
+    /// The Placements that choose the dataset, each with its decision.
+    pub placements: &'a [(&'a Placement, &'a Decision)],
+    /// Reports on this dataset's assignments, by cluster and assignment id.
+    pub reports: &'a BTreeMap<(String, String), &'a StoredReport>,
+    /// Names of unfinished migrations of the dataset.
+    pub migrations: &'a [String],
+    /// The mounts of the dataset.
+    pub mounts: &'a [&'a DatasetMount],
+    pub now: Timestamp,
+}
+
+/// The desired state after this reconcile.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DatasetStatus,
+    /// Scan, cache and removal work, by cluster.
+    pub assignments: BTreeSet<(String, WorkById)>,
+    pub cache_locations: Vec<CacheLocation>,
+    /// The status of each mount, by name.
+    pub mounts: BTreeMap<String, DatasetMountStatus>,
+}
+
+/// Work ordered by its id, so that sets of it compare.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WorkById(pub Work);
+
+impl Eq for WorkById {}
+impl PartialOrd for WorkById {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+impl Ord for WorkById {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        self.0.id().cmp(&other.0.id())
+    }
+}
+
+/// Decides what the dataset needs.
+#[must_use]
+pub fn plan(inputs: &Inputs<'_>) -> Plan {
+    let mut next = Plan {
+        status: inputs.dataset.status.clone().unwrap_or_default(),
+        assignments: BTreeSet::new(),
+        cache_locations: Vec::new(),
+        mounts: BTreeMap::new(),
+    };
+    if inputs.dataset.metadata.deletion_timestamp.is_some() {
+        return next;
+    }
+    writes::notice(inputs, &mut next.status);
+    scan(inputs, &mut next);
+    homes(inputs, &mut next);
+    caches(inputs, &mut next);
+    mounts::plan(inputs, &mut next);
+    summary(inputs, &mut next.status, &next.cache_locations);
+    next
+}
+
+fn key(dataset: &Dataset) -> DatasetKey {
+    DatasetKey {
+        namespace: dataset.metadata.namespace.clone(),
+        name: dataset.metadata.name.clone(),
+        uid: dataset.metadata.uid.clone(),
+    }
+}
+
+fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Option<&'a Report> {
+    inputs.reports.get(&(cluster.to_owned(), work.id())).map(|stored| &stored.report)
+}
+
+/// Lists the sources if that has not been done for this generation of the spec, is asked for, or is due.
+fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let dataset = inputs.dataset;
+    let generation = dataset.metadata.generation;
+    if let Some(unsupported) = dataset.spec.unsupported_mount() {
+        let message = unsupported.to_string();
+        condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "Unsupported", &message);
+        return;
+    }
+    let endpoints = route::mount_endpoints(dataset);
+    if endpoints.is_empty() {
+        next.status.observed_generation = generation;
+        condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "NoMounts", "the dataset has no mounts");
+        return;
+    }
+    let Some(request) = rescan::request(dataset, inputs.now) else { return };
+    rescan::begin(&mut next.status);
+    let known = next.status.observed_generation == generation && next.status.root.is_some();
+    let allow_empty = writes::access(&dataset.spec.access_modes) != writes::WriteAccess::None;
+    let work = Work::Scan(ScanWork {
+        dataset: key(dataset),
+        generation,
+        request: request.clone(),
+        sources: endpoints,
+        allow_empty,
+    });
+    let (mut said, mut waiting) = (Vec::new(), false);
+    for cluster in scanners(inputs) {
+        next.assignments.insert((cluster.clone(), WorkById(work.clone())));
+        let current = match report(inputs, &cluster, &work) {
+            Some(Report::Scan(scan)) if scan.generation == generation && scan.request == request => Some(scan),
+            _ => None,
+        };
+        match current {
+            Some(ScanReport { found: Some(version), skipped, .. }) => {
+                let status = &mut next.status;
+                // If the sources are unchanged, keep the version and everything learned about it since.
+                let same = known && status.scanned_root.as_ref() == Some(&version.root);
+                if !same {
+                    status.root = Some(version.root.clone());
+                    status.digested = version.digested;
+                    status.files = version.totals.files;
+                    status.directories = version.totals.directories;
+                    status.total_bytes = version.totals.bytes;
+                }
+                status.observed_generation = generation;
+                status.scanned_root = Some(version.root.clone());
+                status.rescan_handled = rescan::requested(dataset);
+                rescan::end(status);
+                status.source_cluster = Some(cluster.clone());
+                status.scanned_time = Some(inputs.now);
+                let has_appeared = !known && is_unreadable(status);
+                let separator = if skipped.is_empty() { "" } else { "; " };
+                let message = format!("listed by {cluster}{separator}{skipped}");
+                condition(inputs, status, "Scanned", ConditionStatus::True, "Listed", &message);
+                await_files(inputs, status, has_appeared, !same);
+                // The scan succeeded, so unassign it everywhere.
+                next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
+                return;
+            }
+            Some(ScanReport { problem: Some(problem), .. }) => {
+                said.push(format!("{cluster}: {}: {}", problem.reason, problem.message));
+                if problem.retrying {
+                    break;
+                }
+            }
+            _ => {
+                said.push(format!("waits for {cluster}"));
+                waiting = true;
+                break;
+            }
+        }
+    }
+    let all_failed = !said.is_empty() && !waiting;
+    if known && !all_failed {
+        // The known version remains valid.
+        return;
+    }
+    let reason = if all_failed { "SourceUnreadable" } else { "Waiting" };
+    let message = if said.is_empty() {
+        "waiting for a Ready cluster that can read the mounts".to_owned()
+    } else {
+        said.join("; ")
+    };
+    condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, reason, &message);
+}
+
+/// Sources that were empty or missing are polled until they have files and two scans agree: the first scan that finds any is
+/// likely to see only a part of an upload.
+fn await_files(inputs: &Inputs<'_>, status: &mut DatasetStatus, has_appeared: bool, has_changed: bool) {
+    let (reason, message) = if status.files == 0 {
+        ("Empty", "the sources have no files yet and are scanned periodically")
+    } else if has_appeared || (has_changed && rescan::awaiting_files_since(status).is_some()) {
+        ("Filling", "files have appeared; the sources are scanned until they stop changing")
+    } else {
+        status.conditions.retain(|condition| condition.kind != rescan::AWAITING_FILES);
+        return;
+    };
+    condition(inputs, status, rescan::AWAITING_FILES, ConditionStatus::True, reason, message);
+}
+
+fn is_unreadable(status: &DatasetStatus) -> bool {
+    status.conditions.iter().any(|c| c.kind == "Scanned" && c.reason == "SourceUnreadable")
+}
+
+/// The clusters that may be able to scan the mounts, most likely first. Only a Storage's own cluster scans files in it,
+/// since the same path on another machine is different data. A registered dataset is scanned by the cluster that
+/// registered it.
+fn scanners(inputs: &Inputs<'_>) -> Vec<String> {
+    let brought_by = offer::cluster_of(inputs.dataset).map(|cluster| BTreeSet::from([cluster.to_owned()]));
+    let owners = brought_by.unwrap_or_else(|| route::owners(&route::mount_endpoints(inputs.dataset), inputs.storages));
+    let known = inputs.dataset.status.as_ref().and_then(|s| s.source_cluster.clone());
+    let mut order: Vec<String> = known.into_iter().filter(|name| owners.is_empty() || owners.contains(name)).collect();
+    if owners.is_empty() {
+        order.extend(inputs.clusters.keys().cloned());
+    } else {
+        order.extend(owners);
+    }
+    let mut seen = BTreeSet::new();
+    order.retain(|name| {
+        let state = inputs.clusters.get(name).map(Cluster::state);
+        matches!(state, Some(ClusterState::Ready | ClusterState::Suspect)) && seen.insert(name.clone())
+    });
+    order
+}
+
+/// Assigns the removal of retired homes to an agent that reaches them, then drops them from the status.
+fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
+    crate::copies::reconcile(&mut next.status, inputs.storages, inputs.now);
+    let mut kept: Vec<Home> = Vec::new();
+    let mut stuck = Vec::new();
+    for home in std::mem::take(&mut next.status.homes) {
+        if home.state != HomeState::Removing {
+            kept.push(home);
+            continue;
+        }
+        let place = inputs.storages.get(&home.storage).zip(Uri::parse(&home.uri).ok());
+        let Some((storage, uri)) = place else { continue };
+        let work =
+            Work::Remove(RemoveWork { dataset: key(inputs.dataset), target: route::storage_endpoint(storage, uri) });
+        match report(inputs, &home.cluster, &work) {
+            Some(Report::Remove(said)) if said.removed => {}
+            said => {
+                if let Some(Report::Remove(said)) = said
+                    && let Some(problem) = &said.problem
+                {
+                    stuck.push(format!("{}: {}: {}", home.uri, problem.reason, problem.message));
+                }
+                next.assignments.insert((home.cluster.clone(), WorkById(work)));
+                kept.push(home);
+            }
+        }
+    }
+    next.status.homes = kept;
+    if stuck.is_empty() {
+        next.status.conditions.retain(|c| c.kind != "HomesRemoved");
+    } else {
+        condition(inputs, &mut next.status, "HomesRemoved", ConditionStatus::False, "Retrying", &stuck.join("; "));
+    }
+}
+
+/// What a cluster's cache should hold.
+#[derive(Default)]
+struct DesiredCache {
+    /// An empty path is everything.
+    paths: BTreeSet<String>,
+    pinned: bool,
+    /// A Placement requests it. Otherwise files are cached on demand, as a mount reads them.
+    placed: bool,
+    limits: Limits,
+}
+
+/// The node selection and per-node quota from a dataset's runtime.
+#[derive(Default)]
+struct Limits {
+    replicas: Option<u32>,
+    worker_nodes: Option<WorkerNodes>,
+    quota_bytes: Option<u64>,
+}
+
+impl Limits {
+    fn of(dataset: &DatasetSpec) -> Self {
+        let replicas = dataset.runtimes.iter().find_map(|runtime| runtime.replicas);
+        let required = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
+        // If every node caches what its pods read, the pods' own tolerations decide the nodes.
+        let chosen = replicas.is_some() || required.is_some();
+        let exclusive = replicas.is_some() && dataset.placement == "Exclusive";
+        let worker_nodes =
+            chosen.then(|| WorkerNodes { required, tolerations: dataset.tolerations.clone(), exclusive });
+        let quota_bytes = dataset.runtimes.iter().find_map(|runtime| runtime.quota_bytes);
+        Self { replicas: replicas.map(|replicas| u32::try_from(replicas).unwrap_or(0)), worker_nodes, quota_bytes }
+    }
+}
+
+/// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
+fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut wanted: BTreeMap<&str, DesiredCache> = BTreeMap::new();
+    // Writable mounts read directly from the source and need no cache.
+    for mount in mounts::live(inputs).filter(|mount| !writes::wanted(inputs, mount)) {
+        wanted.entry(&mount.spec.cluster).or_default();
+    }
+    if let Some(cluster) = offer::cluster_of(inputs.dataset)
+        && !inputs.dataset.spec.runtimes.is_empty()
+        && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
+    {
+        wanted.entry(cluster).or_default().limits = Limits::of(&inputs.dataset.spec);
+    }
+    for (placement, decision) in inputs.placements {
+        for cluster in &decision.clusters {
+            let DesiredCache { paths, pinned, placed, .. } = wanted.entry(cluster).or_default();
+            *placed = true;
+            // An empty list of paths is "all", which swallows every other list.
+            if placement.spec.paths.is_empty() {
+                paths.insert(String::new());
+            }
+            paths.extend(placement.spec.paths.iter().map(|p| p.trim_matches('/').to_owned()));
+            *pinned |= placement.spec.pinned;
+        }
+    }
+    let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
+    let sources = route::sources(&dataset, inputs.storages);
+    for (cluster, DesiredCache { paths, pinned, placed, limits }) in wanted {
+        let mut location = CacheLocation::new(
+            &dataset.metadata.namespace,
+            &format!("{}.{cluster}", dataset.metadata.name),
+            CacheLocationSpec { dataset: dataset.metadata.name.clone(), cluster: cluster.to_owned() },
+        );
+        let mut status =
+            CacheLocationStatus { engine: ENGINE.to_owned(), phase: "Pending".to_owned(), ..Default::default() };
+        let source = route::nearest(&sources, cluster);
+        match (next.status.root.clone(), source) {
+            (None, _) => "waiting until the dataset's sources are listed".clone_into(&mut status.message),
+            (Some(_), None) => {
+                "Failed".clone_into(&mut status.phase);
+                "the cluster cannot reach a home or the mounts of the dataset".clone_into(&mut status.message);
+            }
+            (Some(root), Some(source)) => {
+                let all = paths.contains("");
+                // A placed dataset is cached in full on every node.
+                let Limits { replicas, worker_nodes, quota_bytes } = if placed { Limits::default() } else { limits };
+                let writes::Homes { endpoints: homes, read_only_paths } = writes::of_volumes(inputs, &next.status);
+                let work = Work::Cache(CacheWork {
+                    dataset: key(&dataset),
+                    root: source.root.clone().unwrap_or(root),
+                    sources: source.endpoints.clone(),
+                    paths: if all { Vec::new() } else { paths.into_iter().collect() },
+                    pinned,
+                    on_demand: !placed,
+                    own: offer::cluster_of(inputs.dataset) == Some(cluster),
+                    adopted: !placed && offer::is_adopted(inputs.dataset, cluster),
+                    replicas,
+                    worker_nodes,
+                    quota_bytes,
+                    load_first: first::tier(&dataset),
+                    homes,
+                    read_only_paths,
+                });
+                if let Some(Report::Cache(said)) = report(inputs, cluster, &work) {
+                    status = cache_status(said, inputs.now);
+                }
+                next.assignments.insert((cluster.to_owned(), WorkById(work)));
+            }
+        }
+        location.status = Some(status);
+        next.cache_locations.push(location);
+    }
+}
+
+/// Converts a cache report received at `now` to a CacheLocation status.
+#[must_use]
+pub fn cache_status(said: &CacheReport, now: Timestamp) -> CacheLocationStatus {
+    CacheLocationStatus {
+        engine: if said.engine.is_empty() { ENGINE.to_owned() } else { said.engine.clone() },
+        phase: said.phase.clone(),
+        cached_bytes: said.cached_bytes,
+        total_bytes: said.total_bytes,
+        cached_files: said.cached_files,
+        total_files: said.total_files,
+        cached_fraction: fraction(said.cached_bytes, said.total_bytes, said.phase == "Ready"),
+        nodes: said.nodes.clone(),
+        root: Some(said.root.clone()).filter(|root| !root.is_empty()),
+        message: said.problem.as_ref().map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
+        reported_time: Some(now),
+    }
+}
+
+#[allow(clippy::cast_precision_loss, reason = "a fraction for people")]
+fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
+    match whole {
+        // A dataset of empty files is cached whole once its cache says so.
+        0 => f64::from(u8::from(complete)),
+        _ => (part as f64 / whole as f64).min(1.0),
+    }
+}
+
+fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
+    let unreadable = is_unreadable(status);
+    status.phase = match status.root {
+        _ if !inputs.migrations.is_empty() => DatasetPhase::DataMigrating,
+        Some(_) if status.observed_generation == inputs.dataset.metadata.generation => DatasetPhase::Bound,
+        _ if unreadable => DatasetPhase::Failed,
+        _ => DatasetPhase::NotBound,
+    };
+    status.operation_ref.clear();
+    if !inputs.migrations.is_empty() {
+        status.operation_ref.insert("DataMigrate".to_owned(), inputs.migrations.join(","));
+    }
+    let known = status.root.is_some();
+    status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
+    status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
+    status.cache_states = cache_states(locations.iter().filter_map(|location| location.status.as_ref()));
+}
+
+/// The totals of all caches in Fluid's `cacheStates` format; empty if there are no caches.
+pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> BTreeMap<String, String> {
+    let held: Vec<_> = held.collect();
+    if held.is_empty() {
+        return BTreeMap::new();
+    }
+    let cached: u64 = held.iter().map(|s| s.cached_bytes).sum();
+    let total: u64 = held.iter().map(|s| s.total_bytes).sum();
+    let capacity: u64 = held.iter().flat_map(|s| &s.nodes).flat_map(|n| &n.media).map(|m| m.capacity_bytes).sum();
+    let complete = held.iter().all(|s| s.phase == "Ready");
+    let percentage = format!("{:.1}%", fraction(cached, total, complete) * 100.0);
+    let states =
+        [("cached", human_bytes(cached)), ("cacheCapacity", human_bytes(capacity)), ("cachedPercentage", percentage)];
+    states.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
+}
+
+/// Formats bytes in binary units, as Fluid does: `1.50GiB`.
+#[must_use]
+#[allow(clippy::cast_precision_loss, reason = "a figure for people")]
+pub fn human_bytes(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+    let mut value = bytes as f64;
+    let mut unit = "B";
+    for next in UNITS {
+        if value < 1024.0 {
+            break;
+        }
+        value /= 1024.0;
+        unit = next;
+    }
+    format!("{value:.2}{unit}")
+}
+
+fn condition(
+    inputs: &Inputs<'_>,
+    status: &mut DatasetStatus,
+    kind: &str,
+    is: ConditionStatus,
+    reason: &str,
+    message: &str,
+) {
+    set_condition(
+        &mut status.conditions,
+        Condition {
+            kind: kind.to_owned(),
+            status: is,
+            observed_generation: inputs.dataset.metadata.generation,
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            last_transition_time: inputs.now,
+        },
+    );
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+//! ③⑧ Assignments and status for the mounts of a dataset.
+
+use super::writes::{self, Refusal};
+use super::{Inputs, Plan, WorkById, key, report};
+use crate::desired::{MountWork, Work};
+use crate::kinds::{Cluster, ClusterState, DatasetMount, DatasetMountPhase, DatasetMountStatus};
+use crate::report::{MountReport, Report};
+use crate::route;
+
+/// The platform whose members mount by themselves; on Kubernetes pods ask for volumes.
+const PLATFORM: &str = "host";
+
+/// The mounts that are not being deleted and whose cluster can mount.
+pub(super) fn live<'a>(inputs: &Inputs<'a>) -> impl Iterator<Item = &'a DatasetMount> {
+    let clusters = inputs.clusters;
+    inputs.mounts.iter().copied().filter(move |mount| {
+        mount.metadata.deletion_timestamp.is_none() && clusters.get(&mount.spec.cluster).is_some_and(can_mount)
+    })
+}
+
+fn can_mount(cluster: &Cluster) -> bool {
+    cluster.state() != ClusterState::Leaving
+        && cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == PLATFORM)
+}
+
+/// Assigns each live mount with its version, and computes the status of every mount.
+pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let mut dataset = inputs.dataset.clone();
+    dataset.status = Some(next.status.clone());
+    let sources = route::sources(&dataset, inputs.storages);
+    for mount in inputs.mounts {
+        let cluster = &mount.spec.cluster;
+        let mut status = DatasetMountStatus {
+            observed_generation: mount.metadata.generation,
+            ..mount.status.clone().unwrap_or_default()
+        };
+        let waits = |message: String| (DatasetMountPhase::Pending, message);
+        let fails = |message: String| (DatasetMountPhase::Failed, message);
+        let source = route::nearest(&sources, cluster);
+        let earlier = rival(inputs, mount);
+        let stands = match (inputs.clusters.get(cluster), &next.status.root, source) {
+            (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
+            (Some(known), ..) if !can_mount(known) => {
+                fails(format!("cluster \"{cluster}\" is leaving or mounts by pods, not by directories"))
+            }
+            _ if earlier.is_some() => fails(format!(
+                "mount \"{}\" has this directory already",
+                earlier.map(|other| other.metadata.name.as_str()).unwrap_or_default()
+            )),
+            _ if writes::wanted(inputs, mount) => match writes::homes(inputs, &next.status, mount) {
+                Err(Refusal::Waits(message)) => waits(message),
+                Err(Refusal::Fails(message)) => fails(message),
+                Ok(homes) => {
+                    let work = Work::Mount(MountWork {
+                        dataset: key(&dataset),
+                        mount: mount.metadata.uid.clone(),
+                        root: String::new(),
+                        directory: mount.spec.directory.clone(),
+                        node: mount.spec.node.clone(),
+                        homes: homes.endpoints,
+                        read_only_paths: homes.read_only_paths,
+                    });
+                    tell(inputs, next, mount, work, &mut status)
+                }
+            },
+            (_, None, _) => waits("waiting until the dataset's sources are listed".to_owned()),
+            (_, _, None) => fails("the cluster cannot reach a home or the mounts of the dataset".to_owned()),
+            (_, Some(root), Some(source)) => {
+                let work = Work::Mount(MountWork {
+                    dataset: key(&dataset),
+                    mount: mount.metadata.uid.clone(),
+                    root: source.root.clone().unwrap_or_else(|| root.clone()),
+                    directory: mount.spec.directory.clone(),
+                    node: mount.spec.node.clone(),
+                    homes: Vec::new(),
+                    read_only_paths: Vec::new(),
+                });
+                tell(inputs, next, mount, work, &mut status)
+            }
+        };
+        (status.phase, status.message) = stands;
+        next.mounts.insert(mount.metadata.name.clone(), status);
+    }
+}
+
+/// Assigns the mount to its cluster, and returns its reported phase and message.
+fn tell(
+    inputs: &Inputs<'_>,
+    next: &mut Plan,
+    mount: &DatasetMount,
+    work: Work,
+    status: &mut DatasetMountStatus,
+) -> (DatasetMountPhase, String) {
+    let said = match report(inputs, &mount.spec.cluster, &work) {
+        Some(Report::Mount(said)) => Some(said.clone()),
+        _ => None,
+    };
+    if mount.metadata.deletion_timestamp.is_none() {
+        next.assignments.insert((mount.spec.cluster.clone(), WorkById(work)));
+    }
+    said.map_or((DatasetMountPhase::Mounting, String::new()), |said| reported(status, said))
+}
+
+/// An earlier mount of the same dataset on the same directory, if any.
+fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
+    let age = |mount: &DatasetMount| {
+        let stands = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
+        (!stands, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
+    };
+    let directory = |mount: &DatasetMount| mount.spec.directory.trim_end_matches('/').to_owned();
+    live(inputs).find(|other| {
+        let machine = |mount: &DatasetMount| (mount.spec.cluster.clone(), mount.spec.node.clone());
+        machine(other) == machine(mount) && directory(other) == directory(mount) && age(other) < age(mount)
+    })
+}
+
+fn reported(status: &mut DatasetMountStatus, said: MountReport) -> (DatasetMountPhase, String) {
+    status.root = Some(said.root).filter(|root| !root.is_empty());
+    status.process = said.process;
+    status.mode = match (said.mounted, said.passthrough) {
+        (false, _) => String::new(),
+        (true, _) if said.writable => "read-write".to_owned(),
+        (true, true) => "passthrough".to_owned(),
+        (true, false) => "daemon".to_owned(),
+    };
+    match said.problem {
+        Some(problem) => {
+            let phase = if problem.retrying { DatasetMountPhase::Mounting } else { DatasetMountPhase::Failed };
+            (phase, format!("{}: {}", problem.reason, problem.message))
+        }
+        None if said.mounted => (DatasetMountPhase::Mounted, said.without_passthrough),
+        None => (DatasetMountPhase::Mounting, String::new()),
+    }
+}

@@ -1,0 +1,105 @@
+//! When a dataset's sources are rescanned: after a spec change, on request, periodically, or after a change
+//! notification.
+//!
+//! Invariants: each scan has a request ID, so a stale result is never mistaken for a new one; a change reported during
+//! a scan causes one more scan and never interrupts the running one.
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::field::{FieldErrors, Path};
+use crate::kinds::{Dataset, DatasetStatus};
+
+/// Changing this annotation to any new value triggers a scan.
+pub const REQUESTED: &str = "fluvial.io/rescan-requested";
+/// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
+pub const EVERY: &str = "fluvial.io/rescan-every";
+/// The minimum interval between scans.
+pub const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
+/// The maximum interval for periodic scans.
+pub const MAX_INTERVAL: SignedDuration = SignedDuration::from_hours(366 * 24);
+/// The condition of a dataset whose sources are polled because they were empty or missing.
+pub const AWAITING_FILES: &str = "AwaitingFiles";
+
+/// Checks the annotations of a dataset.
+pub(crate) fn validate(dataset: &Dataset, errors: &mut FieldErrors) {
+    let Some(text) = dataset.metadata.annotations.get(EVERY) else { return };
+    if every(dataset).is_none() {
+        let at = Path::root("metadata").key("annotations").key(EVERY);
+        errors.invalid(&at, text, "must be a duration from 5s to 366 days, such as 10m or 1h 30m");
+    }
+}
+
+/// The interval for periodic scans, if set and valid.
+#[must_use]
+pub fn every(dataset: &Dataset) -> Option<SignedDuration> {
+    let every: SignedDuration = dataset.metadata.annotations.get(EVERY)?.trim().parse().ok()?;
+    (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
+}
+
+/// The request ID of the scan that is due now; `None` if none is due.
+#[must_use]
+pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
+    due(dataset).filter(|due| *due <= now)?;
+    let since = dataset.status.as_ref().and_then(|status| status.scanned_time);
+    let since = since.map(|time| time.to_string()).unwrap_or_default();
+    Some(format!("{since}/{}", requested(dataset)))
+}
+
+/// When [`request`] starts returning a scan if the dataset does not change; `None` if never.
+#[must_use]
+pub fn due(dataset: &Dataset) -> Option<Timestamp> {
+    const AT_ONCE: Option<Timestamp> = Some(Timestamp::MIN);
+    let Some(status) = &dataset.status else { return AT_ONCE };
+    let unknown = status.observed_generation != dataset.metadata.generation || status.root.is_none();
+    if unknown || requested(dataset) != status.rescan_handled {
+        return AT_ONCE;
+    }
+    let after = |rest: SignedDuration| status.scanned_time.and_then(|time| time.checked_add(rest).ok());
+    [every(dataset).and_then(after), poll_interval(status).and_then(after), noticed(status)].into_iter().flatten().min()
+}
+
+/// When the dataset got the condition [`AWAITING_FILES`], if it has it.
+pub(super) fn awaiting_files_since(status: &DatasetStatus) -> Option<Timestamp> {
+    Some(status.conditions.iter().find(|condition| condition.kind == AWAITING_FILES)?.last_transition_time)
+}
+
+/// Each scan costs the hubs a few writes, so polling backs off: 5 s at first, 30 s after an hour, 5 min after ten.
+fn poll_interval(status: &DatasetStatus) -> Option<SignedDuration> {
+    let waited = status.scanned_time?.duration_since(awaiting_files_since(status)?);
+    Some((waited / 120).clamp(MIN_INTERVAL, SignedDuration::from_mins(5)))
+}
+
+/// The value of the rescan annotation; empty if it is absent.
+pub(crate) fn requested(dataset: &Dataset) -> String {
+    dataset.metadata.annotations.get(REQUESTED).cloned().unwrap_or_default()
+}
+
+/// When to scan for a reported change that the last scan may have missed. Changes come in bursts, so such scans are at
+/// least [`MIN_INTERVAL`] apart.
+fn noticed(status: &DatasetStatus) -> Option<Timestamp> {
+    let rest_ends = || status.scanned_time.and_then(|time| time.checked_add(MIN_INTERVAL).ok());
+    let due = if status.listing_changes.is_some() { None } else { rest_ends() };
+    (status.source_changes > status.listed_changes).then(|| due.unwrap_or(Timestamp::MIN))
+}
+
+/// Records a change at the sources. Returns `false` if a scan that will cover it is already pending.
+pub fn notice(status: &mut DatasetStatus) -> bool {
+    let seen = status.listing_changes.unwrap_or(status.listed_changes);
+    let news = status.source_changes <= seen;
+    if news {
+        status.source_changes = seen.saturating_add(1);
+    }
+    news
+}
+
+/// Records the start of a scan, unless one is running.
+pub(super) fn begin(status: &mut DatasetStatus) {
+    status.listing_changes.get_or_insert(status.source_changes);
+}
+
+/// Records the end of the running scan.
+pub(super) fn end(status: &mut DatasetStatus) {
+    if let Some(changes) = status.listing_changes.take() {
+        status.listed_changes = changes;
+    }
+}

@@ -1,0 +1,179 @@
+//! ③ Writable mounts: which mounts are writable, where they write, and rescanning after writes.
+//!
+//! A writable mount writes to the dataset's sources (`spec.mounts`). A home in a Storage is a verified copy of one
+//! version and is never written.
+
+use super::mounts::live;
+use super::{Inputs, rescan};
+use crate::desired::Endpoint;
+use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetStatus};
+use crate::report::Report;
+use crate::route;
+use crate::uri::Uri;
+
+/// How many mounts of a dataset may write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteAccess {
+    /// The dataset is read-only.
+    None,
+    /// One mount at a time.
+    Once,
+    /// Any number of mounts.
+    Many,
+}
+
+/// The most permissive write access among a dataset's access modes.
+#[must_use]
+pub fn access(modes: &[String]) -> WriteAccess {
+    let has = |wanted: &str| modes.iter().any(|mode| mode == wanted);
+    if has("ReadWriteMany") {
+        WriteAccess::Many
+    } else if has("ReadWriteOnce") || has("ReadWriteOncePod") {
+        WriteAccess::Once
+    } else {
+        WriteAccess::None
+    }
+}
+
+/// Whether a mount is to be writable.
+pub(super) fn wanted(inputs: &Inputs<'_>, mount: &DatasetMount) -> bool {
+    !mount.spec.read_only && access(&inputs.dataset.spec.access_modes) != WriteAccess::None
+}
+
+/// Why a mount cannot be writable, temporarily or permanently.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Refusal {
+    Waits(String),
+    Fails(String),
+}
+
+/// The endpoints that a mount writes to, and its read-only paths.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Homes {
+    pub endpoints: Vec<Endpoint>,
+    pub read_only_paths: Vec<String>,
+}
+
+/// The endpoints that a mount writes to.
+///
+/// # Errors
+/// Why the mount cannot be writable, and how to fix that.
+pub(super) fn homes(inputs: &Inputs<'_>, status: &DatasetStatus, mount: &DatasetMount) -> Result<Homes, Refusal> {
+    let fails = |message: String| Err(Refusal::Fails(message));
+    let spec = &inputs.dataset.spec;
+    let Homes { endpoints, read_only_paths } = sources(inputs, status).map_err(Refusal::Fails)?;
+    if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
+        if !mount.spec.node.is_empty() {
+            return fails(format!(
+                "node \"{}\" does not write to {}, which the agent of the cluster reaches: mount the dataset without \
+                 --node, or with --read-only",
+                mount.spec.node, local.uri
+            ));
+        }
+        let Some(owner) = &status.source_cluster else {
+            return Err(Refusal::Waits("waiting until the dataset's sources are listed".to_owned()));
+        };
+        if !sees(inputs, &mount.spec.cluster, owner) {
+            return fails(format!(
+                "cluster \"{}\" does not reach {}, which is on cluster \"{owner}\": mount the dataset there, or with \
+                 --read-only",
+                mount.spec.cluster, local.uri
+            ));
+        }
+    }
+    if access(&spec.access_modes) == WriteAccess::Once
+        && let Some(first) = rival(inputs, mount)
+    {
+        return fails(format!(
+            "mount \"{}\" on cluster \"{}\" writes to the dataset already, and its access mode is ReadWriteOnce: \
+             unmount that one, or mount this one with --read-only",
+            first.metadata.name, first.spec.cluster
+        ));
+    }
+    Ok(Homes { endpoints, read_only_paths })
+}
+
+/// The sources of a dataset, if all of them can be written through a mount.
+fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<Homes, String> {
+    let spec = &inputs.dataset.spec;
+    let endpoints = route::mount_endpoints(inputs.dataset);
+    let other =
+        spec.mounts.iter().find(|mount| !Uri::parse(&mount.mount_point).is_ok_and(|uri| uri.takes_mount_writes()));
+    if let Some(other) = other {
+        return Err(format!(
+            "{} cannot be written: a writable mount needs sources of scheme file:// or s3://; mount the dataset with \
+             --read-only",
+            other.mount_point
+        ));
+    }
+    if endpoints.is_empty() {
+        return Err("the dataset has no source to write to: homes in Storages are never written; mount it with \
+                    --read-only"
+            .to_owned());
+    }
+    for endpoint in &endpoints {
+        let within = |uri: &str| Uri::parse(uri).is_ok_and(|home| home.contains(&endpoint.uri));
+        if let Some(home) = status.homes.iter().find(|home| within(&home.uri)) {
+            return Err(format!(
+                "{} is inside a home in Storage \"{}\", and homes are never written; mount the dataset with \
+                 --read-only",
+                endpoint.uri, home.storage
+            ));
+        }
+    }
+    let read_only = spec.mounts.iter().filter(|mount| mount.read_only);
+    Ok(Homes { endpoints, read_only_paths: read_only.map(|mount| mount.tree_path().to_owned()).collect() })
+}
+
+/// The endpoints that pod volumes write to; empty if they are read-only. Local directories are excluded because pods
+/// run on any machine, and `ReadWriteOnce` because nothing enforces a single writer.
+pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus) -> Homes {
+    let is_everywhere = |homes: &Homes| homes.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
+    let many = access(&inputs.dataset.spec.access_modes) == WriteAccess::Many;
+    let homes = many.then(|| sources(inputs, status).ok()).flatten();
+    homes.filter(is_everywhere).unwrap_or_default()
+}
+
+/// Whether two clusters see the same files: they are one, or their agents run on one machine.
+fn sees(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
+    let machine = |name: &str| {
+        let status = inputs.clusters.get(name).and_then(|cluster: &Cluster| cluster.status.as_ref());
+        status.map(|status| status.machine.clone()).filter(|machine| !machine.is_empty())
+    };
+    cluster == owner || machine(cluster).is_some_and(|here| machine(owner) == Some(here))
+}
+
+/// An earlier writable mount of the dataset, if any.
+fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
+    let age = |mount: &DatasetMount| {
+        let stands = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
+        (!stands, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
+    };
+    live(inputs).filter(|other| wanted(inputs, other)).find(|other| age(other) < age(mount))
+}
+
+/// Records writes since the last reconcile as a source change. The removal of a mount that has written also counts,
+/// because its last writes may be unreported.
+pub(super) fn notice(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
+    let written = written(inputs);
+    if status.writes_noticed != written {
+        rescan::notice(status);
+        status.writes_noticed = written;
+    }
+}
+
+/// Combines the write tokens of all writable mounts and volumes into one that changes on every write.
+fn written(inputs: &Inputs<'_>) -> String {
+    let mut said: Vec<String> = Vec::new();
+    for ((cluster, id), stored) in inputs.reports {
+        let (name, written) = match &stored.report {
+            Report::Mount(mount) => (id.rsplit('/').next().unwrap_or_default(), &mount.written),
+            Report::Cache(cache) => (cluster.as_str(), &cache.written),
+            _ => continue,
+        };
+        if !written.is_empty() {
+            said.push(format!("{name}={written}"));
+        }
+    }
+    said.join(",")
+}

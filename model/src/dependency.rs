@@ -1,0 +1,201 @@
+//! ③ Dependencies between operations (`runAfter`).
+//!
+//! Invariants: an operation starts only after its predecessor is complete. It fails as soon as that becomes impossible,
+//! because the predecessor failed, was cancelled or deleted, or the dependencies form a cycle. So no chain waits for a
+//! predecessor that cannot complete.
+//!
+//! Deliberately absent: affinity to the predecessor's nodes (`affinityStrategy`). A dataset's caches determine where
+//! its operations run.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+
+use crate::kinds::{Operation, OperationKind, OperationPhase, OperationStatus, RunAfter, WaitingFor};
+
+/// The state of a predecessor, as its dependents need it.
+#[derive(Debug, Clone)]
+pub struct Predecessor {
+    pub phase: OperationPhase,
+    pub message: String,
+    pub run_after: Option<RunAfter>,
+}
+
+impl Predecessor {
+    #[must_use]
+    pub fn of(operation: &impl Operation) -> Self {
+        let message = operation.operation_status().map(|status| status.message.clone()).unwrap_or_default();
+        Self { phase: operation.phase(), message, run_after: operation.run_after().cloned() }
+    }
+}
+
+/// Whether an operation may begin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DependencyState {
+    Now,
+    /// Not yet. `known` is whether the predecessor exists.
+    Later {
+        message: String,
+        known: bool,
+    },
+    Never {
+        reason: &'static str,
+        message: String,
+    },
+}
+
+/// Decides whether the operation `own` may start. `find` looks up operations in its namespace.
+#[must_use]
+pub fn turn(
+    own: (OperationKind, &str),
+    after: &RunAfter,
+    status: &OperationStatus,
+    find: impl Fn(OperationKind, &str) -> Option<Predecessor>,
+) -> DependencyState {
+    let (kind, name) = (after.kind.as_str(), &after.name);
+    let never = |reason, message| DependencyState::Never { reason, message };
+    let waiting = status.waits_for_predecessor();
+    if waiting == Some(false) {
+        // The predecessor was seen complete, and may have been deleted since.
+        return DependencyState::Now;
+    }
+    let Some(before) = find(after.kind, name) else {
+        if waiting == Some(true) {
+            return never("PredecessorDeleted", format!("{kind} {name} was deleted before it was seen to be complete"));
+        }
+        return DependencyState::Later {
+            message: format!("waits for {kind} {name}, which does not exist"),
+            known: false,
+        };
+    };
+    match before.phase {
+        OperationPhase::Complete => DependencyState::Now,
+        OperationPhase::Failed => {
+            never("PredecessorFailed", format!("{kind} {name}, which it runs after, failed: {}", before.message))
+        }
+        OperationPhase::Cancelled => {
+            never("PredecessorCancelled", format!("{kind} {name}, which it runs after, was cancelled"))
+        }
+        OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused
+            if has_cycle(own, after, &find) =>
+        {
+            never("RunsAfterItself", format!("{kind} {name} runs after this operation"))
+        }
+        OperationPhase::Pending | OperationPhase::Executing | OperationPhase::Paused => {
+            DependencyState::Later { message: format!("waits until {kind} {name} is complete"), known: true }
+        }
+    }
+}
+
+/// Whether the chain of predecessors leads back to `own`.
+fn has_cycle(
+    own: (OperationKind, &str),
+    after: &RunAfter,
+    find: &impl Fn(OperationKind, &str) -> Option<Predecessor>,
+) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut at = Some(after.clone());
+    while let Some(RunAfter { kind, name, .. }) = at {
+        if (kind, name.as_str()) == own {
+            return true;
+        }
+        at = find(kind, &name).and_then(|before| before.run_after);
+        if !seen.insert((kind, name)) {
+            return false;
+        }
+    }
+    false
+}
+
+impl OperationStatus {
+    /// Records the state of the dependency, if any. Returns whether the operation may start now.
+    pub fn check_dependency(&mut self, turn: Option<&DependencyState>, now: Timestamp) -> bool {
+        let Some(turn) = turn else { return true };
+        let waits = matches!(turn, DependencyState::Later { .. });
+        if !matches!(turn, DependencyState::Later { known: false, .. }) {
+            self.waiting_for = Some(WaitingFor { operation_complete: Some(waits) });
+        }
+        match turn {
+            DependencyState::Now => return true,
+            DependencyState::Later { message, .. } => self.wait(message.clone()),
+            DependencyState::Never { reason, message } => self.finish(OperationPhase::Failed, reason, message, now),
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const LOAD: OperationKind = OperationKind::DataLoad;
+
+    fn after(name: &str) -> RunAfter {
+        RunAfter { api_version: None, kind: LOAD, name: name.to_owned(), namespace: None, affinity_strategy: None }
+    }
+
+    /// Runs `(name, predecessor)` operations until nothing changes, failing the one named `fails`. Returns their phases
+    /// and reasons.
+    fn run(chain: &[(&str, Option<&str>)], fails: &str) -> BTreeMap<String, (OperationPhase, String)> {
+        let mut all: BTreeMap<String, (Option<RunAfter>, OperationStatus)> =
+            chain.iter().map(|(name, of)| ((*name).to_owned(), (of.map(after), OperationStatus::default()))).collect();
+        for _ in 0..=chain.len() {
+            for name in all.keys().cloned().collect::<Vec<_>>() {
+                let find = |_, name: &str| {
+                    let (run_after, status) = all.get(name)?;
+                    Some(Predecessor {
+                        phase: status.phase,
+                        message: status.message.clone(),
+                        run_after: run_after.clone(),
+                    })
+                };
+                let (run_after, mut status) = all[&name].clone();
+                let turn = run_after.as_ref().map(|after| turn((LOAD, &name), after, &status, find));
+                if !status.phase.is_final() && status.check_dependency(turn.as_ref(), Timestamp::UNIX_EPOCH) {
+                    let end = if name == fails { OperationPhase::Failed } else { OperationPhase::Complete };
+                    status.finish(end, "", "the disk is full", Timestamp::UNIX_EPOCH);
+                }
+                all.insert(name, (run_after, status));
+            }
+        }
+        all.into_iter().map(|(name, (_, status))| (name, (status.phase, status.reason))).collect()
+    }
+
+    #[test]
+    fn a_chain_runs_in_order_and_ends_where_one_fails() {
+        let chain = [("c", Some("b")), ("b", Some("a")), ("a", None)];
+        assert!(run(&chain, "").values().all(|(phase, _)| *phase == OperationPhase::Complete));
+        let ends = run(&chain, "b");
+        assert_eq!(ends["a"].0, OperationPhase::Complete);
+        assert_eq!(ends["c"], (OperationPhase::Failed, "PredecessorFailed".to_owned()));
+    }
+
+    #[test]
+    fn operations_in_or_behind_a_cycle_fail() {
+        let ends = run(&[("a", Some("b")), ("b", Some("c")), ("c", Some("a")), ("d", Some("a"))], "");
+        assert!(ends.values().all(|(phase, _)| *phase == OperationPhase::Failed), "{ends:?}");
+        assert_eq!(ends["a"].1, "RunsAfterItself");
+    }
+
+    #[test]
+    fn missing_predecessor_is_awaited_but_deleted_one_fails() {
+        let mut status = OperationStatus::default();
+        let gone = |_, _: &str| None::<Predecessor>;
+        let first = turn((LOAD, "b"), &after("a"), &status, gone);
+        assert!(!status.check_dependency(Some(&first), Timestamp::UNIX_EPOCH) && !status.phase.is_final(), "{first:?}");
+        let there = Predecessor { phase: OperationPhase::Executing, message: String::new(), run_after: None };
+        let second = turn((LOAD, "b"), &after("a"), &status, |_, _| Some(there.clone()));
+        assert!(
+            !status.check_dependency(Some(&second), Timestamp::UNIX_EPOCH) && !status.phase.is_final(),
+            "{second:?}"
+        );
+        let third = turn((LOAD, "b"), &after("a"), &status, gone);
+        assert!(matches!(third, DependencyState::Never { reason: "PredecessorDeleted", .. }), "{third:?}");
+        let done = Predecessor { phase: OperationPhase::Complete, ..there.clone() };
+        let fourth = turn((LOAD, "b"), &after("a"), &status, |_, _| Some(done.clone()));
+        assert!(status.check_dependency(Some(&fourth), Timestamp::UNIX_EPOCH));
+        assert_eq!(turn((LOAD, "b"), &after("a"), &status, gone), DependencyState::Now, "it was seen to be complete");
+    }
+}

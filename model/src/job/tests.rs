@@ -1,0 +1,151 @@
+//! Tests of the DataProcess state machine with a simulated agent.
+
+use serde_json::json;
+
+use super::*;
+use crate::kinds::{ClusterSpec, ClusterStatus, DatasetMountStatus, DatasetSpec, DatasetStatus};
+
+fn cluster(name: &str, platform: &str) -> (String, Cluster) {
+    let mut cluster = Cluster::new("", name, ClusterSpec::default());
+    let status = ClusterStatus { state: ClusterState::Ready, platform: platform.to_owned(), ..Default::default() };
+    cluster.status = Some(status);
+    (name.to_owned(), cluster)
+}
+
+/// The simulated stored state.
+struct Fixture {
+    operation: DataProcess,
+    clusters: BTreeMap<String, Cluster>,
+    caches: BTreeSet<String>,
+    mount: Option<DatasetMount>,
+    assigned: Option<(String, ProcessWork)>,
+    report: Option<ProcessReport>,
+}
+
+impl Fixture {
+    fn new(spec: serde_json::Value) -> Self {
+        let mut spec = spec;
+        spec["dataset"] = json!({ "name": "d", "mountPath": "/data" });
+        spec["processor"] = json!({ "script": { "source": "exit 0" } });
+        let mut operation = DataProcess::new("n", "train", serde_json::from_value(spec).unwrap());
+        operation.metadata.uid = "u".to_owned();
+        let clusters = [cluster("machine", "host"), cluster("pods", "kubernetes")].into();
+        Self { operation, clusters, caches: BTreeSet::new(), mount: None, assigned: None, report: None }
+    }
+
+    /// Phase, reason and message after the next step.
+    fn step(&mut self) -> (OperationPhase, String, String) {
+        let mut dataset = Dataset::new("n", "d", DatasetSpec::default());
+        dataset.status = Some(DatasetStatus { root: Some("r".to_owned()), ..DatasetStatus::default() });
+        let ranked = ["pods", "machine"].map(|name| Candidate {
+            cluster: name.to_owned(),
+            fits: true,
+            reasons: vec!["has all of it".to_owned()],
+            ..Candidate::default()
+        });
+        let next = step(&Inputs {
+            operation: &self.operation,
+            dataset: Some(&dataset),
+            clusters: &self.clusters,
+            ranked: &ranked,
+            caches: &self.caches,
+            mounts: &self.mount.iter().collect::<Vec<_>>(),
+            assigned: self.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work)),
+            report: self.report.as_ref(),
+            turn: None,
+            now: Timestamp::UNIX_EPOCH,
+        });
+        let known = self.mount.take().and_then(|mount| mount.status);
+        self.mount = next
+            .mounts
+            .into_iter()
+            .next()
+            .map(|spec| DatasetMount { status: known, ..DatasetMount::new("n", "m", spec) });
+        self.assigned = next.assignment;
+        let said = next.status.operation.clone();
+        self.operation.status = Some(next.status);
+        (said.phase, said.reason, said.message)
+    }
+
+    fn mounted(&mut self, phase: DatasetMountPhase) {
+        let status = DatasetMountStatus { phase, message: "no room".to_owned(), ..DatasetMountStatus::default() };
+        self.mount.as_mut().unwrap().status = Some(status);
+    }
+
+    fn says(&mut self, phase: ProcessPhase, message: &str) {
+        self.report = Some(ProcessReport { phase, message: message.to_owned(), ..ProcessReport::default() });
+    }
+}
+
+#[test]
+fn host_is_assigned_after_mounting_and_stays_assigned_for_the_log() {
+    use OperationPhase::{Complete, Executing};
+    let mut played = Fixture::new(json!({}));
+    let (phase, _, message) = played.step();
+    assert_eq!((phase, message.as_str()), (Executing, "by machine, which has all of it"), "no pod can read it");
+    assert_eq!(played.step().1, "Mounting");
+    assert_eq!(played.assigned, None);
+    played.mounted(DatasetMountPhase::Mounted);
+    assert_eq!(played.step().1, "Starting");
+    assert_eq!(played.assigned.as_ref().unwrap().1.directory, "/run/fluvial/processes/u");
+    played.says(ProcessPhase::Running, "");
+    assert_eq!(played.step().1, "Running");
+    assert!(played.mount.is_some());
+    played.says(ProcessPhase::Done, "it ended with 0");
+    assert_eq!(played.step(), (Complete, "Processed".to_owned(), "it ended with 0".to_owned()));
+    played.report = None;
+    assert_eq!(played.step().0, Complete);
+    assert!(played.assigned.is_some() && played.mount.is_none());
+    played.clusters.remove("machine");
+    played.step();
+    assert_eq!(played.assigned, None);
+}
+
+#[test]
+fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
+    let mut played = Fixture::new(json!({ "cluster": "pods" }));
+    let (phase, _, message) = played.step();
+    assert!(
+        phase == OperationPhase::Pending && message.contains("pods: its pods do not have the dataset"),
+        "{message}"
+    );
+    played.caches.insert("pods".to_owned());
+    assert_eq!(played.step().0, OperationPhase::Executing);
+    let (cluster, work) = played.assigned.clone().unwrap();
+    assert_eq!((cluster.as_str(), work.directory.as_str()), ("pods", ""));
+    assert_eq!(played.mount, None);
+}
+
+#[test]
+fn cancellation_waits_for_the_agents_report() {
+    let mut played = Fixture::new(json!({}));
+    played.step();
+    played.mounted(DatasetMountPhase::Mounted);
+    played.step();
+    played.operation.spec.cancel = true;
+    assert_eq!(played.step().1, "Cancelling");
+    assert!(played.assigned.as_ref().unwrap().1.cancel);
+    assert_eq!(played.step().0, OperationPhase::Executing);
+    played.says(ProcessPhase::Stopped, "stopped");
+    assert_eq!(played.step().0, OperationPhase::Cancelled);
+    let mut early = Fixture::new(json!({ "cancel": true }));
+    assert_eq!(early.step().0, OperationPhase::Cancelled);
+    assert_eq!(early.assigned, None);
+}
+
+#[test]
+fn failures_and_dry_runs_report_their_reasons() {
+    let mut unmounted = Fixture::new(json!({}));
+    unmounted.step();
+    unmounted.mounted(DatasetMountPhase::Failed);
+    let (phase, reason, message) = unmounted.step();
+    assert_eq!((phase, reason.as_str()), (OperationPhase::Failed, "NotMounted"));
+    assert!(message.contains("no room"), "{message}");
+    assert_eq!(Fixture::new(json!({ "cluster": "other" })).step().1, "ClusterNotFound");
+    let planned = Fixture::new(json!({ "dryRun": true })).step();
+    assert_eq!((planned.0, planned.1.as_str()), (OperationPhase::Complete, "DryRun"));
+    let mut removed = Fixture::new(json!({}));
+    removed.step();
+    removed.clusters.clear();
+    assert_eq!(removed.step().1, "ClusterRemoved");
+}

@@ -1,0 +1,258 @@
+//! ③ The DataLoad (prefetch) state machine.
+//!
+//! Pending → Executing → Complete, Failed or Cancelled. The files are fetched by the named cluster, or by every cluster
+//! that holds the dataset when the load starts. If the version changes meanwhile, the new one is loaded. A load needs
+//! no cleanup: unassigning ends it, and fetched files stay cached as if they had been read.
+//!
+//! Invariants: work goes only to clusters with a cache assignment for the dataset, and for that assignment's version; a
+//! report counts only for that version; a final phase never changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+
+use crate::dataset_controller::rescan;
+use crate::dependency::DependencyState;
+use crate::desired::{DatasetKey, LoadWork};
+use crate::kinds::dataload::{ClusterLoad, DataLoadStatus, LoadTier};
+use crate::kinds::{DataLoad, Dataset, OperationPhase, Progress};
+use crate::offer;
+use crate::report::{CacheReport, LoadPhase, LoadReport};
+
+/// The inputs for reconciling a load.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub operation: &'a DataLoad,
+    pub dataset: Option<&'a Dataset>,
+    /// The names of all clusters.
+    pub clusters: &'a BTreeSet<String>,
+    /// The version that the caches of the dataset are to hold, by cluster.
+    pub caches: &'a BTreeMap<String, String>,
+    /// The cache reports, by cluster.
+    pub held: &'a BTreeMap<String, &'a CacheReport>,
+    /// The current assignments, by cluster.
+    pub assigned: &'a BTreeMap<String, LoadWork>,
+    /// The agents' load reports, by cluster.
+    pub reports: &'a BTreeMap<String, &'a LoadReport>,
+    /// The state of the dependency, if the load runs after another operation.
+    pub turn: Option<&'a DependencyState>,
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: DataLoadStatus,
+    /// The assignments that should exist, by cluster.
+    pub assignments: BTreeMap<String, LoadWork>,
+    /// Requests a rescan of the dataset's sources, with this request ID.
+    pub rescan: Option<String>,
+}
+
+/// Decides the next state.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.operation.status.clone().unwrap_or_default();
+    status.operation.observed_generation = inputs.operation.metadata.generation;
+    if status.operation.phase.is_final() {
+        return Plan { status, assignments: BTreeMap::new(), rescan: None };
+    }
+    if inputs.operation.spec.cancel || inputs.operation.metadata.deletion_timestamp.is_some() {
+        return finish(
+            inputs,
+            status,
+            OperationPhase::Cancelled,
+            "Cancelled",
+            "stopped; what was loaded by then stays",
+        );
+    }
+    if status.operation.phase == OperationPhase::Executing { running(inputs, status) } else { begin(inputs, status) }
+}
+
+fn finish(inputs: &Inputs<'_>, mut status: DataLoadStatus, phase: OperationPhase, reason: &str, message: &str) -> Plan {
+    let operation = &mut status.operation;
+    operation.finish(phase, reason, message, inputs.now);
+    operation.progress.bytes_per_second = operation.average_rate(inputs.now);
+    Plan { status, assignments: BTreeMap::new(), rescan: None }
+}
+
+fn wait(mut status: DataLoadStatus, message: &str, rescan: Option<String>) -> Plan {
+    status.operation.wait(message.to_owned());
+    Plan { status, assignments: BTreeMap::new(), rescan }
+}
+
+/// Handles a load that is not assigned yet.
+fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
+    let spec = &inputs.operation.spec;
+    let fail = |status, reason: &str, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
+    if !spec.dry_run && !status.operation.check_dependency(inputs.turn, inputs.now) {
+        return Plan { status, assignments: BTreeMap::new(), rescan: None };
+    }
+    let Some(dataset) = inputs.dataset else {
+        return fail(status, "DatasetNotFound", "the dataset does not exist");
+    };
+    if !spec.cluster.is_empty() && !inputs.clusters.contains(&spec.cluster) {
+        return fail(status, "ClusterNotFound", &format!("there is no cluster {}", spec.cluster));
+    }
+    let known = dataset.status.clone().unwrap_or_default();
+    if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
+        return wait(status, "waiting until the dataset's sources are listed", None);
+    }
+    if spec.load_metadata && !spec.dry_run {
+        let request = format!("load {}", inputs.operation.metadata.uid);
+        if known.rescan_handled != request {
+            let asked = rescan::requested(dataset) == request;
+            return wait(status, "waiting until the dataset's sources are listed again", (!asked).then_some(request));
+        }
+    }
+    let holders: Vec<(&String, &String)> =
+        inputs.caches.iter().filter(|(cluster, _)| spec.cluster.is_empty() || **cluster == spec.cluster).collect();
+    if holders.is_empty() {
+        let message = match spec.cluster.as_str() {
+            "" => "no cluster holds the dataset: place it by a Placement, or mount it".to_owned(),
+            cluster => format!("cluster {cluster} does not hold the dataset: place it there, or mount it"),
+        };
+        let dry = spec.dry_run;
+        return if dry { fail(status, "NotHeld", &message) } else { wait(status, &message, None) };
+    }
+    if spec.dry_run {
+        status.clusters = holders.iter().map(|(cluster, _)| planned(inputs, cluster)).collect();
+        status.operation.progress = sum(&status.clusters);
+        return finish(inputs, status, OperationPhase::Complete, "DryRun", "planned only: nothing was loaded");
+    }
+    let work = |(cluster, root): (&String, &String)| LoadWork {
+        dataset: DatasetKey {
+            namespace: dataset.metadata.namespace.clone(),
+            name: dataset.metadata.name.clone(),
+            uid: dataset.metadata.uid.clone(),
+        },
+        operation: inputs.operation.metadata.uid.clone(),
+        root: root.clone(),
+        paths: inputs.operation.paths(),
+        page_cache: spec.tier == LoadTier::PageCache,
+        adopted: offer::is_adopted(dataset, cluster),
+    };
+    let assignments: BTreeMap<String, LoadWork> =
+        holders.into_iter().map(|holder| (holder.0.clone(), work(holder))).collect();
+    status.operation.phase = OperationPhase::Executing;
+    "Loading".clone_into(&mut status.operation.reason);
+    status.operation.message = format!("in {}", assignments.keys().cloned().collect::<Vec<_>>().join(", "));
+    status.operation.started_time = Some(inputs.now);
+    "Unfinished".clone_into(&mut status.operation.duration);
+    status.clusters = assignments
+        .keys()
+        .map(|cluster| ClusterLoad {
+            cluster: cluster.clone(),
+            phase: OperationPhase::Executing,
+            ..ClusterLoad::default()
+        })
+        .collect();
+    Plan { status, assignments, rescan: None }
+}
+
+/// The dry-run result for a cluster, from its cache report. The numbers cover the whole dataset.
+fn planned(inputs: &Inputs<'_>, cluster: &str) -> ClusterLoad {
+    let (files_done, bytes_done) =
+        inputs.held.get(cluster).map_or((0, 0), |held| (held.cached_files, held.cached_bytes));
+    let known = inputs.dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
+    ClusterLoad {
+        cluster: cluster.to_owned(),
+        phase: OperationPhase::Pending,
+        message: if inputs.operation.paths().is_empty() {
+            String::new()
+        } else {
+            "the numbers cover the whole dataset".to_owned()
+        },
+        progress: Progress {
+            files_done,
+            files_total: known.files,
+            bytes_done,
+            bytes_total: known.total_bytes,
+            ..Progress::default()
+        },
+        ..ClusterLoad::default()
+    }
+}
+
+/// Handles a load that is assigned.
+fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
+    let mut assignments = inputs.assigned.clone();
+    for load in &mut status.clusters {
+        if load.phase.is_final() {
+            // A finished cluster stays assigned until all are done.
+            continue;
+        }
+        let over = |load: &mut ClusterLoad, phase: OperationPhase, reason: &str, message: String| {
+            load.phase = phase;
+            reason.clone_into(&mut load.reason);
+            load.message = message;
+        };
+        let failed = OperationPhase::Failed;
+        let (Some(work), Some(root)) = (assignments.get_mut(&load.cluster), inputs.caches.get(&load.cluster)) else {
+            let message = "the cluster does not hold the dataset any more".to_owned();
+            over(load, failed, "NotHeld", message);
+            continue;
+        };
+        if work.root != *root {
+            work.root.clone_from(root);
+            continue;
+        }
+        let Some(report) = inputs.reports.get(&load.cluster).filter(|report| report.root == work.root) else {
+            continue;
+        };
+        load.progress = report.progress.clone();
+        load.page_cache_bytes = report.page_cache_bytes;
+        let problem = report.problem.as_ref();
+        match report.phase {
+            LoadPhase::Loading => {
+                load.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
+            }
+            LoadPhase::Done => over(load, OperationPhase::Complete, "", report.message.clone()),
+            LoadPhase::Failed => {
+                let (reason, message) = problem.map_or(("Internal", "the agent gave no reason".to_owned()), |p| {
+                    (p.reason.as_str(), p.message.clone())
+                });
+                over(load, failed, reason, message);
+            }
+        }
+    }
+    status.operation.progress = sum(&status.clusters);
+    let open: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
+    let said = |loads: &[&ClusterLoad]| {
+        let words = loads.iter().filter(|load| !load.message.is_empty());
+        words.map(|load| format!("{}: {}", load.cluster, load.message)).collect::<Vec<_>>().join("; ")
+    };
+    if !open.is_empty() {
+        let names: Vec<&str> = open.iter().map(|load| load.cluster.as_str()).collect();
+        let problems = said(&open);
+        status.operation.message = if problems.is_empty() { format!("in {}", names.join(", ")) } else { problems };
+        return Plan { status, assignments, rescan: None };
+    }
+    let all: Vec<&ClusterLoad> = status.clusters.iter().collect();
+    let bad = all.iter().find(|load| load.phase != OperationPhase::Complete).map(|load| load.reason.clone());
+    let message = said(&all);
+    match bad {
+        Some(reason) => finish(inputs, status, OperationPhase::Failed, &reason, &message),
+        None => finish(inputs, status, OperationPhase::Complete, "Loaded", &message),
+    }
+}
+
+/// Sums the progress of all clusters. The ETA is the longest one.
+fn sum(loads: &[ClusterLoad]) -> Progress {
+    let mut all = Progress::default();
+    for load in loads {
+        let one = &load.progress;
+        all.files_done += one.files_done;
+        all.files_total += one.files_total;
+        all.bytes_done += one.bytes_done;
+        all.bytes_total += one.bytes_total;
+        all.bytes_per_second += one.bytes_per_second;
+        if let Some(eta) = one.eta_seconds {
+            all.eta_seconds = Some(all.eta_seconds.map_or(eta, |longest| longest.max(eta)));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,186 @@
+//! ③ Scheduling of recurring operations (`policy` Cron and OnEvent).
+//!
+//! A recurring operation does no work itself. Each run is an owned operation of the same kind, and the parent's status
+//! mirrors the latest run. The scheduling state is in the status and is written in the transaction that creates the
+//! run, so no run is duplicated or lost across leader changes.
+//!
+//! Invariants: each scheduled time and each event is handled once; at most one run starts per second; the final phase
+//! of a cancelled operation never changes.
+
+use jiff::Timestamp;
+
+use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, Repetition};
+use crate::kinds::{EventKind, OperationPhase, OperationStatus, RunsStatus};
+
+/// Maximum concurrent runs of one operation, even with `Allow`.
+const MAX_ACTIVE_RUNS: usize = 100;
+
+/// One run.
+#[derive(Debug, Clone, Copy)]
+pub struct Run<'a> {
+    pub name: &'a str,
+    /// `None` before the run's first reconcile.
+    pub status: Option<&'a OperationStatus>,
+}
+
+impl Run<'_> {
+    fn has_ended(&self) -> bool {
+        self.status.is_some_and(|status| status.phase.is_final())
+    }
+}
+
+/// The inputs for reconciling a recurring operation.
+#[derive(Debug, Clone, Copy)]
+pub struct Inputs<'a> {
+    pub name: &'a str,
+    pub created: Timestamp,
+    pub generation: i64,
+    pub repetition: &'a Repetition,
+    /// Start no more runs, and cancel the active ones.
+    pub cancel: bool,
+    pub status: &'a OperationStatus,
+    /// Its runs, the oldest first.
+    pub runs: &'a [Run<'a>],
+    /// For each event rule, a token that changes whenever the event occurs; empty if it has not occurred.
+    pub events: &'a [String],
+    pub now: Timestamp,
+}
+
+/// The desired state after this step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    pub status: OperationStatus,
+    /// The run that begins, by name.
+    pub begin: Option<String>,
+    /// Runs that are to be cancelled.
+    pub cancel: Vec<String>,
+    /// Finished runs beyond the history limit, to be deleted.
+    pub forget: Vec<String>,
+}
+
+/// Decides the next state.
+#[must_use]
+pub fn step(inputs: &Inputs<'_>) -> Plan {
+    let mut status = inputs.status.clone();
+    status.observed_generation = inputs.generation;
+    let active: Vec<&str> = inputs.runs.iter().filter(|run| !run.has_ended()).map(|run| run.name).collect();
+    let ended: Vec<&str> = inputs.runs.iter().filter(|run| run.has_ended()).map(|run| run.name).collect();
+    let forget = ended[..ended.len().saturating_sub(inputs.repetition.history())].iter().map(|&name| name.into());
+    let mut next = Plan { status, begin: None, cancel: Vec::new(), forget: forget.collect() };
+    if let Some(newest) = inputs.runs.last() {
+        copy_run_status(&mut next.status, newest);
+    }
+    for ended in inputs.runs.iter().filter_map(|run| run.status).filter(|run| run.phase == OperationPhase::Complete) {
+        next.status.last_successful_time = next.status.last_successful_time.max(ended.finished_time);
+    }
+    if inputs.cancel {
+        next.cancel = active.iter().map(|&name| name.into()).collect();
+        if active.is_empty() && inputs.status.phase != OperationPhase::Cancelled {
+            next.status.finish(OperationPhase::Cancelled, "Cancelled", "it runs no more", inputs.now);
+        } else if active.is_empty() {
+            next.status.clone_from(inputs.status);
+        }
+        return next;
+    }
+    let mut runs = next.status.runs.take().unwrap_or_default();
+    runs.active = active.iter().map(|&name| name.into()).collect();
+    let due = match &inputs.repetition.schedule {
+        Some(schedule) => by_clock(inputs, schedule, &mut runs),
+        None => by_events(inputs, &mut runs),
+    };
+    let named = due.map(|due| (due, format!("{}-{}", inputs.name, due.as_second())));
+    if let Some((due, name)) = named.filter(|(_, name)| !inputs.runs.iter().any(|run| run.name == *name)) {
+        let policy = inputs.repetition.trigger.concurrency_policy.unwrap_or_default();
+        let waits = policy == ConcurrencyPolicy::Forbid && !active.is_empty() || active.len() >= MAX_ACTIVE_RUNS;
+        if waits {
+            next.status.message = format!("the next run waits for the end of {}", active.join(", "));
+            // Keep the run due, so that it is reconciled again while it waits.
+            runs.next_schedule_time = runs.next_schedule_time.map(|_| due);
+        } else {
+            if policy == ConcurrencyPolicy::Replace {
+                next.cancel.clone_from(&runs.active);
+            }
+            runs.decided_time = Some(due);
+            for (seen, stands) in runs.seen.iter_mut().zip(inputs.events).filter(|(_, stands)| !stands.is_empty()) {
+                seen.clone_from(stands);
+            }
+            next.status.last_schedule_time = Some(due);
+            next.begin = Some(name);
+        }
+    }
+    if inputs.runs.is_empty() && inputs.status.started_time.is_none() && next.begin.is_none() {
+        next.status.wait(idle(inputs, &runs));
+    }
+    next.status.runs = Some(runs);
+    next
+}
+
+/// Copies the latest run's status to the recurring operation.
+fn copy_run_status(status: &mut OperationStatus, newest: &Run<'_>) {
+    let fresh = OperationStatus::default();
+    let run = newest.status.unwrap_or(&fresh);
+    *status = OperationStatus {
+        observed_generation: status.observed_generation,
+        last_schedule_time: status.last_schedule_time,
+        last_successful_time: status.last_successful_time,
+        runs: status.runs.take(),
+        ..run.clone()
+    };
+}
+
+fn idle(inputs: &Inputs<'_>, runs: &RunsStatus) -> String {
+    match (inputs.repetition.trigger.suspend, runs.next_schedule_time) {
+        (true, _) => "suspended".to_owned(),
+        (false, Some(at)) => format!("runs for the first time at {at}"),
+        (false, None) => "waits for its event".to_owned(),
+    }
+}
+
+/// The scheduled time that is due and not yet handled, if any.
+fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Option<Timestamp> {
+    let trigger = &inputs.repetition.trigger;
+    // Drop runs that were due under a previous schedule or while suspended.
+    let goes_by = if trigger.suspend { String::new() } else { format!("{schedule} {}", trigger.time_zone) };
+    if runs.decided_time.is_none() || runs.goes_by != goes_by {
+        runs.decided_time = Some(if runs.decided_time.is_none() { inputs.created } else { inputs.now });
+        runs.next_schedule_time = None;
+        runs.goes_by = goes_by;
+    }
+    let decided = runs.decided_time?;
+    if trigger.suspend || runs.next_schedule_time.is_some_and(|next| inputs.now < next) {
+        return None;
+    }
+    let clockwork = CronSchedule::read(schedule, &trigger.time_zone).ok()?;
+    let due = clockwork.last(inputs.now).filter(|due| *due > decided);
+    let deadline = trigger.starting_deadline_seconds.map(i64::from);
+    let late = due.filter(|due| deadline.is_some_and(|most| inputs.now.duration_since(*due).as_secs() > most));
+    if late.is_some() {
+        runs.decided_time = late;
+    }
+    runs.next_schedule_time = clockwork.next(inputs.now);
+    due.filter(|_| late.is_none())
+}
+
+/// Returns the current time if there is an unhandled event.
+fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
+    runs.next_schedule_time = None;
+    let goes_by = inputs.repetition.trigger.events.iter().map(|rule| format!("{rule:?}")).collect::<Vec<_>>().join(" ");
+    if inputs.repetition.trigger.suspend || runs.goes_by != goes_by || runs.seen.len() != inputs.events.len() {
+        // The existing state is the baseline, not an event.
+        runs.seen = inputs.events.to_vec();
+        runs.goes_by = goes_by;
+        return None;
+    }
+    // A threshold event is re-armed when the level rises above the threshold.
+    let rules = inputs.repetition.trigger.events.iter().map(|rule| rule.event == EventKind::CacheBelow);
+    for ((seen, stands), by_level) in runs.seen.iter_mut().zip(inputs.events).zip(rules) {
+        if by_level && stands.is_empty() {
+            seen.clear();
+        }
+    }
+    let mut all = runs.seen.iter().zip(inputs.events);
+    all.any(|(seen, stands)| !stands.is_empty() && seen != stands).then_some(inputs.now)
+}
+
+#[cfg(test)]
+mod tests;
