@@ -31,7 +31,7 @@ spec:
             type: object
           fileSystemType:
             type: string
-            description: What the machine's list of mounts says of the client's.
+            description: The file system type of the client's mounts, as shown in the mount table.
           topology:
             type: object
             properties:
@@ -3517,8 +3517,8 @@ spec:
                     properties:
                       headless:
                         type: object
-                        description: Each pod has a name of its own.
-                    description: How other parts find it.
+                        description: 'A headless Service: each pod has its own DNS name.'
+                    description: The Service through which other components reach this one.
                   dependencies:
                     type: object
                     properties:
@@ -3527,22 +3527,22 @@ spec:
                         properties:
                           enabled:
                             type: boolean
-                        description: Whether the dataset's Secrets are there as files.
+                        description: Whether the dataset's Secrets are mounted as files.
                       extraResources:
                         type: object
                         properties:
                           configMaps:
                             type: array
                             items:
-                              description: A ConfigMap of the class, and where its files are.
+                              description: A ConfigMap of the class and its mount path.
                               type: object
                               properties:
                                 name:
                                   type: string
                                 mountPath:
                                   type: string
-                        description: Which of the class's own ConfigMaps are there as files.
-                    description: What its pods are given beside their configuration.
+                        description: The class's ConfigMaps to mount as files.
+                    description: Resources that the component's pods get in addition to their configuration.
                   executionEntries:
                     type: object
                     properties:
@@ -3572,8 +3572,8 @@ spec:
                         required:
                         - command
                         description: Prints how much is cached.
-                    description: Commands that are run in the part's pods.
-                description: How a part is run.
+                    description: Commands that are run in the component's pods.
+                description: How a component is run.
               worker:
                 type: object
                 properties:
@@ -7056,8 +7056,8 @@ spec:
                     properties:
                       headless:
                         type: object
-                        description: Each pod has a name of its own.
-                    description: How other parts find it.
+                        description: 'A headless Service: each pod has its own DNS name.'
+                    description: The Service through which other components reach this one.
                   dependencies:
                     type: object
                     properties:
@@ -7066,22 +7066,22 @@ spec:
                         properties:
                           enabled:
                             type: boolean
-                        description: Whether the dataset's Secrets are there as files.
+                        description: Whether the dataset's Secrets are mounted as files.
                       extraResources:
                         type: object
                         properties:
                           configMaps:
                             type: array
                             items:
-                              description: A ConfigMap of the class, and where its files are.
+                              description: A ConfigMap of the class and its mount path.
                               type: object
                               properties:
                                 name:
                                   type: string
                                 mountPath:
                                   type: string
-                        description: Which of the class's own ConfigMaps are there as files.
-                    description: What its pods are given beside their configuration.
+                        description: The class's ConfigMaps to mount as files.
+                    description: Resources that the component's pods get in addition to their configuration.
                   executionEntries:
                     type: object
                     properties:
@@ -7111,8 +7111,8 @@ spec:
                         required:
                         - command
                         description: Prints how much is cached.
-                    description: Commands that are run in the part's pods.
-                description: How a part is run.
+                    description: Commands that are run in the component's pods.
+                description: How a component is run.
               client:
                 type: object
                 properties:
@@ -10595,8 +10595,8 @@ spec:
                     properties:
                       headless:
                         type: object
-                        description: Each pod has a name of its own.
-                    description: How other parts find it.
+                        description: 'A headless Service: each pod has its own DNS name.'
+                    description: The Service through which other components reach this one.
                   dependencies:
                     type: object
                     properties:
@@ -10605,22 +10605,22 @@ spec:
                         properties:
                           enabled:
                             type: boolean
-                        description: Whether the dataset's Secrets are there as files.
+                        description: Whether the dataset's Secrets are mounted as files.
                       extraResources:
                         type: object
                         properties:
                           configMaps:
                             type: array
                             items:
-                              description: A ConfigMap of the class, and where its files are.
+                              description: A ConfigMap of the class and its mount path.
                               type: object
                               properties:
                                 name:
                                   type: string
                                 mountPath:
                                   type: string
-                        description: Which of the class's own ConfigMaps are there as files.
-                    description: What its pods are given beside their configuration.
+                        description: The class's ConfigMaps to mount as files.
+                    description: Resources that the component's pods get in addition to their configuration.
                   executionEntries:
                     type: object
                     properties:
@@ -10650,9 +10650,9 @@ spec:
                         required:
                         - command
                         description: Prints how much is cached.
-                    description: Commands that are run in the part's pods.
-                description: How a part is run.
-            description: The parts that the engine has.
+                    description: Commands that are run in the component's pods.
+                description: How a component is run.
+            description: The engine's components.
           extraResources:
             type: object
             properties:
@@ -10668,7 +10668,7 @@ spec:
                       type: object
                       additionalProperties:
                         type: string
-            description: What is made for each CacheRuntime.
+            description: Resources created for each CacheRuntime.
           dataOperationSpecs:
             type: array
             items:
@@ -10676,7 +10676,7 @@ spec:
               type: object
               properties:
                 name:
-                  description: The kinds of operations that may follow each other.
+                  description: The operation kinds that `runAfter` can refer to.
                   type: string
                   enum:
                   - DataLoad
@@ -10695,7 +10695,7 @@ spec:
                     type: string
               required:
               - name
-            description: How the engine does operations on data. What is not here it does not do.
+            description: How the engine runs data operations. Operations that are not listed are unsupported.
         description: A cache engine that CacheRuntimes run. It has neither `spec` nor `status`.
         required:
         - fileSystemType

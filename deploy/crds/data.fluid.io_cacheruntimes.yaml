@@ -217,7 +217,7 @@ spec:
                     format: int32
                     minimum: 0
                     default: 1
-                description: What knows where data is.
+                description: The component that tracks where data is.
               worker:
                 type: object
                 properties:
@@ -419,7 +419,7 @@ spec:
                               required:
                               - quota
                             emptyDir:
-                              description: A directory that goes with its pod.
+                              description: A directory that is deleted with its pod.
                               type: object
                               properties:
                                 quota:
@@ -431,7 +431,7 @@ spec:
                               required:
                               - quota
                             hostPath:
-                              description: Directories of the machine, each with its room.
+                              description: Host directories, each with a quota.
                               type: object
                               properties:
                                 paths:
@@ -446,19 +446,19 @@ spec:
                                     pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                                   minItems: 1
                                 type:
-                                  description: What must be there, in Kubernetes' words, such as `DirectoryOrCreate`.
+                                  description: The Kubernetes `hostPath` type, such as `DirectoryOrCreate`.
                                   type: string
                               required:
                               - paths
                               - quotas
                             high:
-                              description: The filled part at which data is given up, such as `0.95`.
+                              description: The high watermark, at which eviction starts, such as `0.95`.
                               type: string
                             low:
-                              description: The filled part at which that ends.
+                              description: The low watermark, at which eviction stops.
                               type: string
-                    description: Where a part keeps data, the fastest tier first.
-                description: What holds data.
+                    description: A component's storage tiers, fastest first.
+                description: The component that stores data.
               client:
                 type: object
                 properties:
@@ -655,7 +655,7 @@ spec:
                               required:
                               - quota
                             emptyDir:
-                              description: A directory that goes with its pod.
+                              description: A directory that is deleted with its pod.
                               type: object
                               properties:
                                 quota:
@@ -667,7 +667,7 @@ spec:
                               required:
                               - quota
                             hostPath:
-                              description: Directories of the machine, each with its room.
+                              description: Host directories, each with a quota.
                               type: object
                               properties:
                                 paths:
@@ -682,29 +682,29 @@ spec:
                                     pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                                   minItems: 1
                                 type:
-                                  description: What must be there, in Kubernetes' words, such as `DirectoryOrCreate`.
+                                  description: The Kubernetes `hostPath` type, such as `DirectoryOrCreate`.
                                   type: string
                               required:
                               - paths
                               - quotas
                             high:
-                              description: The filled part at which data is given up, such as `0.95`.
+                              description: The high watermark, at which eviction starts, such as `0.95`.
                               type: string
                             low:
-                              description: The filled part at which that ends.
+                              description: The low watermark, at which eviction stops.
                               type: string
-                    description: Where a part keeps data, the fastest tier first.
+                    description: A component's storage tiers, fastest first.
                   cleanPolicy:
                     type: string
                     enum:
                     - OnRuntimeDeleted
                     - OnDemand
-                    description: When clients go.
+                    description: When clients are removed.
                     default: OnRuntimeDeleted
-                description: What shows data to programs.
+                description: The component that exposes data to applications.
               options:
                 type: object
-                description: The engine's options, for every part.
+                description: Engine options for all components.
                 additionalProperties:
                   type: string
               podMetadata:
@@ -1506,7 +1506,7 @@ spec:
                   - name
             required:
             - runtimeClassName
-            description: What differs from the class.
+            description: Overrides of the class's settings.
           status:
             type: object
             properties:
@@ -1539,7 +1539,7 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
               selector:
                 type: string
-                description: The workers' labels as text.
+                description: The workers' label selector, as a string.
               cacheAffinity:
                 type: object
                 properties:
@@ -1629,7 +1629,7 @@ spec:
                 properties:
                   phase:
                     type: string
-                    description: How many pods of a part of a runtime are ready.
+                    description: The readiness of a runtime component.
                   reason:
                     type: string
                   message:
@@ -1649,14 +1649,14 @@ spec:
                   availableReplicas:
                     type: integer
                     format: int32
-                description: How a part of the engine stands.
+                description: The status of an engine component.
                 x-kubernetes-preserve-unknown-fields: true
               worker:
                 type: object
                 properties:
                   phase:
                     type: string
-                    description: How many pods of a part of a runtime are ready.
+                    description: The readiness of a runtime component.
                   reason:
                     type: string
                   message:
@@ -1676,14 +1676,14 @@ spec:
                   availableReplicas:
                     type: integer
                     format: int32
-                description: How a part of the engine stands.
+                description: The status of an engine component.
                 x-kubernetes-preserve-unknown-fields: true
               client:
                 type: object
                 properties:
                   phase:
                     type: string
-                    description: How many pods of a part of a runtime are ready.
+                    description: The readiness of a runtime component.
                   reason:
                     type: string
                   message:
@@ -1703,12 +1703,12 @@ spec:
                   availableReplicas:
                     type: integer
                     format: int32
-                description: How a part of the engine stands.
+                description: The status of an engine component.
                 x-kubernetes-preserve-unknown-fields: true
               mountTime:
                 type: string
                 format: date-time
-            description: What is known of the engine.
+            description: The observed state of the engine.
             x-kubernetes-preserve-unknown-fields: true
         description: A dataset served by any cache engine.
     additionalPrinterColumns:

@@ -59,7 +59,7 @@ spec:
                       description: 'From the root of the dataset: `/` is all of it.'
                       type: string
                     replicas:
-                      description: 'Kept as it came: a cluster''s cache holds one copy.'
+                      description: 'Stored but unused: a cluster''s cache holds one copy.'
                       type: integer
                       format: int32
                   required:
@@ -69,7 +69,7 @@ spec:
                 type: string
                 description: The cluster to load in; every one that holds the dataset if none is named.
               tier:
-                description: How near the bytes are brought.
+                description: The tier that data is loaded into.
                 type: string
                 enum:
                 - disk
@@ -79,14 +79,14 @@ spec:
                 description: Say what would be loaded where, and load nothing.
               pause:
                 type: boolean
-                description: 'Have it rest: what is done stays, and it goes on from there when this is taken back.'
+                description: Pauses the operation. Progress is kept, and it resumes when this is unset.
               cancel:
                 type: boolean
                 description: Set to stop the operation; what is loaded by then stays.
               priority:
                 type: integer
                 format: int32
-                description: Where operations wait for a place, the one with the higher number goes first; 0 if not given.
+                description: Queued operations with a higher priority start first. Defaults to 0.
               ttlSecondsAfterFinished:
                 type: integer
                 format: int64
@@ -100,17 +100,17 @@ spec:
                 default: Once
               schedule:
                 type: string
-                description: 'With `policy: Cron`: when, in cron''s words.'
+                description: 'The cron expression for `policy: Cron`.'
               trigger:
                 type: object
                 properties:
                   timeZone:
                     type: string
-                    description: Where the clock of `schedule` hangs, as `Europe/Berlin`; UTC if empty.
+                    description: The time zone of `schedule`, such as `Europe/Berlin`. Defaults to UTC.
                   events:
                     type: array
                     items:
-                      description: Something that happens.
+                      description: An event that triggers a run.
                       type: object
                       properties:
                         event:
@@ -123,13 +123,13 @@ spec:
                           - CloudEvent
                           type: string
                         operation:
-                          description: 'With `OperationEnded`: which one, of the same namespace. Of one that repeats, each run counts.'
+                          description: 'For `OperationEnded`: the operation, in the same namespace. Each run of a recurring operation counts.'
                           type: object
                           properties:
                             apiVersion:
                               type: string
                             kind:
-                              description: The kinds of operations that may follow each other.
+                              description: The operation kinds that `runAfter` can refer to.
                               type: string
                               enum:
                               - DataLoad
@@ -144,7 +144,7 @@ spec:
                           - kind
                           - name
                         phase:
-                          description: 'With `OperationEnded`: how; `Complete` if not given.'
+                          description: 'For `OperationEnded`: the final phase. Defaults to `Complete`.'
                           type: string
                           enum:
                           - Pending
@@ -154,16 +154,16 @@ spec:
                           - Cancelled
                           - Paused
                         cluster:
-                          description: 'With events of clusters and caches: the cluster that is meant; any if not given.'
+                          description: 'For cluster and cache events: the cluster. Any if unset.'
                           type: string
                         percent:
-                          description: 'With `CacheBelow`: of the dataset''s bytes.'
+                          description: 'For `CacheBelow`: the threshold, as a percentage of the dataset''s bytes.'
                           type: integer
                           format: int64
                           minimum: 0
                           maximum: 4294967295
                         hook:
-                          description: 'With `CloudEvent`: the SourceHook, of the same namespace, that it is told to.'
+                          description: 'For `CloudEvent`: the SourceHook that receives it, in the same namespace.'
                           type: string
                         type:
                           description: 'With `CloudEvent`: its type; any if not given.'
@@ -172,7 +172,7 @@ spec:
                       - event
                     description: 'With `policy: OnEvent`: it runs whenever any of these happens.'
                   concurrencyPolicy:
-                    description: What becomes of a run whose time has come while the one before goes on; `Forbid` if not given.
+                    description: What to do when a run is due while the previous one is active. Defaults to `Forbid`.
                     type: string
                     enum:
                     - Forbid
@@ -182,18 +182,20 @@ spec:
                     type: integer
                     format: int64
                     minimum: 0
-                    description: A run by the clock that could not begin within so many seconds is left out; if absent, the latest one is made up for.
+                    description: |-
+                      Skips a scheduled run that cannot start within this many seconds. If unset, the latest missed run is started
+                      late.
                     maximum: 4294967295
                   suspend:
                     type: boolean
-                    description: Begin no runs. What comes to be due meanwhile is left out.
+                    description: Starts no runs. Runs that fall due meanwhile are skipped.
                   historyLimit:
                     type: integer
                     format: int64
                     minimum: 0
-                    description: Ended runs that are kept; 10 if not given.
+                    description: The number of finished runs to keep. Defaults to 10.
                     maximum: 4294967295
-                description: What `policy` Cron and OnEvent go by.
+                description: Settings for the `Cron` and `OnEvent` policies.
               runAfter:
                 type: object
                 properties:
@@ -206,12 +208,12 @@ spec:
                     - DataBackup
                     - DataMigrate
                     - DataProcess
-                    description: The kinds of operations that may follow each other.
+                    description: The operation kinds that `runAfter` can refer to.
                   name:
                     type: string
                   namespace:
                     type: string
-                    description: The operation's own if none is given.
+                    description: Defaults to the operation's own namespace.
                   affinityStrategy:
                     type: object
                     properties:
@@ -227,7 +229,7 @@ spec:
                             - DataBackup
                             - DataMigrate
                             - DataProcess
-                            description: The kinds of operations that may follow each other.
+                            description: The operation kinds that `runAfter` can refer to.
                           name:
                             type: string
                           namespace:
@@ -235,14 +237,14 @@ spec:
                         required:
                         - kind
                         - name
-                        description: Another one than the operation before.
+                        description: The operation to inherit from, if not the direct predecessor.
                       policy:
                         type: string
                         description: '`Require`, `Prefer`, or nothing.'
                       prefers:
                         type: array
                         items:
-                          description: A label of nodes, and how much it counts.
+                          description: A node label and its weight.
                           type: object
                           properties:
                             name:
@@ -263,7 +265,7 @@ spec:
                               type: string
                           required:
                           - name
-                    description: Whether the nodes of the operation before are kept to.
+                    description: Affinity to the nodes that the predecessor ran on.
                 required:
                 - kind
                 - name
@@ -722,10 +724,10 @@ spec:
             properties:
               phase:
                 type: string
-                description: Where an operation stands.
+                description: The phase of an operation.
               reason:
                 type: string
-                description: 'While Executing: what is being done; afterwards why it ended so.'
+                description: The current activity while Executing; afterwards, the reason for the outcome.
               message:
                 type: string
               observedGeneration:
@@ -755,7 +757,7 @@ spec:
                   etaSeconds:
                     type: number
                     format: double
-                description: How far the work is. Bytes and seconds.
+                description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
                 type: string
@@ -800,7 +802,7 @@ spec:
                 properties:
                   operationComplete:
                     type: boolean
-                description: 'Whether an operation waits for the one before, as Fluid has it: `true` until that is complete.'
+                description: Whether an operation is waiting for its predecessor. As in Fluid, `true` until the predecessor is complete.
                 x-kubernetes-preserve-unknown-fields: true
               nodeAffinity:
                 type: object
@@ -892,42 +894,42 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: Runs that go on.
+                    description: The names of the active runs.
                   nextScheduleTime:
                     type: string
                     format: date-time
-                    description: When the clock begins the next one.
+                    description: When the next scheduled run starts.
                   decidedTime:
                     type: string
                     format: date-time
-                    description: Up to when it was decided which runs begin.
+                    description: The time up to which triggers have been evaluated.
                   goesBy:
                     type: string
-                    description: 'What that was decided by: where it is another one, what was due before is over.'
+                    description: Identifies the trigger settings that were evaluated. When they change, runs that were due earlier are dropped.
                   seen:
                     type: array
                     items:
                       type: string
-                    description: How things stood then, for each event.
-                description: 'Of one that repeats: how far it is with its runs. What else is said of it is said of the newest one.'
+                    description: The state observed at that time, for each event rule.
+                description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
               clusters:
                 type: array
                 items:
-                  description: How a load stands in one cluster.
+                  description: The status of a load in one cluster.
                   type: object
                   properties:
                     cluster:
                       type: string
                     phase:
-                      description: Where an operation stands.
+                      description: The phase of an operation.
                       type: string
                     reason:
                       type: string
                     message:
                       type: string
                     progress:
-                      description: How far the work is. Bytes and seconds.
+                      description: The progress of an operation, in files, bytes and seconds.
                       type: object
                       properties:
                         filesDone:
@@ -958,7 +960,7 @@ spec:
                 type: object
                 additionalProperties:
                   type: string
-            description: What is known of the operation.
+            description: The observed state of the operation.
             x-kubernetes-preserve-unknown-fields: true
         description: A load of one dataset.
     additionalPrinterColumns:

@@ -44,7 +44,7 @@ spec:
                 required:
                 - name
                 - mountPath
-                description: A dataset, and where the containers see it.
+                description: A dataset and its mount path in the containers.
               processor:
                 type: object
                 properties:
@@ -3529,7 +3529,7 @@ spec:
                               - name
                         required:
                         - containers
-                    description: A pod that runs to its end.
+                    description: A pod that runs to completion.
                   script:
                     type: object
                     properties:
@@ -3550,7 +3550,7 @@ spec:
                         type: array
                         items:
                           type: string
-                        description: What the script is given to, such as `bash`.
+                        description: The interpreter, such as `bash`.
                       source:
                         type: string
                         description: The script's text.
@@ -4460,25 +4460,25 @@ spec:
                 description: Either a job or a script.
               cluster:
                 type: string
-                description: The cluster that runs it; where the dataset is, or comes to soonest, if not given.
+                description: The cluster to run in. Defaults to the one that has the dataset, or can get it soonest.
               retries:
                 type: integer
                 format: int64
                 minimum: 0
-                description: 'How often it is run again if it fails; if not given, 3 times with `restartPolicy: OnFailure`, and else never.'
+                description: 'The number of retries after a failure. Defaults to 3 with `restartPolicy: OnFailure`, otherwise 0.'
                 maximum: 4294967295
               timeoutSeconds:
                 type: integer
                 format: int64
                 minimum: 0
-                description: After so many seconds it is stopped and has failed, all its runs together.
+                description: Seconds after which the process is stopped and fails, counted over all attempts.
                 maximum: 4294967295
               dryRun:
                 type: boolean
                 description: 'Plan only: say which cluster would run it; the operation ends Complete.'
               pause:
                 type: boolean
-                description: 'Have it rest: what is done stays, and it goes on from there when this is taken back.'
+                description: 'Pauses the process until this is unset. Pods cannot be suspended: they are stopped, and start over.'
               cancel:
                 type: boolean
                 description: Set to stop it.
@@ -4494,12 +4494,12 @@ spec:
                     - DataBackup
                     - DataMigrate
                     - DataProcess
-                    description: The kinds of operations that may follow each other.
+                    description: The operation kinds that `runAfter` can refer to.
                   name:
                     type: string
                   namespace:
                     type: string
-                    description: The operation's own if none is given.
+                    description: Defaults to the operation's own namespace.
                   affinityStrategy:
                     type: object
                     properties:
@@ -4515,7 +4515,7 @@ spec:
                             - DataBackup
                             - DataMigrate
                             - DataProcess
-                            description: The kinds of operations that may follow each other.
+                            description: The operation kinds that `runAfter` can refer to.
                           name:
                             type: string
                           namespace:
@@ -4523,14 +4523,14 @@ spec:
                         required:
                         - kind
                         - name
-                        description: Another one than the operation before.
+                        description: The operation to inherit from, if not the direct predecessor.
                       policy:
                         type: string
                         description: '`Require`, `Prefer`, or nothing.'
                       prefers:
                         type: array
                         items:
-                          description: A label of nodes, and how much it counts.
+                          description: A node label and its weight.
                           type: object
                           properties:
                             name:
@@ -4551,7 +4551,7 @@ spec:
                               type: string
                           required:
                           - name
-                    description: Whether the nodes of the operation before are kept to.
+                    description: Affinity to the nodes that the predecessor ran on.
                 required:
                 - kind
                 - name
@@ -4559,7 +4559,7 @@ spec:
               priority:
                 type: integer
                 format: int32
-                description: Where operations wait for a place, the one with the higher number goes first; 0 if not given.
+                description: Queued operations with a higher priority start first. Defaults to 0.
               ttlSecondsAfterFinished:
                 type: integer
                 format: int64
@@ -4573,17 +4573,17 @@ spec:
                 default: Once
               schedule:
                 type: string
-                description: 'With `Cron`: when, in cron''s words.'
+                description: 'The cron expression for `policy: Cron`.'
               trigger:
                 type: object
                 properties:
                   timeZone:
                     type: string
-                    description: Where the clock of `schedule` hangs, as `Europe/Berlin`; UTC if empty.
+                    description: The time zone of `schedule`, such as `Europe/Berlin`. Defaults to UTC.
                   events:
                     type: array
                     items:
-                      description: Something that happens.
+                      description: An event that triggers a run.
                       type: object
                       properties:
                         event:
@@ -4596,13 +4596,13 @@ spec:
                           - CloudEvent
                           type: string
                         operation:
-                          description: 'With `OperationEnded`: which one, of the same namespace. Of one that repeats, each run counts.'
+                          description: 'For `OperationEnded`: the operation, in the same namespace. Each run of a recurring operation counts.'
                           type: object
                           properties:
                             apiVersion:
                               type: string
                             kind:
-                              description: The kinds of operations that may follow each other.
+                              description: The operation kinds that `runAfter` can refer to.
                               type: string
                               enum:
                               - DataLoad
@@ -4617,7 +4617,7 @@ spec:
                           - kind
                           - name
                         phase:
-                          description: 'With `OperationEnded`: how; `Complete` if not given.'
+                          description: 'For `OperationEnded`: the final phase. Defaults to `Complete`.'
                           type: string
                           enum:
                           - Pending
@@ -4627,16 +4627,16 @@ spec:
                           - Cancelled
                           - Paused
                         cluster:
-                          description: 'With events of clusters and caches: the cluster that is meant; any if not given.'
+                          description: 'For cluster and cache events: the cluster. Any if unset.'
                           type: string
                         percent:
-                          description: 'With `CacheBelow`: of the dataset''s bytes.'
+                          description: 'For `CacheBelow`: the threshold, as a percentage of the dataset''s bytes.'
                           type: integer
                           format: int64
                           minimum: 0
                           maximum: 4294967295
                         hook:
-                          description: 'With `CloudEvent`: the SourceHook, of the same namespace, that it is told to.'
+                          description: 'For `CloudEvent`: the SourceHook that receives it, in the same namespace.'
                           type: string
                         type:
                           description: 'With `CloudEvent`: its type; any if not given.'
@@ -4645,7 +4645,7 @@ spec:
                       - event
                     description: 'With `policy: OnEvent`: it runs whenever any of these happens.'
                   concurrencyPolicy:
-                    description: What becomes of a run whose time has come while the one before goes on; `Forbid` if not given.
+                    description: What to do when a run is due while the previous one is active. Defaults to `Forbid`.
                     type: string
                     enum:
                     - Forbid
@@ -4655,18 +4655,20 @@ spec:
                     type: integer
                     format: int64
                     minimum: 0
-                    description: A run by the clock that could not begin within so many seconds is left out; if absent, the latest one is made up for.
+                    description: |-
+                      Skips a scheduled run that cannot start within this many seconds. If unset, the latest missed run is started
+                      late.
                     maximum: 4294967295
                   suspend:
                     type: boolean
-                    description: Begin no runs. What comes to be due meanwhile is left out.
+                    description: Starts no runs. Runs that fall due meanwhile are skipped.
                   historyLimit:
                     type: integer
                     format: int64
                     minimum: 0
-                    description: Ended runs that are kept; 10 if not given.
+                    description: The number of finished runs to keep. Defaults to 10.
                     maximum: 4294967295
-                description: What `policy` Cron and OnEvent go by.
+                description: Settings for the `Cron` and `OnEvent` policies.
             required:
             - dataset
             - processor
@@ -4676,10 +4678,10 @@ spec:
             properties:
               phase:
                 type: string
-                description: Where an operation stands.
+                description: The phase of an operation.
               reason:
                 type: string
-                description: 'While Executing: what is being done; afterwards why it ended so.'
+                description: The current activity while Executing; afterwards, the reason for the outcome.
               message:
                 type: string
               observedGeneration:
@@ -4709,7 +4711,7 @@ spec:
                   etaSeconds:
                     type: number
                     format: double
-                description: How far the work is. Bytes and seconds.
+                description: The progress of an operation, in files, bytes and seconds.
                 x-kubernetes-preserve-unknown-fields: true
               startedTime:
                 type: string
@@ -4754,7 +4756,7 @@ spec:
                 properties:
                   operationComplete:
                     type: boolean
-                description: 'Whether an operation waits for the one before, as Fluid has it: `true` until that is complete.'
+                description: Whether an operation is waiting for its predecessor. As in Fluid, `true` until the predecessor is complete.
                 x-kubernetes-preserve-unknown-fields: true
               nodeAffinity:
                 type: object
@@ -4846,33 +4848,33 @@ spec:
                     type: array
                     items:
                       type: string
-                    description: Runs that go on.
+                    description: The names of the active runs.
                   nextScheduleTime:
                     type: string
                     format: date-time
-                    description: When the clock begins the next one.
+                    description: When the next scheduled run starts.
                   decidedTime:
                     type: string
                     format: date-time
-                    description: Up to when it was decided which runs begin.
+                    description: The time up to which triggers have been evaluated.
                   goesBy:
                     type: string
-                    description: 'What that was decided by: where it is another one, what was due before is over.'
+                    description: Identifies the trigger settings that were evaluated. When they change, runs that were due earlier are dropped.
                   seen:
                     type: array
                     items:
                       type: string
-                    description: How things stood then, for each event.
-                description: 'Of one that repeats: how far it is with its runs. What else is said of it is said of the newest one.'
+                    description: The state observed at that time, for each event rule.
+                description: The scheduling state of a recurring operation. The other fields then describe its latest run.
                 x-kubernetes-preserve-unknown-fields: true
               result:
                 type: string
-                description: 'What it has written into the file that `FLUVIAL_RESULT` names: for who goes on with it.'
+                description: The output that the process wrote to the file named by `FLUVIAL_RESULT`, for later steps to use.
               infos:
                 type: object
                 additionalProperties:
                   type: string
-            description: What is known of the operation.
+            description: The observed state of the operation.
             x-kubernetes-preserve-unknown-fields: true
         description: A job or a script over one dataset.
     additionalPrinterColumns:

@@ -76,7 +76,7 @@ spec:
                                     description: Only where the referring object has no namespace of its own; `default` if empty.
                                     type: string
                                   cluster:
-                                    description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                                    description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                     type: string
                                 required:
                                 - name
@@ -116,7 +116,7 @@ spec:
                               description: Only where the referring object has no namespace of its own; `default` if empty.
                               type: string
                             cluster:
-                              description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                              description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                               type: string
                           required:
                           - name
@@ -217,7 +217,7 @@ spec:
                     type: string
                   group:
                     type: string
-                description: The user that a process runs as or that files belong to. It is whole or not there; stored ones that are not are read.
+                description: The user that runs a process or owns files. All fields are required, but incomplete stored values are still read.
                 required:
                 - uid
                 - gid
@@ -241,18 +241,18 @@ spec:
                       type: integer
                       format: int32
                     replicas:
-                      description: How many nodes of its cluster keep the dataset; every node that reads it if nothing is said.
+                      description: How many nodes of the cluster cache the dataset. Defaults to every node that reads it.
                       type: integer
                       format: int32
                     quotaBytes:
-                      description: Most bytes of it that each node holds.
+                      description: Maximum bytes of the dataset cached per node.
                       type: integer
                       format: int64
                       minimum: 0
                     adopted:
                       description: Fluid serves it, and not the cluster's agent.
                       type: boolean
-            description: What the user wants. Fields that only a Kubernetes member acts on are kept as they came.
+            description: The desired state. Fields that only Kubernetes members act on are stored unchanged.
           status:
             type: object
             properties:
@@ -285,25 +285,25 @@ spec:
                 format: date-time
               scannedRoot:
                 type: string
-                description: 'The manifest root that the last listing of the sources gave: as long as it stays, `root` does.'
+                description: The manifest root from the last scan of the sources. `root` is kept as long as this does not change.
               rescanHandled:
                 type: string
-                description: The request for a listing (annotation `fluvial.io/rescan-requested`) that was answered last.
+                description: The last handled value of the annotation `fluvial.io/rescan-requested`.
               sourceChanges:
                 type: integer
                 format: int64
-                description: Counts notices that something changed at the sources. Many of them between two listings may count as one.
+                description: Counts change notifications from the sources. Several between two scans may count as one.
               listingChanges:
                 type: integer
                 format: int64
-                description: The changes that had been counted when the listing began that is under way.
+                description: The value of `sourceChanges` when the running scan started.
               listedChanges:
                 type: integer
                 format: int64
-                description: 'The changes that had been counted when the last listing began: whatever came later may not be in it.'
+                description: The value of `sourceChanges` when the last scan started. Later changes may be missing from it.
               writesNoticed:
                 type: string
-                description: What writable mounts had said of their writes when those were counted among the changes.
+                description: The write state reported by writable mounts when it was last counted in `sourceChanges`.
               homes:
                 type: array
                 items:
@@ -345,7 +345,7 @@ spec:
                   type: string
               ufsTotal:
                 type: string
-                description: '`totalBytes` for people.'
+                description: '`totalBytes` in human-readable form.'
               fileNum:
                 type: string
                 description: '`files` as text.'
@@ -417,7 +417,7 @@ spec:
                                     description: Only where the referring object has no namespace of its own; `default` if empty.
                                     type: string
                                   cluster:
-                                    description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                                    description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                     type: string
                                 x-kubernetes-preserve-unknown-fields: true
                             x-kubernetes-preserve-unknown-fields: true
@@ -445,11 +445,11 @@ spec:
                       type: integer
                       format: int32
                     replicas:
-                      description: How many nodes of its cluster keep the dataset; every node that reads it if nothing is said.
+                      description: How many nodes of the cluster cache the dataset. Defaults to every node that reads it.
                       type: integer
                       format: int32
                     quotaBytes:
-                      description: Most bytes of it that each node holds.
+                      description: Maximum bytes of the dataset cached per node.
                       type: integer
                       format: int64
                     adopted:
@@ -473,7 +473,9 @@ spec:
                 type: string
               dataBackupRef:
                 type: string
-            description: What is known of the dataset. Numbers are numbers; the texts that Fluid's clients read stand beside them.
+            description: |-
+              The observed state of the dataset. Sizes and counts are numeric; the string forms that Fluid's clients read are
+              separate fields.
             x-kubernetes-preserve-unknown-fields: true
         description: 'A dataset: a tree of files with sources, homes and caches.'
     additionalPrinterColumns:

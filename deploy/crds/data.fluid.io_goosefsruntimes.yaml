@@ -376,7 +376,7 @@ spec:
                         additionalProperties:
                           x-kubernetes-int-or-string: true
                           pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
-                description: The container that makes the users of `runAs` before others start.
+                description: The init container that creates the `runAs` users.
               fuse:
                 type: object
                 properties:
@@ -432,15 +432,15 @@ spec:
                       type: string
                   cleanPolicy:
                     type: string
-                    description: '`OnRuntimeDeleted` unless it says `OnDemand`.'
+                    description: '`OnRuntimeDeleted` (default) or `OnDemand`.'
                   annotations:
                     type: object
                     additionalProperties:
                       type: string
-                description: The pods that mount it.
+                description: The FUSE pods that mount the dataset.
               properties:
                 type: object
-                description: GooseFS' own properties, for every part.
+                description: Engine properties for all components.
                 additionalProperties:
                   type: string
               jvmOptions:
@@ -457,7 +457,7 @@ spec:
                       type: object
                       properties:
                         mediumtype:
-                          description: What a tier is kept on.
+                          description: A tier's storage medium.
                           type: string
                           enum:
                           - MEM
@@ -1242,23 +1242,23 @@ spec:
                                   type: string
                                 volumeNamespace:
                                   type: string
-                          description: What the tier is made of, where a path of the machine is not enough.
+                          description: The tier's volume source, if a host path is not enough.
                         path:
                           description: Directories, joined by commas.
                           type: string
                           minLength: 1
                         quota:
-                          description: The room in all directories together, split evenly.
+                          description: The total capacity, split evenly across the directories.
                           x-kubernetes-int-or-string: true
                           pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                         quotaList:
-                          description: The room in each directory, joined by commas.
+                          description: The capacity of each directory, comma-separated.
                           type: string
                         high:
-                          description: The filled part at which data is given up, such as `0.95`.
+                          description: The high watermark, at which eviction starts, such as `0.95`.
                           type: string
                         low:
-                          description: The filled part at which that ends.
+                          description: The low watermark, at which eviction stops.
                           type: string
                       required:
                       - mediumtype
@@ -1289,7 +1289,7 @@ spec:
                     type: string
                   group:
                     type: string
-                description: The user that a process runs as or that files belong to. It is whole or not there; stored ones that are not are read.
+                description: The user that runs a process or owns files. All fields are required, but incomplete stored values are still read.
                 required:
                 - uid
                 - gid
@@ -1311,8 +1311,8 @@ spec:
                     type: integer
                     format: int32
                     default: 3
-                description: How caches are emptied when a runtime goes.
-            description: The parts of a GooseFS and what they have in common.
+                description: How caches are cleaned up when a runtime is deleted.
+            description: The engine's components and their shared settings.
           status:
             type: object
             properties:
@@ -1320,17 +1320,17 @@ spec:
                 type: string
               masterPhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               masterReason:
                 type: string
               workerPhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               workerReason:
                 type: string
               fusePhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               fuseReason:
                 type: string
               desiredMasterNumberScheduled:
@@ -1399,18 +1399,18 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
               cacheStates:
                 type: object
-                description: 'Texts for people: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
+                description: 'Human-readable statistics: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
                 additionalProperties:
                   type: string
               selector:
                 type: string
-                description: The workers' labels as text, for autoscalers.
+                description: The workers' label selector, for autoscalers.
               apiGateway:
                 type: object
                 properties:
                   endpoint:
                     type: string
-                description: Where an engine answers programs.
+                description: The endpoint of an engine's API gateway.
                 x-kubernetes-preserve-unknown-fields: true
               mountTime:
                 type: string
@@ -1456,7 +1456,7 @@ spec:
                                     description: Only where the referring object has no namespace of its own; `default` if empty.
                                     type: string
                                   cluster:
-                                    description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                                    description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                     type: string
                                 x-kubernetes-preserve-unknown-fields: true
                             x-kubernetes-preserve-unknown-fields: true
@@ -1550,7 +1550,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                 description: The nodes that hold cached data, for pods that read it.
                 x-kubernetes-preserve-unknown-fields: true
-            description: 'What is known of a runtime: its masters, its workers and the FUSE pods of its readers.'
+            description: The observed state of a runtime's masters, workers and FUSE pods.
             x-kubernetes-preserve-unknown-fields: true
         description: A dataset served by GooseFS.
     additionalPrinterColumns:

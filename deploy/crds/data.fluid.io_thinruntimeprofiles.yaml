@@ -32,7 +32,7 @@ spec:
             properties:
               fileSystemType:
                 type: string
-                description: What the machine's list of mounts says of the client's, such as `fuse.s3fs`.
+                description: The file system type of the client's mounts, such as `fuse.s3fs`.
               imagePullSecrets:
                 type: array
                 items:
@@ -178,7 +178,7 @@ spec:
                       - name
                   enabled:
                     type: boolean
-                    description: Without it there are no workers.
+                    description: Workers run only if this is set.
                   nodeSelector:
                     type: object
                     additionalProperties:
@@ -369,7 +369,7 @@ spec:
                     - ''
                     - HostNetwork
                     - ContainerNetwork
-                    description: 'The network of a pod: the machine''s unless it says `ContainerNetwork`.'
+                    description: 'A pod''s network: the host''s, unless `ContainerNetwork` is set.'
                 description: The workers of a client that has some.
               fuse:
                 type: object
@@ -489,7 +489,7 @@ spec:
                       type: string
                   options:
                     type: object
-                    description: What the client is told by `MOUNT_OPTIONS` and its configuration.
+                    description: Options passed to the client in `MOUNT_OPTIONS` and its configuration.
                     additionalProperties:
                       type: string
                   resources:
@@ -522,14 +522,14 @@ spec:
                       type: string
                   cleanPolicy:
                     type: string
-                    description: '`OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.'
+                    description: '`OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.'
                   networkMode:
                     type: string
                     enum:
                     - ''
                     - HostNetwork
                     - ContainerNetwork
-                    description: 'The network of a pod: the machine''s unless it says `ContainerNetwork`.'
+                    description: 'A pod''s network: the host''s, unless `ContainerNetwork` is set.'
                   livenessProbe:
                     type: object
                     properties:
@@ -1621,14 +1621,14 @@ spec:
                 - NotMountNodePublishSecret
                 - MountNodePublishSecretIfExists
                 - CopyNodePublishSecretAndMountIfNotExists
-                description: What becomes of the Secret with which a claim (`pvc://`) is published on a machine.
+                description: How the node-publish Secret of a PVC (`pvc://`) is handled.
                 default: MountNodePublishSecretIfExists
             required:
             - fileSystemType
             description: The client and its pods.
           status:
             type: object
-            description: There is nothing to say of a profile.
+            description: A profile has no status fields.
         description: A FUSE client that ThinRuntimes run.
     additionalPrinterColumns:
     - name: Age

@@ -32,7 +32,7 @@ spec:
             properties:
               profileName:
                 type: string
-                description: The ThinRuntimeProfile; without one the dataset shows another dataset.
+                description: The ThinRuntimeProfile. Without one, the dataset is a reference to another dataset.
               worker:
                 type: object
                 properties:
@@ -171,7 +171,7 @@ spec:
                       - name
                   enabled:
                     type: boolean
-                    description: Without it there are no workers.
+                    description: Workers run only if this is set.
                   nodeSelector:
                     type: object
                     additionalProperties:
@@ -362,7 +362,7 @@ spec:
                     - ''
                     - HostNetwork
                     - ContainerNetwork
-                    description: 'The network of a pod: the machine''s unless it says `ContainerNetwork`.'
+                    description: 'A pod''s network: the host''s, unless `ContainerNetwork` is set.'
                 description: The workers of a client that has some.
               fuse:
                 type: object
@@ -482,7 +482,7 @@ spec:
                       type: string
                   options:
                     type: object
-                    description: What the client is told by `MOUNT_OPTIONS` and its configuration.
+                    description: Options passed to the client in `MOUNT_OPTIONS` and its configuration.
                     additionalProperties:
                       type: string
                   resources:
@@ -515,14 +515,14 @@ spec:
                       type: string
                   cleanPolicy:
                     type: string
-                    description: '`OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.'
+                    description: '`OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.'
                   networkMode:
                     type: string
                     enum:
                     - ''
                     - HostNetwork
                     - ContainerNetwork
-                    description: 'The network of a pod: the machine''s unless it says `ContainerNetwork`.'
+                    description: 'A pod''s network: the host''s, unless `ContainerNetwork` is set.'
                   livenessProbe:
                     type: object
                     properties:
@@ -840,7 +840,7 @@ spec:
                       type: object
                       properties:
                         mediumtype:
-                          description: What a tier is kept on.
+                          description: A tier's storage medium.
                           type: string
                           enum:
                           - MEM
@@ -1625,23 +1625,23 @@ spec:
                                   type: string
                                 volumeNamespace:
                                   type: string
-                          description: What the tier is made of, where a path of the machine is not enough.
+                          description: The tier's volume source, if a host path is not enough.
                         path:
                           description: Directories, joined by commas.
                           type: string
                           minLength: 1
                         quota:
-                          description: The room in all directories together, split evenly.
+                          description: The total capacity, split evenly across the directories.
                           x-kubernetes-int-or-string: true
                           pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                         quotaList:
-                          description: The room in each directory, joined by commas.
+                          description: The capacity of each directory, comma-separated.
                           type: string
                         high:
-                          description: The filled part at which data is given up, such as `0.95`.
+                          description: The high watermark, at which eviction starts, such as `0.95`.
                           type: string
                         low:
-                          description: The filled part at which that ends.
+                          description: The low watermark, at which eviction stops.
                           type: string
                       required:
                       - mediumtype
@@ -1663,7 +1663,7 @@ spec:
                     type: string
                   group:
                     type: string
-                description: The user that a process runs as or that files belong to. It is whole or not there; stored ones that are not are read.
+                description: The user that runs a process or owns files. All fields are required, but incomplete stored values are still read.
                 required:
                 - uid
                 - gid
@@ -2463,13 +2463,13 @@ spec:
                         type: integer
                         format: int32
                         default: 3
-                    description: How caches are emptied when a runtime goes.
+                    description: How caches are cleaned up when a runtime is deleted.
                   metadataSyncPolicy:
                     type: object
                     properties:
                       autoSync:
                         type: boolean
-                    description: Whether an engine reads the sources' metadata by itself; it does if nothing is said.
+                    description: Whether the engine syncs source metadata automatically. It does by default.
                 description: What happens to caches and metadata over the life of a runtime.
               imagePullSecrets:
                 type: array
@@ -2478,7 +2478,7 @@ spec:
                   properties:
                     name:
                       type: string
-            description: What differs from the profile.
+            description: Overrides of the profile's settings.
           status:
             type: object
             properties:
@@ -2486,17 +2486,17 @@ spec:
                 type: string
               masterPhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               masterReason:
                 type: string
               workerPhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               workerReason:
                 type: string
               fusePhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               fuseReason:
                 type: string
               desiredMasterNumberScheduled:
@@ -2565,18 +2565,18 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
               cacheStates:
                 type: object
-                description: 'Texts for people: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
+                description: 'Human-readable statistics: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
                 additionalProperties:
                   type: string
               selector:
                 type: string
-                description: The workers' labels as text, for autoscalers.
+                description: The workers' label selector, for autoscalers.
               apiGateway:
                 type: object
                 properties:
                   endpoint:
                     type: string
-                description: Where an engine answers programs.
+                description: The endpoint of an engine's API gateway.
                 x-kubernetes-preserve-unknown-fields: true
               mountTime:
                 type: string
@@ -2622,7 +2622,7 @@ spec:
                                     description: Only where the referring object has no namespace of its own; `default` if empty.
                                     type: string
                                   cluster:
-                                    description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                                    description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                     type: string
                                 x-kubernetes-preserve-unknown-fields: true
                             x-kubernetes-preserve-unknown-fields: true
@@ -2716,7 +2716,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                 description: The nodes that hold cached data, for pods that read it.
                 x-kubernetes-preserve-unknown-fields: true
-            description: 'What is known of a runtime: its masters, its workers and the FUSE pods of its readers.'
+            description: The observed state of a runtime's masters, workers and FUSE pods.
             x-kubernetes-preserve-unknown-fields: true
         description: A dataset served by any FUSE client.
     additionalPrinterColumns:

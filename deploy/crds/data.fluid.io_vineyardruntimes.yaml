@@ -132,7 +132,7 @@ spec:
                     - ''
                     - HostNetwork
                     - ContainerNetwork
-                    description: 'The network of a pod: the machine''s unless it says `ContainerNetwork`.'
+                    description: 'A pod''s network: the host''s, unless `ContainerNetwork` is set.'
                   endpoint:
                     type: object
                     properties:
@@ -162,7 +162,7 @@ spec:
                                       description: Only where the referring object has no namespace of its own; `default` if empty.
                                       type: string
                                     cluster:
-                                      description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                                      description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                       type: string
                                   required:
                                   - name
@@ -172,8 +172,8 @@ spec:
                         type: object
                         additionalProperties:
                           type: string
-                    description: One that is there already.
-                description: The etcd that knows the objects.
+                    description: An existing external etcd.
+                description: The etcd that stores object metadata.
               worker:
                 type: object
                 properties:
@@ -272,7 +272,7 @@ spec:
                     - ''
                     - HostNetwork
                     - ContainerNetwork
-                    description: 'The network of a pod: the machine''s unless it says `ContainerNetwork`.'
+                    description: 'A pod''s network: the host''s, unless `ContainerNetwork` is set.'
                 description: The servers that hold the objects.
               replicas:
                 type: integer
@@ -293,7 +293,7 @@ spec:
                       type: string
                   cleanPolicy:
                     type: string
-                    description: '`OnRuntimeDeleted` unless it says `OnDemand` or `OnFuseChanged`.'
+                    description: '`OnRuntimeDeleted` (default), `OnDemand` or `OnFuseChanged`.'
                   resources:
                     type: object
                     properties:
@@ -324,7 +324,7 @@ spec:
                     - ''
                     - HostNetwork
                     - ContainerNetwork
-                    description: 'The network of a pod: the machine''s unless it says `ContainerNetwork`.'
+                    description: 'A pod''s network: the host''s, unless `ContainerNetwork` is set.'
                   podMetadata:
                     type: object
                     properties:
@@ -341,7 +341,7 @@ spec:
                     type: object
                     additionalProperties:
                       type: string
-                description: 'What gives programs the socket of their machine''s server: no file system.'
+                description: Exposes the node-local server's socket to applications; there is no file system.
               tieredstore:
                 type: object
                 properties:
@@ -352,7 +352,7 @@ spec:
                       type: object
                       properties:
                         mediumtype:
-                          description: What a tier is kept on.
+                          description: A tier's storage medium.
                           type: string
                           enum:
                           - MEM
@@ -1137,23 +1137,23 @@ spec:
                                   type: string
                                 volumeNamespace:
                                   type: string
-                          description: What the tier is made of, where a path of the machine is not enough.
+                          description: The tier's volume source, if a host path is not enough.
                         path:
                           description: Directories, joined by commas.
                           type: string
                           minLength: 1
                         quota:
-                          description: The room in all directories together, split evenly.
+                          description: The total capacity, split evenly across the directories.
                           x-kubernetes-int-or-string: true
                           pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                         quotaList:
-                          description: The room in each directory, joined by commas.
+                          description: The capacity of each directory, comma-separated.
                           type: string
                         high:
-                          description: The filled part at which data is given up, such as `0.95`.
+                          description: The high watermark, at which eviction starts, such as `0.95`.
                           type: string
                         low:
-                          description: The filled part at which that ends.
+                          description: The low watermark, at which eviction stops.
                           type: string
                       required:
                       - mediumtype
@@ -1950,7 +1950,7 @@ spec:
                       - volumePath
                   required:
                   - name
-            description: The parts of a Vineyard and what they have in common.
+            description: The Vineyard components and their shared settings.
           status:
             type: object
             properties:
@@ -1958,17 +1958,17 @@ spec:
                 type: string
               masterPhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               masterReason:
                 type: string
               workerPhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               workerReason:
                 type: string
               fusePhase:
                 type: string
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               fuseReason:
                 type: string
               desiredMasterNumberScheduled:
@@ -2037,18 +2037,18 @@ spec:
                   x-kubernetes-preserve-unknown-fields: true
               cacheStates:
                 type: object
-                description: 'Texts for people: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
+                description: 'Human-readable statistics: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
                 additionalProperties:
                   type: string
               selector:
                 type: string
-                description: The workers' labels as text, for autoscalers.
+                description: The workers' label selector, for autoscalers.
               apiGateway:
                 type: object
                 properties:
                   endpoint:
                     type: string
-                description: Where an engine answers programs.
+                description: The endpoint of an engine's API gateway.
                 x-kubernetes-preserve-unknown-fields: true
               mountTime:
                 type: string
@@ -2094,7 +2094,7 @@ spec:
                                     description: Only where the referring object has no namespace of its own; `default` if empty.
                                     type: string
                                   cluster:
-                                    description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                                    description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                     type: string
                                 x-kubernetes-preserve-unknown-fields: true
                             x-kubernetes-preserve-unknown-fields: true
@@ -2188,7 +2188,7 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                 description: The nodes that hold cached data, for pods that read it.
                 x-kubernetes-preserve-unknown-fields: true
-            description: 'What is known of a runtime: its masters, its workers and the FUSE pods of its readers.'
+            description: The observed state of a runtime's masters, workers and FUSE pods.
             x-kubernetes-preserve-unknown-fields: true
         description: A dataset of objects in memory, served by Vineyard.
     additionalPrinterColumns:

@@ -54,7 +54,7 @@ spec:
                       type: object
                       properties:
                         mediumtype:
-                          description: What a tier is kept on.
+                          description: A tier's storage medium.
                           type: string
                           enum:
                           - MEM
@@ -839,23 +839,23 @@ spec:
                                   type: string
                                 volumeNamespace:
                                   type: string
-                          description: What the tier is made of, where a path of the machine is not enough.
+                          description: The tier's volume source, if a host path is not enough.
                         path:
                           description: Directories, joined by commas.
                           type: string
                           minLength: 1
                         quota:
-                          description: The room in all directories together, split evenly.
+                          description: The total capacity, split evenly across the directories.
                           x-kubernetes-int-or-string: true
                           pattern: ^[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9.]+)?$
                         quotaList:
-                          description: The room in each directory, joined by commas.
+                          description: The capacity of each directory, comma-separated.
                           type: string
                         high:
-                          description: The filled part at which data is given up, such as `0.95`.
+                          description: The high watermark, at which eviction starts, such as `0.95`.
                           type: string
                         low:
-                          description: The filled part at which that ends.
+                          description: The low watermark, at which eviction stops.
                           type: string
                       required:
                       - mediumtype
@@ -984,7 +984,7 @@ spec:
                         additionalProperties:
                           type: string
                     description: Labels and annotations of pods.
-                description: The pods that mount it.
+                description: The FUSE pods that mount the dataset.
               imagePullSecrets:
                 type: array
                 items:
@@ -1005,7 +1005,7 @@ spec:
                 - NotReady
                 - PartialReady
                 - Ready
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               masterReason:
                 type: string
               workerPhase:
@@ -1015,7 +1015,7 @@ spec:
                 - NotReady
                 - PartialReady
                 - Ready
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               workerReason:
                 type: string
               fusePhase:
@@ -1025,7 +1025,7 @@ spec:
                 - NotReady
                 - PartialReady
                 - Ready
-                description: How many pods of a part of a runtime are ready.
+                description: The readiness of a runtime component.
               fuseReason:
                 type: string
               desiredMasterNumberScheduled:
@@ -1100,18 +1100,18 @@ spec:
                   - status
               cacheStates:
                 type: object
-                description: 'Texts for people: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
+                description: 'Human-readable statistics: `cached`, `cachedPercentage`, `cacheHitRatio` and more.'
                 additionalProperties:
                   type: string
               selector:
                 type: string
-                description: The workers' labels as text, for autoscalers.
+                description: The workers' label selector, for autoscalers.
               apiGateway:
                 type: object
                 properties:
                   endpoint:
                     type: string
-                description: Where an engine answers programs.
+                description: The endpoint of an engine's API gateway.
               mountTime:
                 type: string
                 format: date-time
@@ -1157,7 +1157,7 @@ spec:
                                     description: Only where the referring object has no namespace of its own; `default` if empty.
                                     type: string
                                   cluster:
-                                    description: The cluster whose API server has the Secret, which its agent alone reads; the hub has it if empty.
+                                    description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                     type: string
                                 required:
                                 - name
@@ -1261,7 +1261,7 @@ spec:
                     required:
                     - nodeSelectorTerms
                 description: The nodes that hold cached data, for pods that read it.
-            description: 'What is known of a runtime: its masters, its workers and the FUSE pods of its readers.'
+            description: The observed state of a runtime's masters, workers and FUSE pods.
         description: A dataset served by the native engine.
     additionalPrinterColumns:
     - name: Ready Workers
