@@ -3,7 +3,7 @@
 //! A write is one etcd transaction, revisions are etcd's, and leases track live hubs and the leader. Each hub keeps a
 //! local catalog in sync (`fluvial_raft::replica`) and serves reads, lists, watches and SQL from it.
 //!
-//! - [`settings`]: configuration.
+//! - [`settings`]: endpoints and credentials.
 //! - [`link`]: connections, authentication and error classification.
 //! - [`wire`]: key layout and conversions.
 //! - [`follow`]: syncing the catalog.
