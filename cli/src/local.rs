@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use fluvial_certs::TrustDomain;
+use fluvial_hub::data_dir::Home;
 use fluvial_hub::run::Failure;
-use fluvial_hub::run::data_dir::Home;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState};
 use fluvial_model::kinds::{Cluster, ClusterState};

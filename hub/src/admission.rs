@@ -23,8 +23,8 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use crate::enrol::revocations::user_revocation;
 use crate::objects::{ObjectError, Objects};
+use crate::revocations::user_revocation;
 
 /// Held by every namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";

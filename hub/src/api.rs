@@ -1,7 +1,7 @@
 //! ① The Kubernetes-style REST API: discovery, CRUD and watch for every registered kind, and catalog queries.
 //!
-//! Reading order: [`path`] parses the URL, [`access`] authorizes, [`body`] decodes; [`read`], [`watch`], [`mod@write`]
-//! and [`delete`] implement the verbs; [`status`] renders errors. [`discovery`], [`openapi`] and [`table`] describe the
+//! Reading order: [`crate::path`] parses the URL, [`crate::access`] authorizes, [`body`] decodes; [`read`], [`watch`], [`mod@write`]
+//! and [`delete`] implement the verbs; [`crate::status`] renders errors. [`discovery`], [`openapi`] and [`table`] describe the
 //! kinds to clients.
 //!
 //! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
@@ -10,7 +10,6 @@
 //! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`Rights`] to the
 //! request), server-side apply.
 
-pub mod access;
 pub mod body;
 pub mod continuation;
 mod copies;
@@ -25,14 +24,12 @@ pub mod negotiate;
 pub mod openapi;
 pub mod options;
 pub mod patch;
-pub mod path;
 pub mod protobuf;
 pub mod read;
 pub mod reviews;
 pub mod selection;
 mod shared_mounts;
 pub mod special;
-pub mod status;
 pub mod stored;
 pub mod table;
 pub mod watch;
@@ -55,19 +52,19 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Extensions, Method, StatusCode};
 
-pub use self::access::{Caller, Denied, Verb, authorize};
 pub use self::defaults::{DEFAULT_NAMESPACE, ensure_defaults, ensure_roles};
 pub use self::garbage::{Collected, collect_garbage};
 use self::namespaces::Namespaces;
 use self::options::Options;
-use self::path::{Part, Target};
-use self::status::{ApiError, Subject, json_response};
 use self::watches::Watches;
+use crate::access::{Caller, Denied, Verb, authorize};
 use crate::audit::{AuditAction, Origin};
 use crate::catalog::{QueryEngine, RowFilter};
 use crate::clock::SharedClock;
 use crate::objects::Objects;
+use crate::path::{self, Part, Target};
 use crate::rights::Rights;
+use crate::status::{ApiError, Subject, json_response};
 
 /// State shared by all handlers.
 #[derive(Clone)]

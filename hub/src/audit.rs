@@ -28,7 +28,7 @@ use fluvial_raft::{Consistency, Failure, Leadership, ListRequest, Listing, Store
 use jiff::Timestamp;
 
 pub use self::notes::Notes;
-use crate::api::Caller;
+use crate::access::Caller;
 use crate::clock::SharedClock;
 use crate::objects::Objects;
 

@@ -1,8 +1,7 @@
-//! How a newcomer becomes one of us, and how that is taken back.
+//! Enrolment of agents, nodes and hubs.
 //!
-//! [`tokens`] hands out join tokens; [`join`] lets one in, once; [`issuer`] makes certificates, here and at renewal;
-//! [`revocations`] keeps in the store what is denied and puts it in force on every hub; [`rate`] slows guessers down;
-//! [`nodes`] answers the nodes of clusters.
+//! [`tokens`] creates join tokens and [`join`] redeems each once; [`issuer`] issues and renews certificates; [`rate`]
+//! limits failed joins; [`nodes`] serves the nodes of clusters. [`crate::revocations`] takes an enrolment back.
 //!
 //! Invariants: the store holds hashes of tokens, never tokens; a token is consumed by the same transaction that makes
 //! the Cluster object or gives out the hub's number, so neither happens without the other; a certificate is issued only
@@ -14,11 +13,9 @@ pub mod issuer;
 pub mod join;
 pub mod nodes;
 mod rate;
-pub mod revocations;
 pub mod tokens;
 
 pub use issuer::Issuer;
 pub use join::Joins;
 pub use nodes::NodeCalls;
-pub use revocations::{REVOCATIONS, Revocation, revocation, revocation_key};
 pub use tokens::{MintedToken, TokenRequest, mint};

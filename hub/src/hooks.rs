@@ -35,9 +35,9 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::api::body::BODY_TIMEOUT;
-use crate::api::status::{ApiError, json_response};
 use crate::clock::SharedClock;
 use crate::objects::{ObjectError, Objects, Stored};
+use crate::status::{ApiError, json_response};
 
 /// Maximum notification size: the largest that Amazon's services send.
 pub const MAX_BODY: usize = 256 * 1024;

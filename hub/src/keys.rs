@@ -12,6 +12,7 @@
 
 pub mod follow;
 pub mod lead;
+pub mod own_certificate;
 
 use std::sync::Arc;
 
@@ -24,11 +25,11 @@ use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 use zeroize::Zeroizing;
 
-use crate::api::status::ApiError;
 use crate::audit::AuditAction;
 use crate::clock::SharedClock;
+use crate::data_dir::{DataDirError, Home, data_key_text, read_data_key};
 use crate::objects::Objects;
-use crate::run::data_dir::{DataDirError, Home, data_key_text, read_data_key};
+use crate::status::ApiError;
 use crate::vault::{DataKey, KEY_BYTES, Vault, key_id};
 
 /// Store prefix of all key rotation state.
@@ -62,7 +63,7 @@ pub enum KeyError {
     #[error("what is kept as the {key} key {id} is none")]
     Damaged { key: SharedKey, id: String },
     #[error("the hub's certificate")]
-    Certificate(#[source] Box<crate::run::RunError>),
+    Certificate(#[source] Box<crate::error::RunError>),
     #[error("writing JSON")]
     Json(#[source] serde_json::Error),
 }

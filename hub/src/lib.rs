@@ -7,28 +7,36 @@
 //! Deliberately absent: dataset contents (agents move those) and state that only one hub could have: every replica
 //! serves every call.
 
+pub mod access;
+mod address;
 pub mod admission;
 pub mod api;
 pub mod audit;
 pub mod blocks;
 pub mod catalog;
 pub mod clock;
+pub mod data_dir;
 pub mod enrol;
+pub mod error;
 pub mod hooks;
+pub mod hub_registry;
 pub mod keys;
 pub mod liveness;
 pub mod metrics;
 pub mod objects;
 mod offers;
 pub mod oidc;
+pub mod path;
 pub mod peers;
 pub mod planner;
 pub mod quota;
 pub mod recovery;
+pub mod revocations;
 pub mod rights;
 pub mod run;
 pub mod server;
 pub mod sessions;
 pub mod snapshot;
+pub mod status;
 pub mod vault;
 pub mod views;

@@ -20,11 +20,11 @@ use fluvial_raft::Consistency;
 
 use crate::api::defaults;
 use crate::api::delete::{How, Preconditions, delete_object};
-use crate::api::status::{ApiError, Subject};
 use crate::api::write::MAX_ATTEMPTS;
 use crate::clock::{SharedClock, begin};
 use crate::objects::{Objects, Stored, visit_all};
 use crate::quota;
+use crate::status::{ApiError, Subject};
 
 const DATASET: Kind = Kind::of::<Dataset>();
 

@@ -15,8 +15,8 @@ use fluvial_model::store::{Compare, Op, Txn};
 use fluvial_raft::{Consistency, ListRequest};
 use jiff::Timestamp;
 
-use crate::api::status::{ApiError, Subject};
 use crate::objects::{ObjectError, Objects, Stored};
+use crate::status::{ApiError, Subject};
 
 /// Maximum quotas evaluated per namespace.
 const MOST: usize = 100;

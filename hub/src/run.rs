@@ -1,17 +1,15 @@
 //! Sets up, starts and stops a hub. All its components are wired together here.
 //!
-//! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory ([`data_dir`]), which
+//! [`init`] creates a fleet's first hub and [`join`] further ones; both only write a data directory ([`crate::data_dir`]), which
 //! [`Hub::start`] then runs. In [`members`] the leader adds and removes hubs; [`restart`] restarts a hub whose disk has
-//! recovered; [`renewal`] renews the hub's certificate.
+//! recovered.
 //!
 //! Invariants: a data directory belongs to one hub forever; several hubs may run in one process;
 //! [`RunningHub::shutdown`] stops everything in dependency order.
 
 mod contact;
-pub mod data_dir;
 mod kubeconfig;
 mod members;
-mod renewal;
 pub mod restart;
 mod setup;
 pub mod store;
@@ -25,20 +23,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_certs::DenyList;
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::renewal::GRACE_PERIOD;
-use fluvial_certs::{DenyList, tls};
 use fluvial_proto::v1::agent_service_server::AgentServiceServer;
 use fluvial_proto::v1::hub_service_server::HubServiceServer;
 use fluvial_proto::v1::join_service_server::JoinServiceServer;
 use fluvial_proto::v1::node_service_server::NodeServiceServer;
 use fluvial_raft::config::{HISTORY, KEEP_LOG, SNAPSHOT_AFTER};
-use fluvial_raft::{Leadership, OpenError, Store, Timings, peer_service};
+use fluvial_raft::{Leadership, Store, Timings, peer_service};
 use fluvial_seams::Listener;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use secrecy::SecretString;
-use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -46,111 +43,45 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 pub use contact::{JoinOptions, join};
-pub use data_dir::{DataDirError, HubRecord};
 pub use fluvial_raft::Failure;
 pub use kubeconfig::{admin_kubeconfig, by_certificate, kubeconfig};
 pub use setup::{InitOptions, InitReport, init};
-pub use store::{EtcdOptions, HubStore};
-
-pub use renewal::OwnCertificate;
-
-pub(crate) use renewal::issue;
-pub(crate) use setup::advertised;
+pub use store::HubStore;
 
 use crate::api::ApiState;
 use crate::api::namespaces::Namespaces;
 use crate::api::watches::Watches;
 use crate::audit::Notes;
+use crate::blocks::Blocks;
 use crate::blocks::keep::keep;
-use crate::blocks::{BlockError, Blocks};
 use crate::catalog::{Limits, QueryEngine};
 use crate::clock::{SharedClock, SystemClock};
-use crate::enrol::revocations::RevocationWatcher;
+use crate::data_dir::{EtcdOptions, Home, HubRecord};
 use crate::enrol::{Issuer, Joins, NodeCalls};
+use crate::error::RunError;
 use crate::hooks;
 use crate::keys::Keys;
 use crate::keys::follow::Follower;
 use crate::keys::lead::lead;
+use crate::keys::own_certificate::OwnCertificate;
 use crate::liveness::Liveness;
 use crate::metrics::RequestMetrics;
 use crate::objects::Objects;
 use crate::peers::{Dialler, MAX_MESSAGE, Membership, Peers};
 use crate::planner::{self, PlannerContext};
 use crate::recovery;
+use crate::revocations::RevocationWatcher;
 use crate::rights::Rights;
 use crate::server::{self, Guard, RunningServer, Services};
 use crate::sessions::hubs::{HubCalls, forward_heartbeats};
 use crate::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
 use crate::snapshot::save::Saver;
 use crate::views::{self, MetricSources, ViewsState};
-use data_dir::Home;
 
 /// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
 /// Timeout for leadership transfer at shutdown: one failed and one successful election.
 const HAND_OVER: Duration = Duration::from_secs(3);
-
-/// Why a hub was not set up, joined or started.
-#[derive(Debug, Error)]
-pub enum RunError {
-    #[error("using the data directory")]
-    Home(#[from] DataDirError),
-    #[error("listening on {address}")]
-    Listen {
-        address: String,
-        #[source]
-        source: std::io::Error,
-    },
-    #[error("the certificates cannot be used for TLS")]
-    Tls(#[source] tls::Error),
-    #[error("opening the store")]
-    Store(#[source] OpenError),
-    #[error("the hub had to stop")]
-    Stopped(#[source] Failure),
-    #[cfg(feature = "etcd")]
-    #[error("opening the store over etcd")]
-    Etcd(#[source] Box<fluvial_etcd::OpenError>),
-    #[error(
-        "this hub was made to use etcd and needs etcd support, but this build has none: rebuild with the feature \
-         `etcd`"
-    )]
-    NoEtcd,
-    #[error(
-        "this hub was made with the built-in store: create it anew with `hub init --store etcd`, or omit the etcd \
-         options"
-    )]
-    NotOfEtcd,
-    #[error("etcd client certificate and key: specify both or none")]
-    EtcdIdentity,
-    #[error("etcd user \"{user}\": provide the password in a file or in $FLUVIAL_ETCD_PASSWORD")]
-    NoEtcdPassword { user: String },
-    #[error("reading the password for etcd from {path:?}")]
-    EtcdPassword {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
-    #[error("opening the blocks")]
-    Blocks(#[source] BlockError),
-    #[error("\"{address}\" is not a valid address of a hub: write HOST:PORT")]
-    Address { address: String },
-    #[error("invalid join token")]
-    Token(#[source] fluvial_certs::token::Error),
-    #[error("connecting to the hub")]
-    Dial(#[source] crate::peers::DialError),
-    #[error("the hub refused: {}", .0.message())]
-    Refused(#[source] Box<tonic::Status>),
-    #[error("the hub did not answer within {0:?}")]
-    Timeout(Duration),
-    #[error("invalid response from the hub: {0}")]
-    Reply(String),
-    #[error("issuing a certificate")]
-    Issue(#[source] fluvial_certs::authority::Error),
-    #[error("making a key")]
-    Key(#[source] fluvial_certs::keys::Error),
-    #[error("writing the kubeconfig")]
-    Kubeconfig(#[source] serde_yaml_ng::Error),
-}
 
 /// Runtime configuration; the rest is in the data directory.
 pub struct HubConfig {

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_certs::listen::Peer;
 use fluvial_certs::{DenyList, Identity};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::offer::Offer;
@@ -43,7 +44,6 @@ pub use rates::Rates;
 pub use registry::{AskError, Registry};
 pub use secrets::SecretChanges;
 
-use crate::api::status::ApiError;
 use crate::audit::{AuditAction, Origin};
 use crate::blocks::{BlockError, Blocks, block_hash};
 use crate::enrol::Issuer;
@@ -51,7 +51,7 @@ use crate::liveness::Liveness;
 use crate::objects::{ObjectError, Objects};
 use crate::offers::Offers;
 use crate::peers::Peers;
-use crate::server::Peer;
+use crate::status::ApiError;
 
 /// Store key of the epoch, as decimal text. A restore changes it.
 pub const EPOCH_KEY: &str = "/system/epoch";

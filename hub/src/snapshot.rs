@@ -22,7 +22,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-use crate::run::RunError;
+use crate::error::RunError;
 
 /// Why a snapshot cannot be read, or a hub cannot be made from it.
 #[derive(Debug, Error)]

@@ -53,13 +53,13 @@ use fluvial_raft::Consistency;
 use tokio::sync::Semaphore;
 
 pub use self::metrics::MetricSources;
-use crate::api::status::{ApiError, Subject};
 use crate::blocks::Blocks;
 use crate::enrol::Issuer;
 use crate::objects::Objects;
 use crate::peers::Peers;
 use crate::sessions::Registry;
 use crate::snapshot::save::Saver;
+use crate::status::{ApiError, Subject};
 
 /// Trees that are read at a time: each holds a thread of the blocking pool (512), and disks gain nothing from more.
 const MAX_TREES: usize = 16;

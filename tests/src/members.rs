@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_certs::tls::{ALPN_H2, client_config};
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair};
-use fluvial_hub::run::data_dir::Home;
+use fluvial_hub::data_dir::Home;
 use fluvial_member_agent::connect::connect;
 use fluvial_member_agent::uplink::backoff;
 use fluvial_model::desired::Work;

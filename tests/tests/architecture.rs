@@ -6,7 +6,7 @@
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 use fluvial_tests::bed::repo_root;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that a crate may depend on, and why. Dev-dependencies are exempt.
@@ -315,4 +315,64 @@ fn an_untidy_file_is_named_with_each_of_its_faults() {
     let ignored = concat!("//! A header.\n#[", "ignore = \"slow\"]\nfn a() {}\n");
     assert_eq!(untidy("b.rs", ignored), ["b.rs: an ignored test checks nothing: mend it or remove it"]);
     assert_eq!(untidy("main.rs", "fn main() {}\n"), Vec::<String>::new());
+}
+
+/// The crates whose top-level modules do not import each other in a cycle. Add a crate once its cycles are gone.
+const LAYERED: [&str; 7] = ["certs", "cli", "hub", "member-agent/engine", "member-agent/mount", "proto", "seams"];
+
+/// The top-level modules that a file names by `crate::`, apart from its comments and tests.
+fn imported_modules(text: &str) -> BTreeSet<String> {
+    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let code: String = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let paths = code.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
+        Some(group) => group.split(';').next().unwrap().split(',').collect(),
+        None => vec![rest],
+    });
+    paths.map(|path| path.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()).collect()
+}
+
+/// The modules that are on an import cycle, or between two.
+fn on_cycles(mut imports: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+    loop {
+        let before = imports.clone();
+        imports.retain(|module, used| {
+            let mut others = before.iter().filter(|(other, _)| *other != module);
+            others.clone().any(|(other, _)| used.contains(other)) && others.any(|(_, theirs)| theirs.contains(module))
+        });
+        if imports.len() == before.len() {
+            return imports.into_keys().collect();
+        }
+    }
+}
+
+#[test]
+fn layered_crates_have_no_import_cycles() {
+    for name in LAYERED {
+        let source = repo_root().join(name).join("src");
+        let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for file in rust_files(&source) {
+            let path = file.strip_prefix(&source).unwrap().to_str().unwrap();
+            if !path.contains("tests") {
+                let module = path.split(['/', '.']).next().unwrap().to_owned();
+                imports.entry(module).or_default().extend(imported_modules(&std::fs::read_to_string(&file).unwrap()));
+            }
+        }
+        assert!(!imports.is_empty(), "{name} has no modules");
+        assert_eq!(
+            on_cycles(imports),
+            Vec::<String>::new(),
+            "{name}: move what these modules share into one below them"
+        );
+    }
+}
+
+#[test]
+fn an_import_cycle_is_found() {
+    let files = [
+        ("top", "use crate::a;"),
+        ("a", "use crate::{base, b::B};"),
+        ("b", "crate::a::f()"),
+        ("base", "// crate::top"),
+    ];
+    assert_eq!(on_cycles(files.map(|(name, text)| (name.to_owned(), imported_modules(text))).into()), ["a", "b"]);
 }

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::options::FieldValidation;
-use super::status::{ApiError, Subject};
+use crate::status::{ApiError, Subject};
 
 /// Maximum body size: etcd's default request limit, familiar to Kubernetes users.
 pub const MAX_BODY: usize = 3 * 512 * 1024;

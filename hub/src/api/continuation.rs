@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use fluvial_model::store::Revision;
 use serde::{Deserialize, Serialize};
 
-use super::status::ApiError;
+use crate::status::ApiError;
 use crate::vault::Vault;
 
 /// Maximum token length: a 1,024-byte key plus encryption overhead, base64-encoded twice, with headroom.

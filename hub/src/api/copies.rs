@@ -11,10 +11,10 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::status::ApiError;
 use super::{ApiState, stored};
 use crate::audit::{AuditAction, Origin};
 use crate::catalog::{Format, RowFilter};
+use crate::status::ApiError;
 
 /// Warnings in one answer: clients limit the number and size of headers.
 const MAX_WARNINGS: usize = 20;

@@ -7,10 +7,10 @@ use fluvial_model::resource::Resource;
 use fluvial_model::store::Txn;
 use fluvial_raft::Consistency;
 
-use super::status::ApiError;
 use crate::admission::NAMESPACE_FINALIZER;
 use crate::clock::{Clock, begin, fresh_uid};
 use crate::objects::Objects;
+use crate::status::ApiError;
 
 /// The namespace that always exists.
 pub const DEFAULT_NAMESPACE: &str = "default";

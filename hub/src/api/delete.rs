@@ -18,14 +18,14 @@ use super::body::{self, BodyFormat};
 use super::defaults::DEFAULT_NAMESPACE;
 use super::negotiate::content_type;
 use super::options::Options;
-use super::path::Target;
 use super::read::{answer, collect};
-use super::status::{ApiError, Subject, deleted, json_response};
 use super::stored;
 use super::write::{MAX_ATTEMPTS, seconds, too_busy, warn};
 use super::{copies, garbage};
 use crate::admission;
 use crate::objects::Objects;
+use crate::path::Target;
+use crate::status::{ApiError, Subject, deleted, json_response};
 
 /// Keeps an object deleted with `propagationPolicy: Orphan` until its dependents have been orphaned.
 pub const ORPHAN_FINALIZER: &str = "fluvial.io/orphan";

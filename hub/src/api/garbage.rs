@@ -17,11 +17,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::delete::{How, ORPHAN_FINALIZER, Preconditions, delete_object};
-use super::status::ApiError;
 use super::stored;
 use crate::admission::NAMESPACE_FINALIZER;
 use crate::clock::Clock;
 use crate::objects::{Objects, visit_all};
+use crate::status::ApiError;
 
 /// Counts from one garbage collection pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

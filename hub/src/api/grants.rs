@@ -14,11 +14,12 @@ use fluvial_model::resource::{KindInfo, Resource};
 use http::Extensions;
 use serde_json::{Value, json};
 
-use super::path::Target;
-use super::status::{ApiError, Subject};
+use super::caller;
 use super::stored;
-use super::{Caller, Verb, authorize, caller};
+use crate::access::{Caller, Verb, authorize};
+use crate::path::Target;
 use crate::rights::Rights;
+use crate::status::{ApiError, Subject};
 
 /// Maximum number of missing permissions listed in an error.
 const MOST_NAMED: usize = 5;

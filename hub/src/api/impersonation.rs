@@ -6,10 +6,10 @@
 
 use http::HeaderMap;
 
-use super::Caller;
 use super::grants::{acting, authorize_impersonation};
-use super::status::ApiError;
+use crate::access::Caller;
 use crate::rights::Rights;
+use crate::status::ApiError;
 
 const USER: &str = "impersonate-user";
 const GROUP: &str = "impersonate-group";

@@ -3,7 +3,7 @@
 use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};
 
-use super::status::ApiError;
+use crate::status::ApiError;
 
 /// The representation of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use fluvial_model::names::printable;
 use fluvial_model::store::Revision;
 
-use super::status::ApiError;
+use crate::status::ApiError;
 
 /// How to treat unknown fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

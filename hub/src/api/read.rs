@@ -12,12 +12,12 @@ use super::ApiState;
 use super::continuation::Continuation;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
-use super::path::Target;
 use super::selection::Selection;
-use super::status::{ApiError, Subject, json_response};
 use super::stored;
 use super::table::{self, Include};
 use crate::objects::PAGE;
+use crate::path::Target;
+use crate::status::{ApiError, Subject, json_response};
 
 /// Renders one object in the requested representation.
 ///

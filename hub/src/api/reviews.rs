@@ -18,9 +18,10 @@ use serde_json::{Value, json};
 
 use super::body::{self, BodyFormat};
 use super::negotiate::content_type;
-use super::status::{ApiError, json_response};
-use super::{Verb, allowed, caller, protobuf, wrong_method};
+use super::{allowed, caller, protobuf, wrong_method};
+use crate::access::Verb;
 use crate::rights::Rights;
+use crate::status::{ApiError, json_response};
 
 /// A review.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use fluvial_model::selector::{LabelSelector, Labels};
 use serde_json::Value;
 
 use super::options::Options;
-use super::path::Target;
-use super::status::ApiError;
+use crate::path::Target;
+use crate::status::ApiError;
 
 /// The fields that every kind can be selected by.
 const FIELDS: &[&str] = &["metadata.name", "metadata.namespace"];
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn name_selector_narrows_the_key_prefix() {
         let kind = fluvial_model::kinds::find("fluvial.io", "clusters").unwrap();
-        let target = Target { kind, namespace: None, name: None, part: super::super::path::Part::Whole };
+        let target = Target { kind, namespace: None, name: None, part: crate::path::Part::Whole };
         let by_name = selection("fieldSelector=metadata.name%3Da", &Cluster::INFO).unwrap();
         assert_eq!(by_name.prefix(&target), "/registry/fluvial.io/clusters/a");
         assert_eq!(Selection::default().prefix(&target), "/registry/fluvial.io/clusters/");

@@ -11,11 +11,11 @@ use fluvial_raft::Consistency;
 use http::request::Parts;
 use serde_json::{Value, json};
 
-use super::access::{Verb, authorize};
-use super::path::{Part, Target};
-use super::status::ApiError;
 use super::{body, caller, negotiate};
+use crate::access::{Verb, authorize};
 use crate::objects::Objects;
+use crate::path::{Part, Target};
+use crate::status::ApiError;
 
 /// The annotation in which the hub records who created such a mount.
 const MOUNTED_BY: &str = "fluvial.io/mounted-by";

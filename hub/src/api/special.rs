@@ -11,8 +11,8 @@ use serde::Deserialize;
 use super::ApiState;
 use super::body::{self, BodyFormat};
 use super::negotiate::content_type;
-use super::status::{ApiError, json_response};
 use crate::catalog::{Format, QueryError, RowFilter};
+use crate::status::{ApiError, json_response};
 
 /// The query endpoint.
 pub const QUERY_PATH: &str = "/apis/fluvial.io/v1alpha1/query";
@@ -72,7 +72,7 @@ impl From<QueryError> for ApiError {
             QueryError::Busy { .. } => Self::TooManyRequests { message: error.to_string() },
             QueryError::Limit { .. } => {
                 let subject =
-                    super::status::Subject { group: "fluvial.io", kind: "Query", plural: "query", name: String::new() };
+                    crate::status::Subject { group: "fluvial.io", kind: "Query", plural: "query", name: String::new() };
                 Self::invalid(subject, "sql", error.to_string())
             }
             QueryError::Refused { .. } => Self::BadRequest(error.to_string()),

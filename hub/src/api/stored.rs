@@ -10,8 +10,8 @@ use fluvial_model::store::{KeyValue, Revision};
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
 
-use super::status::ApiError;
 use crate::objects::{Objects, visit_all};
+use crate::status::ApiError;
 use crate::vault::VaultError;
 
 /// A stored object.

@@ -21,16 +21,17 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::access::Bearer;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
-use super::path::Target;
 use super::selection::Selection;
-use super::status::{ApiError, Subject};
 use super::stored;
 use super::table::{self, Include};
 use super::watches::WatchSlot;
-use super::{ApiState, Verb, allowed, caller};
+use super::{ApiState, allowed, caller};
+use crate::access::Bearer;
+use crate::access::Verb;
+use crate::path::Target;
+use crate::status::{ApiError, Subject};
 
 /// Interval between bookmarks on an idle watch.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::status::ApiError;
+use crate::status::ApiError;
 
 /// Maximum watches per user: a client has one per kind (about 20) and namespace (some tens).
 const PER_USER: usize = 512;

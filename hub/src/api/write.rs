@@ -24,14 +24,14 @@ use super::body::{self, BodyFormat, Incoming};
 use super::negotiate::content_type;
 use super::options::Options;
 use super::patch::{self, PatchError, PatchKind};
-use super::path::{Part, Target};
 use super::read::answer;
-use super::status::{ApiError, Subject};
 use super::stored::{self, Held};
 use super::{ApiState, grants, protobuf};
 use crate::admission::{self, AdmissionError, Admitted};
 use crate::clock::fresh_uid;
+use crate::path::{Part, Target};
 use crate::quota;
+use crate::status::{ApiError, Subject};
 
 /// Maximum attempts before a conflict is returned. Each retry means that another write succeeded.
 pub const MAX_ATTEMPTS: usize = 16;

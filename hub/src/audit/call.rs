@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use tonic::Code;
 
 use super::{AuditAction, Entry, Origin};
-use crate::api::path::segments;
+use crate::path::segments;
 
 /// Methods that issue a certificate, with their audit verbs. All their failures are audited. Joins are audited
 /// separately, where the token's name is known.

@@ -14,7 +14,7 @@ use rusqlite::Connection;
 use rusqlite::hooks::AuthContext;
 
 use super::guard::{RESERVED, TABLE_FUNCTIONS};
-use crate::api::{Caller, Verb};
+use crate::access::{Caller, Verb};
 use crate::rights::Rights;
 
 /// A caller's row-level filter.

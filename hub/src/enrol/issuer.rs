@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use fluvial_certs::authority;
 use fluvial_certs::listen::Peer;
-use fluvial_certs::{Csr, Identity, SubjectAltName, csr};
+use fluvial_certs::{Csr, Identity, csr};
 use fluvial_model::store::Txn;
 use fluvial_raft::{Consistency, StoreError};
 use jiff::{SignedDuration, Timestamp};
 use thiserror::Error;
 use tonic::{Request, Status};
 
-use super::revocations::{self, Revocation, RevocationError, revocation_key};
+use crate::address::server_names;
 use crate::audit::{AuditAction, Origin};
 use crate::clock::SharedClock;
 use crate::keys::Keys;
 use crate::objects::Objects;
-use crate::peers::split_address;
+use crate::revocations::{self, Revocation, RevocationError, revocation_key};
 
 /// Why a certificate was not issued.
 #[derive(Debug, Error)]
@@ -141,17 +141,6 @@ fn dated_after(now: Timestamp, revoked: Option<Timestamp>) -> Timestamp {
         Some(after) => now.max(after),
         None => now,
     }
-}
-
-/// Subject alternative names for a hub at `address`: its host and the loopback names.
-#[must_use]
-pub fn server_names(address: &str) -> Vec<SubjectAltName> {
-    let own = split_address(address).map(|(host, _)| host);
-    let mut names: Vec<_> =
-        own.into_iter().chain(["localhost", "127.0.0.1", "::1"]).map(SubjectAltName::from_host).collect();
-    names.sort();
-    names.dedup();
-    names
 }
 
 #[cfg(test)]

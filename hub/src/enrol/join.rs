@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use fluvial_certs::listen::Peer;
 use fluvial_certs::token::{Refusal, Use};
 use fluvial_certs::{Csr, Identity, JoinToken, Purpose, TokenRecord, Verdict, verdict};
 use fluvial_model::kinds::cluster::{CLUSTER_FINALIZER, ClusterStatus};
@@ -28,40 +29,12 @@ use super::rate::JoinRate;
 use crate::audit::call::http_code;
 use crate::audit::{AuditAction, Notes, Origin};
 use crate::clock::fresh_uid;
+use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, admitted_hubs, hub_key};
 use crate::objects::{ObjectError, Objects, Stored};
 use crate::peers::{Membership, split_address};
-use crate::server::Peer;
 
 /// Attempts for a join that loses a race. A token has one legitimate holder, so one retry would do.
 const TRIES: usize = 5;
-/// Store key of the next hub id, as decimal text.
-pub const NEXT_HUB_KEY: &str = "/system/next-hub-id";
-/// Key prefix of admitted hubs: id → JSON of [`AdmittedHub`].
-pub const HUBS: &str = "/system/hubs/";
-
-/// An admitted hub, which should be a member of the Raft group.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct AdmittedHub {
-    pub id: u64,
-    pub address: String,
-    /// The token it joined with, so that a retry gets the same id.
-    #[serde(default)]
-    pub token: String,
-    /// Whether it should be removed from the group.
-    #[serde(default)]
-    pub leaving: bool,
-    /// A removal that has not begun by this time is cancelled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub removal_deadline: Option<Timestamp>,
-}
-
-/// The key of an admitted hub.
-#[must_use]
-pub fn hub_key(id: u64) -> String {
-    format!("{HUBS}{id}")
-}
-
 /// The service.
 pub struct Joins {
     objects: Objects,
@@ -335,19 +308,6 @@ impl JoinService for Joins {
         tracing::info!(address = %peer.address, cluster = response.cluster, hub = response.hub.as_ref().map(|h| h.node_id), "joined");
         Ok(Response::new(response))
     }
-}
-
-/// Lists the admitted hubs.
-///
-/// # Errors
-/// If the store is unavailable.
-pub async fn admitted_hubs(objects: &Objects, consistency: Consistency) -> Result<Vec<AdmittedHub>, StoreError> {
-    let request = fluvial_raft::ListRequest { prefix: HUBS.to_owned(), consistency, ..Default::default() };
-    let listing = objects.store.list(request).await?;
-    let read = |kv: &fluvial_model::store::KeyValue| {
-        serde_json::from_slice(&kv.value).map_err(|_| StoreError::Corrupt { what: format!("the hub at {}", kv.key) })
-    };
-    listing.items.iter().map(read).collect()
 }
 
 /// The node that the caller becomes.

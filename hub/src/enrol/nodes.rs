@@ -3,6 +3,7 @@
 //! Invariant: a node's cluster is taken from its certificate; nodes of a removed cluster are denied.
 
 use fluvial_certs::Identity;
+use fluvial_certs::listen::Peer;
 use fluvial_model::kinds::Cluster;
 use fluvial_proto::v1;
 use fluvial_proto::v1::node_service_server::NodeService;
@@ -11,7 +12,6 @@ use tonic::{Request, Response, Status};
 
 use super::Issuer;
 use crate::objects::Objects;
-use crate::server::Peer;
 
 /// The service.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
 use super::{Hooks, MAX_ATTEMPTS, read};
-use crate::api::status::{ApiError, json_response};
+use crate::status::{ApiError, json_response};
 
 /// The route.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/events";

@@ -12,10 +12,10 @@ use fluvial_raft::Consistency;
 use secrecy::SecretString;
 
 use super::{KEYS, KeyError, Keys, Trust, holding_key, is_of, stored};
+use crate::data_dir::read_data_key;
+use crate::keys::own_certificate::OwnCertificate;
 use crate::objects::Objects;
 use crate::peers::Peers;
-use crate::run::OwnCertificate;
-use crate::run::data_dir::read_data_key;
 use crate::vault::DataKey;
 
 /// Resync interval.

@@ -13,9 +13,9 @@ use jiff::Timestamp;
 use super::{HELD, KeyError, act, rotation_key, stored};
 use crate::audit::Origin;
 use crate::clock::SharedClock;
-use crate::enrol::join::admitted_hubs;
-use crate::enrol::revocations::authority_revocation;
+use crate::hub_registry::admitted_hubs;
 use crate::objects::Objects;
+use crate::revocations::authority_revocation;
 
 /// Poll intervals during a rotation and when idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

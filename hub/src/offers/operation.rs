@@ -17,11 +17,11 @@ use serde_json::Value;
 use super::{Offers, no_json, valid};
 use crate::admission;
 use crate::api::delete::{How, Preconditions, delete_object};
-use crate::api::status::{ApiError, Subject};
 use crate::api::write::{MAX_ATTEMPTS, refused};
 use crate::clock::begin;
 use crate::objects::Stored;
 use crate::quota;
+use crate::status::{ApiError, Subject};
 
 impl Offers<'_> {
     /// Creates or updates the hub's operation for an offer and returns its status.

@@ -23,9 +23,10 @@ use super::apply::Change;
 use super::context::PlannerContext;
 use super::informer::{At, InformerCache, Named};
 use crate::audit::AuditAction;
-use crate::enrol::{self, Revocation};
 use crate::objects::ObjectError;
 use crate::offers::Offers;
+use crate::revocations;
+use crate::revocations::Revocation;
 
 /// How long a cluster that is being removed may take to clean up before it is cut off.
 const LEAVE_WITHIN: Duration = Duration::from_secs(30);
@@ -162,7 +163,7 @@ pub(super) async fn reconcile(
     change.record(context, &AuditAction::of_fleet("delete", Cluster::INFO.plural, name));
     let revoked = Identity::Cluster { name: name.to_owned() }.path();
     change.record(context, &AuditAction::of_fleet("revoke", "certificates", &revoked));
-    let (revocation, value) = enrol::revocation(name, context.clock.now());
+    let (revocation, value) = revocations::revocation(name, context.clock.now());
     let known = context
         .objects
         .store
@@ -180,7 +181,7 @@ pub(super) async fn reconcile(
 async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Revision) -> Result<(), ObjectError> {
     for (node, until) in &cluster.spec.revoked_nodes {
         let identity = Identity::Node { cluster: cluster.metadata.name.clone(), name: node.clone() };
-        let key = enrol::revocation_key(&identity);
+        let key = revocations::revocation_key(&identity);
         let failed = |source| ObjectError::Store { key: key.clone(), source };
         let known = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)?;
         let in_force = known.as_ref().and_then(|kv| Revocation::read(&kv.key, &kv.value).ok());

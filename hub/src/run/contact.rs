@@ -16,10 +16,10 @@ use secrecy::{ExposeSecret as _, SecretString};
 use tonic::transport::{Channel, Endpoint};
 use zeroize::Zeroizing;
 
-use super::RunError;
-use super::data_dir::{Home, HubRecord};
-use super::setup::advertised;
-use super::store::EtcdOptions;
+use crate::address::advertised;
+use crate::data_dir::EtcdOptions;
+use crate::data_dir::{Home, HubRecord};
+use crate::error::RunError;
 use crate::peers::{dial, split_address};
 use crate::vault::KEY_BYTES;
 

@@ -9,9 +9,9 @@ use fluvial_certs::{Identity, KeyPair};
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
-use super::RunError;
-use super::data_dir::Home;
 use crate::clock::{Clock as _, SystemClock};
+use crate::data_dir::Home;
+use crate::error::RunError;
 
 /// One year. The admin certificate is issued on a hub's machine and renewed by issuing another.
 const ADMIN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -20,10 +20,10 @@ use thiserror::Error;
 use super::HubStore;
 use crate::audit::{AuditAction, Origin};
 use crate::clock::SharedClock;
-use crate::enrol::join::{AdmittedHub, admitted_hubs, hub_key};
-use crate::enrol::revocations::{Revocation, revocation_key};
+use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
 use crate::objects::Objects;
 use crate::peers::{DialError, Dialler};
+use crate::revocations::{Revocation, revocation_key};
 
 /// Reconcile interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

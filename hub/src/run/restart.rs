@@ -17,7 +17,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::{Hub, HubConfig, RunError, RunningHub};
+use super::{Hub, HubConfig, RunningHub};
+use crate::error::RunError;
 
 /// Free space needed to restart after a full disk: the maximum size of the larger write-ahead log.
 const MIN_FREE_BYTES: u64 = 16 << 20;

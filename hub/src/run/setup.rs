@@ -11,16 +11,17 @@ use fluvial_raft::{Consistency, StoreError};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::data_dir::{Home, HubRecord};
-use super::store::EtcdOptions;
-use super::{RunError, renewal};
+use crate::address::advertised;
 use crate::api::defaults::{ensure_defaults, ensure_roles};
-use crate::api::status::ApiError;
 use crate::clock::{Clock as _, SharedClock, SystemClock, fresh_uid};
-use crate::enrol::join::{AdmittedHub, NEXT_HUB_KEY, hub_key};
+use crate::data_dir::EtcdOptions;
+use crate::data_dir::{Home, HubRecord};
+use crate::error::RunError;
+use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, hub_key};
+use crate::keys::own_certificate;
 use crate::objects::Objects;
-use crate::peers::split_address;
 use crate::sessions::EPOCH_KEY;
+use crate::status::ApiError;
 use crate::vault::KEY_BYTES;
 
 /// The number of the first hub.
@@ -68,18 +69,9 @@ pub fn init(options: InitOptions) -> Result<InitReport, RunError> {
         first: true,
         etcd: options.etcd,
     };
-    renewal::issue(&home, &authority, &authority.cert_pem(), &record, now, LEAF_LIFETIME)?;
+    own_certificate::issue(&home, &authority, &authority.cert_pem(), &record, now, LEAF_LIFETIME)?;
     home.write_record(&record)?;
     Ok(InitReport { record, pin: authority.spki_pin() })
-}
-
-/// Resolves the advertised address. Wildcard addresses and port 0 are rejected.
-pub(crate) fn advertised(advertise: Option<String>, listen: SocketAddr) -> Result<String, RunError> {
-    let address = advertise.unwrap_or_else(|| listen.to_string());
-    let usable = split_address(&address).is_some_and(|(host, port)| {
-        port != 0 && host.parse::<std::net::IpAddr>().map_or(true, |ip| !ip.is_unspecified())
-    });
-    if usable { Ok(address) } else { Err(RunError::Address { address }) }
 }
 
 /// Why bootstrapping the store failed.

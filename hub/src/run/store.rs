@@ -17,37 +17,13 @@ use fluvial_raft::{
     Timings, Watch,
 };
 use secrecy::SecretString;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::data_dir::{Home, HubRecord};
-use super::{LogLimits, RunError};
+use super::LogLimits;
 use crate::catalog::CatalogSource;
+use crate::data_dir::{EtcdOptions, Home, HubRecord};
+use crate::error::RunError;
 use crate::peers::{Dialler, Hub as HubMember, Membership};
-
-/// etcd connection settings. Never contains the password.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct EtcdOptions {
-    /// `https://HOST:PORT` of some or all members.
-    pub endpoints: Vec<String>,
-    /// The CA of the etcd members, in PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca: Option<PathBuf>,
-    /// This hub's certificate and key: PEM. Both or none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub certificate: Option<PathBuf>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<PathBuf>,
-    /// The user name, if etcd requires authentication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
-    /// The password file, used if no password is given at startup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub password_file: Option<PathBuf>,
-    /// The prefix of all the fleet's keys.
-    pub prefix: String,
-}
 
 /// A hub's store; clones share it.
 #[derive(Clone)]

@@ -16,15 +16,15 @@ use tower::ServiceExt as _;
 
 use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_token};
 use super::{Services, expired};
-use crate::api::Caller;
-use crate::api::access::{Bearer, Proof};
+use crate::access::Caller;
+use crate::access::{Bearer, Proof};
 use crate::api::impersonation::acts_as;
-use crate::api::status::ApiError;
 use crate::audit::call::Call;
 use crate::audit::{Notes, Origin};
 use crate::clock::SharedClock;
 use crate::oidc::{OidcIdentity, Providers};
 use crate::rights::Rights;
+use crate::status::ApiError;
 
 /// HTTP/2 flow control windows: 256 KiB per stream (a quarter of the largest block), 1 MiB per connection.
 const STREAM_WINDOW: u32 = 256 * 1024;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_certs::Identity;
+use fluvial_certs::listen::Peer;
 use fluvial_model::names::printable;
 use fluvial_model::rotation::SharedKey;
 use fluvial_model::store::Txn;
@@ -17,11 +18,10 @@ use tonic::{Request, Response, Status};
 use super::claim::TAKEOVER;
 use super::{AskError, SessionContext, block_status, origin, store_status};
 use crate::blocks::block_hash;
-use crate::enrol::join::admitted_hubs;
+use crate::hub_registry::admitted_hubs;
 use crate::keys::act;
 use crate::liveness::Liveness;
 use crate::peers::Peers;
-use crate::server::Peer;
 
 /// Interval for forwarding heartbeats to the leader: a fifth of the time until a cluster is Suspect.
 const BEAT_EVERY: Duration = Duration::from_secs(2);

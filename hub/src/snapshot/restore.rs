@@ -42,14 +42,16 @@ use zeroize::Zeroizing;
 
 use super::SnapshotError;
 use super::format::{Contents, Reader, inspect};
+use crate::address::advertised;
 use crate::blocks::Blocks;
 use crate::clock::{Clock as _, SystemClock, fresh_uid};
-use crate::enrol::join::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
-use crate::enrol::revocations::{HUBS_BELOW, hubs_below};
+use crate::data_dir::{Home, HubRecord};
+use crate::error::RunError;
+use crate::hub_registry::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
+use crate::keys::own_certificate;
 use crate::keys::{HELD, rotation_key};
 use crate::recovery::{RECOVERY_KEY, Recovery};
-use crate::run::data_dir::{Home, HubRecord};
-use crate::run::{self, RunError};
+use crate::revocations::{HUBS_BELOW, hubs_below};
 use crate::sessions::EPOCH_KEY;
 
 /// Minimum revision increase, in case the clock is wrong: a day of 10,000 writes a second.
@@ -83,7 +85,7 @@ pub struct RestoreReport {
 /// # Errors
 /// An incomplete file, a wrong password, a non-empty directory or an I/O error. Nothing is created in that case.
 pub fn restore(options: RestoreOptions) -> Result<RestoreReport, SnapshotError> {
-    let advertise = run::advertised(options.advertise.clone(), options.listen)?;
+    let advertise = advertised(options.advertise.clone(), options.listen)?;
     let contents = inspect(&options.file)?;
     let key = contents.header.key.derive(&options.password)?;
     let mut reader = Reader::open(&options.file, &contents, &key)?;
@@ -253,7 +255,7 @@ impl Restoring {
         self.seeding.put(RECOVERY_KEY, &to_json(&recovery)?)?;
         self.seeding.put(EPOCH_KEY, epoch.to_string().as_bytes())?;
         self.seeding.finish()?;
-        run::issue(&self.home, authority, certificates, &record, self.now, LEAF_LIFETIME)?;
+        own_certificate::issue(&self.home, authority, certificates, &record, self.now, LEAF_LIFETIME)?;
         self.home.write_record(&record).map_err(RunError::Home)?;
         Ok((record, revision, epoch))
     }

@@ -30,9 +30,9 @@ use super::key::{Derivation, KEY_BYTES};
 use crate::blocks::Blocks;
 use crate::blocks::keep::below;
 use crate::clock::SharedClock;
+use crate::data_dir::DataDirError;
 use crate::keys::Keys;
 use crate::objects::Objects;
-use crate::run::data_dir::DataDirError;
 use crate::sessions::epoch;
 use crate::vault::{Vault, VaultError};
 

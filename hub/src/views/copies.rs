@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::{ViewsState, subject};
 use crate::api::options::Options;
-use crate::api::status::ApiError;
 use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
+use crate::status::ApiError;
 
 /// `DELETE datasets/NAME/copies?storage=&cluster=&dryRun=`. Each copy leaves `status.homes` when its files are gone.
 pub(super) async fn remove(

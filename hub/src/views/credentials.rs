@@ -23,12 +23,12 @@ use serde_json::json;
 use super::ViewsState;
 use crate::api::caller;
 use crate::api::grants::authorize_impersonation;
-use crate::api::status::{ApiError, Subject};
 use crate::audit::{AuditAction, Origin};
 use crate::clock::begin;
 use crate::enrol::issuer::IssueError;
-use crate::enrol::revocations::user_revocation;
 use crate::objects::Stored;
+use crate::revocations::user_revocation;
+use crate::status::{ApiError, Subject};
 
 /// Maximum request size: a CSR plus headroom.
 const MAX_BODY: usize = 32 * 1024;

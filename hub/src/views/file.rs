@@ -22,7 +22,7 @@ use thiserror::Error;
 
 use super::agents::{AgentRequestError, ask};
 use super::{ViewsState, dataset, path, tree, version};
-use crate::api::status::ApiError;
+use crate::status::ApiError;
 
 /// Bytes asked for at a time.
 const CHUNK: u32 = 1024 * 1024;

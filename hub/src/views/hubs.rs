@@ -12,9 +12,9 @@ use serde_json::json;
 
 use super::ViewsState;
 use crate::api::options::Options;
-use crate::api::status::ApiError;
 use crate::audit::{AuditAction, Origin};
-use crate::enrol::join::{AdmittedHub, admitted_hubs, hub_key};
+use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};
+use crate::status::ApiError;
 
 /// How long a removal may take to begin, unless the request says otherwise.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);

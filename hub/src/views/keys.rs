@@ -3,6 +3,7 @@
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
+use fluvial_certs::listen::Peer;
 use fluvial_model::names::printable;
 use fluvial_model::rotation::{Finish, SharedKey, Step};
 use http::Extensions;
@@ -10,10 +11,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::ViewsState;
-use crate::api::status::ApiError;
 use crate::audit::Origin;
 use crate::keys::{KeyError, act, lead, stored};
-use crate::server::Peer;
+use crate::status::ApiError;
 
 /// Maximum request size.
 const MAX_BODY: usize = 1024;

@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use super::ViewsState;
 use super::agents::{AgentRequestError, ask};
-use crate::api::status::{ApiError, Subject};
+use crate::status::{ApiError, Subject};
 
 /// Bytes per request: the agents' maximum. For pods, each request rereads the log from its start.
 const CHUNK: u32 = 1024 * 1024;

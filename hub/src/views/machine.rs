@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::ViewsState;
-use crate::api::status::ApiError;
+use crate::status::ApiError;
 
 #[derive(Deserialize)]
 pub(super) struct MachineQuery {

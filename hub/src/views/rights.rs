@@ -10,9 +10,10 @@ use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::{DATA_GROUP, FLUVIAL_GROUP};
 use fluvial_model::names::printable;
 
-use crate::api::path::segments;
-use crate::api::status::ApiError;
-use crate::api::{Verb, allowed};
+use crate::access::Verb;
+use crate::api::allowed;
+use crate::path::segments;
+use crate::status::ApiError;
 
 /// Authorization middleware.
 pub(super) async fn check(request: Request, next: Next) -> Response {

@@ -12,10 +12,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use zeroize::Zeroizing;
 
 use super::ViewsState;
-use crate::api::status::ApiError;
 use crate::recovery;
 use crate::snapshot::key::{Derivation, KEY_BYTES};
 use crate::snapshot::save::SaveError;
+use crate::status::ApiError;
 
 /// Maximum request size.
 const MAX_BODY: usize = 4096;

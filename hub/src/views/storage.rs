@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::ViewsState;
 use super::agents::{AgentRequestError, ask};
 use super::file::secrets;
-use crate::api::status::{ApiError, Subject};
+use crate::status::{ApiError, Subject};
 
 /// `POST check`. `writable` is null if the agent could not make the check.
 pub(super) async fn check(State(state): State<ViewsState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {

@@ -11,12 +11,13 @@ use secrecy::ExposeSecret as _;
 use serde_json::json;
 
 use super::ViewsState;
+use crate::access::Verb;
+use crate::api::allowed;
 use crate::api::body;
-use crate::api::status::ApiError;
-use crate::api::{Verb, allowed};
 use crate::audit::{AuditAction, Origin};
 use crate::enrol::tokens::TokenError;
 use crate::enrol::{TokenRequest, mint};
+use crate::status::ApiError;
 
 /// Maximum request size.
 const MAX_BODY: usize = 4096;

@@ -17,7 +17,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{TREE_PERMIT_TIMEOUT, ViewsState, dataset, path, version};
-use crate::api::status::ApiError;
+use crate::status::ApiError;
 
 /// Default and maximum entries per response.
 const DEFAULT_LIMIT: usize = 1000;

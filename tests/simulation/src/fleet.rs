@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::{Authority, TrustDomain};
-use fluvial_hub::run::data_dir::{Home, HubRecord};
+use fluvial_hub::data_dir::{Home, HubRecord};
 use fluvial_hub::vault::{DataKey, Vault};
 use fluvial_member_agent::identity::{AgentFile, DataDir};
 use jiff::Timestamp;

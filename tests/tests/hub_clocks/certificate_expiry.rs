@@ -20,7 +20,11 @@ fn fluvial(api: &Api, clock: &Clock, arguments: &[&str]) -> Result<String, Strin
 fn renewed(dir: &Path, days: i64) {
     wait_for(DEADLINE, "a renewed certificate", || {
         let leaf = verified(&DataDir::open(dir).unwrap().bundle().unwrap(), "fluvial.local").unwrap();
-        if leaf.not_after.as_second() > Timestamp::now().as_second() + days * DAY { Ok(()) } else { Err(leaf.not_after) }
+        if leaf.not_after.as_second() > Timestamp::now().as_second() + days * DAY {
+            Ok(())
+        } else {
+            Err(leaf.not_after)
+        }
     });
 }
 

@@ -9,8 +9,8 @@ use http::Request;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::super::Caller;
 use super::harness::*;
+use crate::access::Caller;
 
 #[tokio::test]
 async fn anonymous_callers_and_agents_are_rejected() {

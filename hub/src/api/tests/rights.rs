@@ -10,8 +10,8 @@ use http::Request;
 use http::header::CONTENT_TYPE;
 use serde_json::json;
 
-use super::super::Caller;
 use super::harness::*;
+use crate::access::Caller;
 
 fn by_ann(method: &str, path: &str, body: &str) -> Request<Body> {
     let ann = Caller(Some(Identity::User { name: "ann".into(), groups: vec!["team".into()] }));

@@ -9,8 +9,8 @@ use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
-use super::super::Caller;
 use super::harness::*;
+use crate::access::Caller;
 use crate::rights::Rights;
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";

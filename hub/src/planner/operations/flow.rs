@@ -14,7 +14,6 @@ use serde_json::json;
 
 use super::handler::{Handler, Plan};
 use crate::admission::{self, AdmissionError};
-use crate::api::status::ApiError;
 use crate::api::stored;
 use crate::clock;
 use crate::objects::ObjectError;
@@ -22,6 +21,7 @@ use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
 use crate::planner::informer::{InformerCache, Slots};
 use crate::quota;
+use crate::status::ApiError;
 
 /// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";

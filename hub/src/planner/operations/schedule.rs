@@ -11,13 +11,13 @@ use fluvial_model::schedule::{self, Inputs, Run};
 use fluvial_raft::Consistency;
 
 use super::handler::Handler;
-use crate::api::status::ApiError;
 use crate::clock::begin;
 use crate::objects::{ObjectError, Objects};
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
 use crate::planner::informer::{At, InformerCache, Named};
 use crate::quota;
+use crate::status::ApiError;
 
 /// The label that names a run's parent operation.
 pub const RUN_OF: &str = "fluvial.io/run-of";

@@ -14,9 +14,10 @@ use tower::ServiceExt as _;
 use super::fixture::{TestHub, channel, cluster, user};
 use super::session::register;
 use crate::clock::SystemClock;
-use crate::enrol::{Issuer, revocation};
+use crate::data_dir::Home;
+use crate::enrol::Issuer;
 use crate::keys::Keys;
-use crate::run::data_dir::Home;
+use crate::revocations::revocation;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

@@ -19,9 +19,9 @@ use tokio::net::TcpListener;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::clock::{Clock, SharedClock, SystemClock};
+use crate::data_dir::Home;
 use crate::enrol::{TokenRequest, mint};
 use crate::peers::dial;
-use crate::run::data_dir::Home;
 use crate::run::{Hub, HubConfig, InitOptions, RunningHub, init};
 
 /// A generous timeout, so that only real hangs fail.

@@ -11,8 +11,9 @@ use tonic::Code;
 use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 use super::session::{Agent, assign, register};
 use crate::enrol::TokenRequest;
-use crate::enrol::join::{admitted_hubs, hub_key};
-use crate::run::{JoinOptions, RunError, admin_kubeconfig, join};
+use crate::error::RunError;
+use crate::hub_registry::{admitted_hubs, hub_key};
+use crate::run::{JoinOptions, admin_kubeconfig, join};
 
 async fn another(first: &TestHub, id: u64) -> TestHub {
     let request = TokenRequest { hub: true, ..TokenRequest::default() };
@@ -60,7 +61,7 @@ async fn hub_joins_by_token_and_replicates_writes() {
     assert_eq!(status, StatusCode::ACCEPTED);
     let alone = || async { (one.hub.store().members().len() == 1).then_some(()) };
     eventually("the second hub has left", alone).await;
-    let revoked = crate::enrol::revocation_key(&Identity::Hub { id: 2 });
+    let revoked = crate::revocations::revocation_key(&Identity::Hub { id: 2 });
     let written = || async { one.hub.store().get(&revoked, Consistency::Linearizable).await.unwrap().map(|_| ()) };
     eventually("its certificates are revoked", written).await;
     two.hub.shutdown().await;

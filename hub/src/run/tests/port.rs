@@ -2,7 +2,8 @@
 
 use tokio::net::TcpListener;
 
-use crate::run::{PORT_WITHIN, RunError, listen};
+use crate::error::RunError;
+use crate::run::{PORT_WITHIN, listen};
 
 #[tokio::test(start_paused = true)]
 async fn listen_waits_for_a_busy_port_then_times_out() {

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use super::fixture::{LIMIT, TestHub, channel, cluster};
 use super::session::{Agent, register};
-use crate::enrol::revocation;
+use crate::revocations::revocation;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {

@@ -12,7 +12,7 @@ use tonic::Code;
 use super::fixture::{TestHub, cluster, eventually, user};
 use super::session::{Agent, register};
 use super::snapshot::{restored, saved};
-use crate::run::data_dir::Home;
+use crate::data_dir::Home;
 
 const KEYS: &str = "/apis/fluvial.io/v1alpha1/hubs/keys";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";

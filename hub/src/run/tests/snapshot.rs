@@ -25,7 +25,7 @@ use tonic::Code;
 use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 use super::session::{Agent, register};
 use crate::blocks::Blocks;
-use crate::run::data_dir::Home;
+use crate::data_dir::Home;
 use crate::run::{Hub, HubConfig};
 use crate::snapshot::format::{Footer, Writer, header};
 use crate::snapshot::key::Derivation;

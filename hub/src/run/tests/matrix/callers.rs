@@ -16,8 +16,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::{SignedDuration, Timestamp};
 use rustls::ClientConfig;
 
-use crate::enrol::revocations::{Revocation, revocation_key};
 use crate::peers::dial;
+use crate::revocations::{Revocation, revocation_key};
 use crate::run::tests::fixture::{LIMIT, TestHub, cluster, user};
 
 /// A test identity.

@@ -8,10 +8,10 @@ use std::time::Duration;
 use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, due};
 use jiff::{SignedDuration, Timestamp};
 
-use super::RunError;
-use super::data_dir::{Home, HubRecord};
+use crate::address::server_names;
 use crate::clock::SharedClock;
-use crate::enrol::issuer::server_names;
+use crate::data_dir::{Home, HubRecord};
+use crate::error::RunError;
 use crate::keys::{Keys, Trust};
 
 /// The longest sleep: after a suspend or a clock jump, nobody can connect until the hub has noticed.
@@ -108,7 +108,7 @@ impl OwnCertificate {
     }
 
     /// Renews the certificate when it is due, for ever.
-    pub(super) async fn keep_fresh(self: Arc<Self>) {
+    pub(crate) async fn keep_fresh(self: Arc<Self>) {
         let mut changed = self.keys.changed();
         let mut jitter: f64 = rand::random();
         loop {

@@ -29,7 +29,6 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::store::EtcdOptions;
 use crate::vault::{DataKey, KEY_BYTES};
 
 /// The data directory's format version, in `hub.json`. Directories without one have the same layout.
@@ -89,6 +88,30 @@ pub(crate) fn data_key_text(key: &DataKey) -> SecretString {
 pub(crate) fn read_data_key(text: &SecretString) -> Option<DataKey> {
     let bytes = STANDARD.decode(text.expose_secret().trim()).map(Zeroizing::new).ok()?;
     <[u8; KEY_BYTES]>::try_from(bytes.as_slice()).ok().map(Zeroizing::new)
+}
+
+/// etcd connection settings. Never contains the password.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EtcdOptions {
+    /// `https://HOST:PORT` of some or all members.
+    pub endpoints: Vec<String>,
+    /// The CA of the etcd members, in PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<PathBuf>,
+    /// This hub's certificate and key: PEM. Both or none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<PathBuf>,
+    /// The user name, if etcd requires authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The password file, used if no password is given at startup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_file: Option<PathBuf>,
+    /// The prefix of all the fleet's keys.
+    pub prefix: String,
 }
 
 /// A hub's persistent identity and addresses.

@@ -5,7 +5,7 @@ use fluvial_model::kinds;
 use fluvial_model::names::printable;
 use fluvial_model::resource::{Kind, Scope};
 
-use super::status::ApiError;
+use crate::status::ApiError;
 
 /// The part of an object that a path names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,9 +12,9 @@ use jiff::Timestamp;
 use secrecy::{ExposeSecret as _, SecretString};
 use thiserror::Error;
 
-use super::status::ApiError;
 use crate::oidc::Problem;
 use crate::rights::Rights;
+use crate::status::ApiError;
 
 /// The identity from the certificate or token, or `None` if anonymous. Present in every request's extensions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,0 +1,73 @@
+//! The errors of setting up, joining and starting a hub.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use fluvial_certs::tls;
+use fluvial_raft::{Failure, OpenError};
+use thiserror::Error;
+
+use crate::blocks::BlockError;
+use crate::data_dir::DataDirError;
+
+/// Why a hub was not set up, joined or started.
+#[derive(Debug, Error)]
+pub enum RunError {
+    #[error("using the data directory")]
+    Home(#[from] DataDirError),
+    #[error("listening on {address}")]
+    Listen {
+        address: String,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error("the certificates cannot be used for TLS")]
+    Tls(#[source] tls::Error),
+    #[error("opening the store")]
+    Store(#[source] OpenError),
+    #[error("the hub had to stop")]
+    Stopped(#[source] Failure),
+    #[cfg(feature = "etcd")]
+    #[error("opening the store over etcd")]
+    Etcd(#[source] Box<fluvial_etcd::OpenError>),
+    #[error(
+        "this hub was made to use etcd and needs etcd support, but this build has none: rebuild with the feature \
+         `etcd`"
+    )]
+    NoEtcd,
+    #[error(
+        "this hub was made with the built-in store: create it anew with `hub init --store etcd`, or omit the etcd \
+         options"
+    )]
+    NotOfEtcd,
+    #[error("etcd client certificate and key: specify both or none")]
+    EtcdIdentity,
+    #[error("etcd user \"{user}\": provide the password in a file or in $FLUVIAL_ETCD_PASSWORD")]
+    NoEtcdPassword { user: String },
+    #[error("reading the password for etcd from {path:?}")]
+    EtcdPassword {
+        path: PathBuf,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error("opening the blocks")]
+    Blocks(#[source] BlockError),
+    #[error("\"{address}\" is not a valid address of a hub: write HOST:PORT")]
+    Address { address: String },
+    #[error("invalid join token")]
+    Token(#[source] fluvial_certs::token::Error),
+    #[error("connecting to the hub")]
+    Dial(#[source] crate::peers::DialError),
+    #[error("the hub refused: {}", .0.message())]
+    Refused(#[source] Box<tonic::Status>),
+    #[error("the hub did not answer within {0:?}")]
+    Timeout(Duration),
+    #[error("invalid response from the hub: {0}")]
+    Reply(String),
+    #[error("issuing a certificate")]
+    Issue(#[source] fluvial_certs::authority::Error),
+    #[error("making a key")]
+    Key(#[source] fluvial_certs::keys::Error),
+    #[error("writing the kubeconfig")]
+    Kubeconfig(#[source] serde_yaml_ng::Error),
+}
