@@ -308,7 +308,7 @@ async fn a_peer_with_another_protocol_version_is_refused() {
     };
     let refused = ask(Some("2")).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
-    assert!(refused.message().contains("node 2 protocol 2"), "{refused}");
+    assert!(refused.message().contains("node 2 uses protocol 2"), "{refused}");
     assert!(nodes[0].store.leadership().borrow().term < 1_000_000);
     // A hub that sends no protocol version uses the first one.
     ask(None).await.unwrap();
