@@ -12,6 +12,7 @@ use fluvial_model::kinds::quota::counted;
 use fluvial_model::kinds::{Quota, QuotaStatus};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_model::store::{Compare, Op, Txn};
+use fluvial_raft::store::REMAINING_CAP;
 use fluvial_raft::{Consistency, ListRequest};
 use jiff::Timestamp;
 
@@ -20,6 +21,8 @@ use crate::status::{ApiError, Subject};
 
 /// Maximum quotas evaluated per namespace.
 const MOST: usize = 100;
+/// Objects that are read at once in order to count them.
+const PAGE: usize = 5_000;
 
 /// Checks a create against its namespace's quotas and returns the preconditions and writes for its transaction. Stale
 /// reads are safe: a concurrent create on any hub changes the quota's revision.
@@ -132,7 +135,7 @@ async fn in_namespace(
     listing.items.iter().map(|kv| objects.decode(kv)).collect()
 }
 
-/// How many objects of a kind a namespace has; the store counts up to some 10,000, and no further.
+/// How many objects of a kind a namespace has. The store counts up to [`REMAINING_CAP`] keys, so more are paged through.
 async fn count(
     objects: &Objects,
     info: &KindInfo,
@@ -140,7 +143,36 @@ async fn count(
     consistency: Consistency,
 ) -> Result<u64, ObjectError> {
     let prefix = info.namespace_prefix(namespace);
-    let request = ListRequest { prefix: prefix.clone(), limit: Some(1), consistency, ..ListRequest::default() };
-    let listing = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
-    Ok(listing.items.len() as u64 + listing.remaining)
+    let mut request = ListRequest { prefix: prefix.clone(), limit: Some(1), consistency, ..ListRequest::default() };
+    let mut listed = 0;
+    loop {
+        let page = objects.store.list(request.clone()).await;
+        let mut page = page.map_err(|source| ObjectError::Store { key: prefix.clone(), source })?;
+        listed += page.items.len() as u64;
+        if page.remaining < REMAINING_CAP {
+            return Ok(listed + page.remaining);
+        }
+        request.after = page.items.pop().map(|last| last.key);
+        request.limit = Some(PAGE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::kinds::Dataset;
+
+    use super::*;
+    use crate::api::tests::harness::Hub;
+
+    #[tokio::test]
+    async fn objects_beyond_the_stores_counting_limit_are_counted() {
+        let hub = Hub::start().await;
+        let (objects, info) = (&hub.state.objects, &Dataset::INFO);
+        let batches = REMAINING_CAP / 100 + 1;
+        for batch in 0..batches {
+            let put = |number| Op::Put { key: info.key("many", &format!("d{batch}-{number}")), value: b"0".to_vec() };
+            objects.txn(Txn { ops: (0..100).map(put).collect(), ..Txn::default() }).await.unwrap();
+        }
+        assert_eq!(count(objects, info, "many", Consistency::Linearizable).await.unwrap(), batches * 100);
+    }
 }
