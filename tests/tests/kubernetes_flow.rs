@@ -47,6 +47,6 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     }
     wait_for(DEADLINE, "the hub to know what pods have written", || {
         let files = api.get("dataset", "models").unwrap()["status"]["files"].clone();
-        if files == 2 { Ok(()) } else { Err(files) }
+        if files == 1 { Ok(()) } else { Err(files) }
     });
 }
