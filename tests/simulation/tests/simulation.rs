@@ -117,8 +117,8 @@ fn fixed_seeds_violate_no_invariant() {
 const FOUND_BY: [(Bug, u64); Bug::ALL.len()] = [
     (Bug::ReplyBeforeSync, 2),
     (Bug::VoteNotSynced, 1),
-    (Bug::AppliedApart, 1),
-    (Bug::ReadWithoutQuorum, 1),
+    (Bug::AppliedApart, 4),
+    (Bug::ReadWithoutQuorum, 11),
     (Bug::ReadWithoutWaiting, 2),
     (Bug::WatchDropsOnLag, 2),
     (Bug::WatchCutsBatch, 2),
@@ -127,8 +127,8 @@ const FOUND_BY: [(Bug, u64); Bug::ALL.len()] = [
     (Bug::TruncateInMemory, 8),
     (Bug::CompareSkipped, 2),
     (Bug::InstallUnannounced, 2),
-    (Bug::AcknowledgeBeforeLedger, 3),
-    (Bug::ReportTakenForStored, 12),
+    (Bug::AcknowledgeBeforeLedger, 2),
+    (Bug::ReportTakenForStored, 18),
     (Bug::FeedSkipsAbsence, 1),
 ];
 
