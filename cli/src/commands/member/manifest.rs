@@ -23,6 +23,7 @@ pub(crate) struct Options {
     /// A hub, https://HOST:PORT.
     #[arg(long)]
     pub(super) hub: String,
+    /// A join token from `fluvial token create`.
     #[arg(long, env = "FLUVIAL_TOKEN", hide_env_values = true, value_parser = join_token)]
     pub(super) token: String,
     /// Kubernetes only: the agent image, with this program as its entrypoint.
@@ -46,13 +47,13 @@ pub(crate) struct Options {
     /// Kubernetes only: let an existing Fluid keep serving its Datasets, and register them with the hub.
     #[arg(long)]
     pub(super) adopt: bool,
-    /// Of a Kubernetes cluster: the priority class of the agent's pods. The default shields them from the OOM killer.
+    /// Kubernetes only: the priority class of the agent's pods. The default shields them from the OOM killer.
     #[arg(long, value_name = "NAME", default_value = "system-node-critical")]
     priority_class: String,
-    /// Of a Kubernetes cluster: the CPU that each of the agent's pods requests.
+    /// Kubernetes only: the CPU that each of the agent's pods requests.
     #[arg(long, value_name = "QUANTITY", default_value = "100m")]
     cpu_request: String,
-    /// Of a Kubernetes cluster: the memory that each of the agent's pods requests.
+    /// Kubernetes only: the memory that each of the agent's pods requests.
     #[arg(long, value_name = "QUANTITY", default_value = "256Mi")]
     memory_request: String,
 }
@@ -68,7 +69,7 @@ impl Options {
         }
         for (option, folder) in [("--kubelet", &self.kubelet), ("--folder", &self.folder), ("--local", &self.local)] {
             if !folder.starts_with('/') {
-                bail!("{option} {folder} is no folder of a machine: write it from / on");
+                bail!("{option} {folder} must be an absolute path on the nodes");
             }
         }
         let namespace = json!({
@@ -106,7 +107,7 @@ impl Options {
         let mut parts = template.split("{{");
         let mut filled = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            let Some((action, text)) = part.split_once("}}") else { bail!("a template has {{{{ without an end") };
+            let Some((action, text)) = part.split_once("}}") else { bail!("a template has an unclosed {{{{") };
             let value = action.trim().strip_suffix("| quote").and_then(|name| self.value(name.trim()));
             let Some(value) = value else { bail!("a template has {{{{{action}}}}}, which is no value") };
             filled.push_str(&serde_json::to_string(&value)?);
