@@ -1,10 +1,10 @@
 //! ① The table of kinds. A new kind is one file below this one and one line here.
 
-pub mod alluxioruntime;
 pub mod backuprepository;
 pub mod cachelocation;
 pub mod cacheruntime;
 pub mod cacheruntimeclass;
+pub mod cachetiers;
 pub mod cluster;
 pub mod core;
 pub mod databackup;
@@ -15,13 +15,11 @@ pub mod dataprocess;
 pub mod datarestore;
 pub mod dataset;
 pub mod datasetmount;
-pub mod efcruntime;
 pub mod embedded;
-pub mod goosefsruntime;
+pub mod fluid_runtimes;
 pub mod identityprovider;
-pub mod jindoruntime;
 pub mod jointoken;
-pub mod juicefsruntime;
+mod json_spec;
 pub mod link;
 pub mod nodecacheruntime;
 pub mod operation;
@@ -32,14 +30,10 @@ pub mod runtime;
 pub mod source;
 pub mod sourcehook;
 pub mod storage;
-pub mod thinruntime;
-pub mod thinruntimeprofile;
 pub mod trigger;
 pub mod user;
-pub mod vineyardruntime;
 pub mod window;
 
-pub use self::alluxioruntime::AlluxioRuntime;
 pub use self::backuprepository::{
     BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, CheckResult, Retention, SnapshotInfo,
 };
@@ -58,14 +52,14 @@ pub use self::dataprocess::{DataProcess, DataProcessSpec, DataProcessStatus, Pro
 pub use self::datarestore::{DataRestore, DataRestoreSpec, DataRestoreStatus, MemberDirectory};
 pub use self::dataset::{BoundRuntime, Dataset, DatasetPhase, DatasetSpec, DatasetStatus, Home, HomeState};
 pub use self::datasetmount::{DatasetMount, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus};
-pub use self::efcruntime::EFCRuntime;
-pub use self::goosefsruntime::GooseFSRuntime;
+pub use self::fluid_runtimes::{
+    AlluxioRuntime, EFCRuntime, GooseFSRuntime, JindoRuntime, JuiceFSRuntime, ThinRuntime, ThinRuntimeProfile,
+    VineyardRuntime,
+};
 pub use self::identityprovider::{
     ClaimProblem, IdentityProvider, IdentityProviderSpec, IdentityProviderStatus, OidcUser,
 };
-pub use self::jindoruntime::JindoRuntime;
 pub use self::jointoken::{JoinToken, JoinTokenSpec, JoinTokenStatus};
-pub use self::juicefsruntime::JuiceFSRuntime;
 pub use self::link::{Link, LinkSpec, LinkStatus};
 pub use self::nodecacheruntime::NodeCacheRuntime;
 pub use self::operation::{
@@ -77,11 +71,8 @@ pub use self::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 pub use self::source::{EncryptOption, EncryptOptionSource, Mount, SecretKeySelector};
 pub use self::sourcehook::{SourceHook, SourceHookSpec, SourceHookStatus};
 pub use self::storage::{Storage, StorageSpec, StorageStatus};
-pub use self::thinruntime::ThinRuntime;
-pub use self::thinruntimeprofile::ThinRuntimeProfile;
 pub use self::trigger::{ConcurrencyPolicy, EventKind, EventRule, Trigger};
 pub use self::user::{User, UserSpec, UserToken, UserTokenSpec};
-pub use self::vineyardruntime::VineyardRuntime;
 pub use self::window::{Day, Window};
 
 use crate::resource::Kind;

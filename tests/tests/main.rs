@@ -47,6 +47,7 @@ mod processes;
 mod relay;
 mod release;
 mod rights;
+mod runtime_specs;
 mod schedules;
 mod sources;
 mod volumes;

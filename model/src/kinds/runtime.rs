@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-use super::embedded::{NodeAffinity, Quantity, ResourceRequirements, VolumeSource};
+use super::embedded::{NodeAffinity, Quantity, VolumeSource};
 use super::source::Mount;
 use super::{DATA_GROUP, VERSION};
 use crate::meta::Condition;
@@ -45,37 +45,6 @@ pub struct RunAs {
     pub gid: Option<i64>,
     pub user: Option<String>,
     pub group: Option<String>,
-}
-
-/// A pod's network: the host's, unless `ContainerNetwork` is set.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum NetworkMode {
-    #[default]
-    #[serde(rename = "")]
-    Default,
-    HostNetwork,
-    ContainerNetwork,
-}
-
-/// The init container that creates the `runAs` users.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct InitUsers {
-    pub image: Option<String>,
-    pub image_tag: Option<String>,
-    pub image_pull_policy: Option<String>,
-    pub env: Option<BTreeMap<String, String>>,
-    pub resources: Option<ResourceRequirements>,
-}
-
-/// How many copies of the data are held, and whether they may be evicted.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct CachedData {
-    pub replicas: Option<i32>,
-    pub pin: Option<bool>,
 }
 
 /// Where cached data is kept, the fastest tier first.
@@ -145,44 +114,6 @@ pub enum Medium {
 pub enum TierVolume {
     HostPath,
     EmptyDir,
-}
-
-/// What happens to caches and metadata over the life of a runtime.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Management {
-    pub clean_cache_policy: Option<CleanCachePolicy>,
-    pub metadata_sync_policy: Option<MetadataSyncPolicy>,
-}
-
-/// How caches are cleaned up when a runtime is deleted.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct CleanCachePolicy {
-    #[schemars(extend("x-fluvial-default" = 60))]
-    pub grace_period_seconds: Option<i32>,
-    #[schemars(extend("x-fluvial-default" = 3))]
-    pub max_retry_attempts: Option<i32>,
-}
-
-/// Whether the engine syncs source metadata automatically. It does by default.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct MetadataSyncPolicy {
-    pub auto_sync: Option<bool>,
-}
-
-/// Metrics collection for a client.
-#[skip_serializing_none]
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct ClientMetrics {
-    pub enabled: Option<bool>,
-    /// `MountPod`, `Sidecar`, `All` or `None`, joined by commas.
-    pub scrape_target: Option<String>,
 }
 
 /// The readiness of a runtime component.
