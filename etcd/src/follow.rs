@@ -7,7 +7,6 @@
 //! Invariants: nothing older than the catalog, or from a different etcd cluster, is applied; an etcd that was rolled
 //! back is not followed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,16 +14,16 @@ use bytes::Bytes;
 use fluvial_model::store::Revision;
 use fluvial_raft::StoreError;
 use fluvial_raft::replica::{Change, Filling, Trail};
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::link::{Asked, Current, MAX_ANSWER};
+use crate::context::Inner;
+use crate::link::{Current, MAX_ANSWER};
+use crate::meta::Meta;
 use crate::pb;
 use crate::pb::watch_request::RequestUnion;
-use crate::store::Inner;
 use crate::wire::{Key, decode_audit, header, key_value, revision, signed};
 
 /// The timeout for starting a watch and for progress requests.
@@ -37,62 +36,6 @@ pub(crate) const ASK_EVERY: Duration = Duration::from_millis(50);
 const REQUESTS: usize = 4;
 /// Keys per page of a resync, if they fit in one response.
 const PAGE: i64 = 1000;
-
-/// A hub that is up.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HubEntry {
-    pub id: u64,
-    /// `HOST:PORT`.
-    pub address: String,
-}
-
-/// The leader, as recorded in etcd.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leader {
-    pub id: u64,
-    /// The key's create revision, which serves as the term.
-    pub created: Revision,
-    pub lease: i64,
-}
-
-/// The fleet's metadata in etcd.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Meta {
-    /// The fleet that owns the prefix.
-    pub fleet: Option<String>,
-    pub compacted: Revision,
-    pub hubs: BTreeMap<u64, HubEntry>,
-    pub leader: Option<Leader>,
-    /// The revision at which this was read; older events are ignored.
-    pub at: Revision,
-}
-
-impl Meta {
-    fn change(&mut self, key: &Key<'_>, kv: Option<&pb::KeyValue>) {
-        match key {
-            Key::Fleet => self.fleet = kv.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()),
-            Key::Compacted => {
-                self.compacted = kv.map_or(Revision(0), |kv| number(&kv.value).map_or(Revision(0), Revision))
-            }
-            Key::Hub(id) => match kv.and_then(|kv| serde_json::from_slice(&kv.value).ok()) {
-                Some(entry) => drop(self.hubs.insert(*id, entry)),
-                None => drop(self.hubs.remove(id)),
-            },
-            Key::Leader => {
-                self.leader = kv.and_then(|kv| {
-                    let id = number(&kv.value)?;
-                    Some(Leader { id, created: revision(kv.create_revision), lease: kv.lease })
-                });
-            }
-            Key::Data(_) | Key::Audit | Key::Other => {}
-        }
-    }
-}
-
-/// A number as it is stored: decimal digits.
-pub(crate) fn number(value: &[u8]) -> Option<u64> {
-    std::str::from_utf8(value).ok()?.parse().ok()
-}
 
 /// Follows etcd until the task is ended.
 pub(crate) async fn run(inner: Arc<Inner>) {
@@ -357,40 +300,4 @@ async fn put(inner: &Inner, filling: Filling, page: &[pb::KeyValue]) -> Result<F
         }
     }
     filling.put(values).await?.put_trail(trail).await
-}
-
-impl Inner {
-    /// A linearizable read.
-    pub(crate) async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, StoreError> {
-        let call = |current: Current| {
-            let request = current.request(request.clone());
-            async move {
-                let mut client =
-                    pb::kv_client::KvClient::new(current.channel.clone()).max_decoding_message_size(MAX_ANSWER);
-                client.range(request).await.map(tonic::Response::into_inner)
-            }
-        };
-        self.link.call(self.deadline(), Asked::Read, call).await
-    }
-
-    /// Sends a request that may write.
-    pub(crate) async fn write(
-        &self,
-        request: pb::TxnRequest,
-        deadline: Instant,
-    ) -> Result<pb::TxnResponse, StoreError> {
-        let asked = Asked::Write {
-            ops: request.compare.len().max(request.success.len()),
-            bytes: prost::Message::encoded_len(&request),
-        };
-        let call = |current: Current| {
-            let request = current.request(request.clone());
-            async move {
-                let mut client =
-                    pb::kv_client::KvClient::new(current.channel.clone()).max_decoding_message_size(MAX_ANSWER);
-                client.txn(request).await.map(tonic::Response::into_inner)
-            }
-        };
-        self.link.call(deadline, asked, call).await
-    }
 }

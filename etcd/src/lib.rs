@@ -17,8 +17,10 @@
 //! Deliberately absent: compacting etcd's history, which other clients share (`--auto-compaction-*`), and managing
 //! etcd's members, users and alarms.
 
+mod context;
 mod follow;
 mod link;
+mod meta;
 mod presence;
 mod read;
 pub mod settings;

@@ -15,10 +15,10 @@ use fluvial_raft::{Leadership, StoreError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::follow::{HubEntry, Leader};
+use crate::context::Inner;
 use crate::link::{Asked, Current};
+use crate::meta::{HubEntry, Leader};
 use crate::pb;
-use crate::store::Inner;
 use crate::wire::{absent, delete, put, unchanged};
 
 /// The lease's TTL, comfortably longer than an etcd election (1 to 2 s).

@@ -13,23 +13,15 @@ use fluvial_raft::StoreError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::context::{Inner, Reads, Waiting};
 use crate::follow::{ASK_EVERY, ask, went_back};
 use crate::pb;
-use crate::store::Inner;
 use crate::wire::{header, revision};
 
 /// Reads that wait; when it is full, callers wait. Four times the 1,024 readers of a large fleet.
 const QUEUE: usize = 4096;
 /// How long to wait for events before requesting progress: longer than their latency on a local network.
 const EVENTS_WITHIN: Duration = Duration::from_millis(3);
-
-/// A read waiting for etcd's revision.
-pub(crate) struct Waiting {
-    answer: oneshot::Sender<Result<Revision, String>>,
-}
-
-/// The queue of waiting reads.
-pub(crate) type Reads = mpsc::Sender<Waiting>;
 
 pub(crate) fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
     mpsc::channel(QUEUE)

@@ -10,18 +10,17 @@ use fluvial_raft::health::Failure;
 use fluvial_raft::replica::{Replica, ReplicaError};
 use fluvial_raft::store::{check_key, check_txn};
 use fluvial_raft::{Consistency, Leadership, ListRequest, Listing, Member, Role, Store, StoreError, Watch};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::follow::{self, Meta, number};
+use crate::context::Inner;
 use crate::link::Link;
-use crate::pb;
-use crate::presence;
-use crate::read::{self, Reads};
+use crate::meta::{self, Meta, number};
 use crate::settings::{Settings, SettingsError};
 use crate::wire::{Keys, absent, delete, first_failed, header, key_value, put, revision, unchanged};
+use crate::{follow, pb, presence, read};
 
 /// How many changes of history a hub keeps in its catalog: as many revisions as a hub over Raft keeps.
 const HISTORY: usize = 100_000;
@@ -61,40 +60,6 @@ pub enum OpenError {
         "etcd holds no fleet at {prefix:?}: check the etcd endpoints and prefix; only the first hub creates a fleet"
     )]
     Missing { prefix: String },
-}
-
-/// State shared by the store's components.
-pub(crate) struct Inner {
-    pub link: Link,
-    pub keys: Keys,
-    pub replica: Replica,
-    pub id: u64,
-    pub address: String,
-    pub fleet: String,
-    pub meta: watch::Sender<Meta>,
-    pub leadership: watch::Sender<Leadership>,
-    /// Whether the catalog is at least as new as before the last stop.
-    pub caught_up: watch::Sender<bool>,
-    /// The running watch's request channel, for progress requests.
-    pub progress: watch::Sender<Option<mpsc::Sender<pb::WatchRequest>>>,
-    /// Notified on each progress request.
-    pub asked: watch::Sender<()>,
-    /// This hub does not campaign until this time.
-    pub yields_until: watch::Sender<Option<Instant>>,
-    pub reads: Reads,
-    request: Duration,
-}
-
-impl Inner {
-    /// The deadline of a call that starts now.
-    pub fn deadline(&self) -> Instant {
-        Instant::now() + self.request
-    }
-
-    /// Identifies this fleet's history in the given etcd cluster.
-    pub fn source(&self, cluster: u64) -> String {
-        format!("etcd {cluster:x} {}", self.keys.prefix())
-    }
 }
 
 /// The etcd-backed store; clones share it. Call [`EtcdStore::shutdown`] before dropping the last clone.
@@ -150,7 +115,7 @@ impl EtcdStore {
     pub fn members(&self) -> Vec<Member> {
         let meta = self.inner.meta.borrow();
         let leader = meta.leader.map(|leader| leader.id);
-        let member = |hub: &follow::HubEntry| Member {
+        let member = |hub: &meta::HubEntry| Member {
             id: hub.id,
             address: hub.address.clone(),
             role: Role::Voter,

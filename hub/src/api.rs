@@ -15,6 +15,7 @@ pub mod continuation;
 mod copies;
 pub mod defaults;
 pub mod delete;
+mod delete_request;
 pub mod discovery;
 pub mod garbage;
 pub mod grants;
@@ -52,8 +53,6 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Extensions, Method, StatusCode};
 
-pub use self::defaults::{DEFAULT_NAMESPACE, ensure_defaults, ensure_roles};
-pub use self::garbage::{Collected, collect_garbage};
 use self::namespaces::Namespaces;
 use self::options::Options;
 use self::watches::Watches;
@@ -65,6 +64,9 @@ use crate::objects::Objects;
 use crate::path::{self, Part, Target};
 use crate::rights::Rights;
 use crate::status::{ApiError, Subject, json_response};
+
+pub use self::defaults::{DEFAULT_NAMESPACE, ensure_defaults, ensure_roles};
+pub use self::garbage::{Collected, collect_garbage};
 
 /// State shared by all handlers.
 #[derive(Clone)]
@@ -273,9 +275,9 @@ async fn act(
         Verb::Create => write::create(state, target, options, parts, &body::read(body).await?).await,
         Verb::Update => write::update(state, target, name, options, parts, &body::read(body).await?).await,
         Verb::Patch => write::patch(state, target, name, options, parts, &body::read(body).await?).await,
-        Verb::Delete => delete::delete(state, target, name, options, headers, &body::read(body).await?).await,
+        Verb::Delete => delete_request::delete(state, target, name, options, headers, &body::read(body).await?).await,
         Verb::DeleteCollection => {
-            delete::delete_collection(state, target, options, headers, &body::read(body).await?).await
+            delete_request::delete_collection(state, target, options, headers, &body::read(body).await?).await
         }
         Verb::Query | Verb::Bind | Verb::Escalate | Verb::Impersonate => {
             Err(wrong_method(&Method::POST, target.kind.info.plural))

@@ -5,10 +5,11 @@
 //! beyond the end of the file. With `unix-excl` the index is on the heap, shared by this process's connections, and
 //! other processes are locked out while any connection is open.
 
+use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
 
 /// The SQLite VFS. All connections to a file must use the same one.
 pub const DATABASE_VFS: &str = "unix-excl";
@@ -27,6 +28,15 @@ pub fn open_reader(path: &Path, busy: Duration) -> rusqlite::Result<Connection> 
     let db = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
     db.busy_timeout(busy)?;
     Ok(db)
+}
+
+/// SQLite's integers are signed; revisions count transactions and do not reach 2^63.
+pub(crate) fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+pub(crate) fn unsigned(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
 }
 
 #[cfg(test)]

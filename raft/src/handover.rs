@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-use crate::node::Inner;
+use crate::context::Inner;
 
 /// Transfers leadership if this node has it. Returns true if another node leads in time, or there is no other voter.
 pub async fn hand_over(inner: &Inner, within: Duration) -> bool {

@@ -22,6 +22,7 @@
 
 mod blocking;
 pub mod config;
+mod context;
 #[cfg(any(test, debug_assertions))]
 pub mod contract;
 pub mod database;
@@ -33,6 +34,9 @@ mod mark;
 mod marker;
 pub mod membership;
 pub mod node;
+mod position;
+#[cfg(debug_assertions)]
+mod probe;
 mod propose;
 mod query;
 mod read;

@@ -34,6 +34,7 @@ use crate::blocking::{known_bug, seen};
 use crate::database;
 use crate::health::Health;
 use crate::mark::Mark;
+use crate::marker::REPLACE;
 use crate::types::{
     Entry, LogId, TypeConfig, Vote, entry_bytes, entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_out,
 };
@@ -53,9 +54,6 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The schema version, stored as SQLite's `user_version`. Older logs have 0 and the same schema.
 const FORMAT: i64 = 1;
-
-/// Recovery advice for a node with a corrupt log.
-pub const REPLACE: &str = "this hub must not vote with what it cannot trust: remove it from the federation (`fluvial hub remove`) and let a new one join, under a new id and in an empty directory";
 
 /// The log cannot be opened, or must not be trusted.
 #[derive(Debug, thiserror::Error)]

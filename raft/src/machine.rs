@@ -7,7 +7,7 @@
 //! beyond the last synced snapshot. A catalog that was not closed cleanly, or has changed since, is rebuilt: see
 //! [`seal`].
 
-use std::io;
+use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -21,18 +21,18 @@ use prost::Message as _;
 use rusqlite::{Connection, params};
 
 use crate::blocking::{blocking, known_bug, seen};
+use crate::database::{self, signed};
 use crate::health::Health;
-use crate::log::REPLACE;
-use crate::query;
-use crate::schema::{self, StateRow, read_state, replace_rows, signed, write_state};
-use crate::seal;
-use crate::snapshot::{SnapshotBuilder, SnapshotFile, Snapshots, copy_checked};
-use crate::trail;
+use crate::marker::REPLACE;
+use crate::position::{DamagedPosition, Position};
+use crate::schema::{self, StateRow, read_state, replace_rows, write_state};
+use crate::snapshot::{SnapshotBuilder, Snapshots, copy_checked};
 use crate::types::{
-    Applied, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes, log_id_in, log_id_out,
-    stored_membership_in, stored_membership_out,
+    Applied, Entry, LogId, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes, log_id_in,
+    log_id_out, stored_membership_in, stored_membership_out,
 };
 use crate::watch::Shared;
+use crate::{query, seal, trail};
 
 /// Maximum entries and bytes per transaction: enough to amortise the commit while keeping latency low.
 const BATCH_ENTRIES: usize = 512;
@@ -53,53 +53,10 @@ pub enum MachineError {
         #[source]
         source: rusqlite::Error,
     },
-    #[error("the catalog's record of what is applied is damaged")]
-    Damaged,
+    #[error(transparent)]
+    Damaged(#[from] DamagedPosition),
     #[error("the catalog {path:?} is damaged and cannot be fully rebuilt from the snapshot and the log; {REPLACE}")]
     Lost { path: PathBuf },
-}
-
-/// The applied state, decoded from the catalog.
-#[derive(Debug, Clone, Default)]
-pub struct Position {
-    pub revision: u64,
-    pub compacted: u64,
-    pub applied: Option<LogId>,
-    pub membership: StoredMembership,
-}
-
-impl Position {
-    /// Decodes the state row.
-    pub fn decode(row: StateRow) -> Result<Self, MachineError> {
-        let applied = row
-            .applied
-            .map(|bytes| v1::RaftLogId::decode(Bytes::from(bytes)).map(log_id_in))
-            .transpose()
-            .map_err(|_| MachineError::Damaged)?;
-        let membership = match row.membership {
-            None => StoredMembership::default(),
-            Some(bytes) => v1::RaftStoredMembership::decode(Bytes::from(bytes))
-                .ok()
-                .and_then(|stored| stored_membership_in(stored).ok())
-                .ok_or(MachineError::Damaged)?,
-        };
-        Ok(Self { revision: row.revision, compacted: row.compacted, applied, membership })
-    }
-
-    /// The state row of this position.
-    pub fn encode(&self) -> StateRow {
-        StateRow {
-            revision: self.revision,
-            compacted: self.compacted,
-            applied: self.applied.as_ref().map(|id| log_id_out(id).encode_to_vec()),
-            membership: Some(stored_membership_out(&self.membership).encode_to_vec()),
-        }
-    }
-
-    /// How many log entries are applied.
-    pub fn entries(&self) -> u64 {
-        self.applied.map_or(0, |id| id.index + 1)
-    }
 }
 
 /// The writing side of the catalog.
@@ -482,7 +439,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let catalog = lock(&self.catalog);
             let pages: i64 = catalog.db.query_row("PRAGMA page_count", [], |row| row.get(0)).unwrap_or(0);
             let page: i64 = catalog.db.query_row("PRAGMA page_size", [], |row| row.get(0)).unwrap_or(0);
-            (catalog.path.clone(), catalog.at.entries(), schema::unsigned(pages.saturating_mul(page)))
+            (catalog.path.clone(), catalog.at.entries(), database::unsigned(pages.saturating_mul(page)))
         };
         if !force && !self.snapshots.due(at, bytes) {
             return None;
@@ -518,3 +475,5 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
 #[cfg(test)]
 mod tests;
+
+pub type Raft = openraft::Raft<TypeConfig, StateMachine>;

@@ -8,9 +8,11 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
-use crate::log::REPLACE;
+/// Recovery advice for a node with a corrupt log.
+pub const REPLACE: &str = "this hub must not vote with what it cannot trust: remove it from the federation (`fluvial hub remove`) and let a new one join, under a new id and in an empty directory";
 
 const FILE: &str = "node.json";
 

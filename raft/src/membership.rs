@@ -12,7 +12,7 @@ use fluvial_proto::v1;
 use openraft::{BasicNode, ChangeMembers};
 use tokio::time::Instant;
 
-use crate::node::Inner;
+use crate::context::Inner;
 use crate::propose::leader;
 use crate::types::StoredMembership;
 

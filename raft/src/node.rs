@@ -20,21 +20,18 @@ use tokio::task::JoinHandle;
 
 use crate::blocking::blocking;
 use crate::config::{Config, Timings};
-use crate::handover;
+use crate::context::{Inner, OpenFiles};
 use crate::health::{self, Failure, FailureKind, Health};
 use crate::log::{LogError, LogStore};
-use crate::machine::{self, Catalog, MachineError, StateMachine};
+use crate::machine::{self, MachineError, Raft, StateMachine};
 use crate::marker::{self, MarkerError};
 use crate::membership::{self, Change, Member, MembershipError};
-use crate::propose::{self, Proposals};
-use crate::query;
-use crate::read::{self, Reads};
-use crate::seed;
 use crate::snapshot::Snapshots;
 use crate::store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch, check_key, check_txn};
 use crate::transport::{Network, PeerConnector, Peers};
-use crate::types::{Applied, Command, Raft, StoredMembership};
+use crate::types::{Applied, Command};
 use crate::watch::{LocalWatch, Shared};
+use crate::{handover, propose, query, read, seed};
 
 /// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, thrice.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
@@ -82,35 +79,6 @@ pub struct Metrics {
     pub failed: Option<String>,
     /// On the leader: the last log index known to be on each follower.
     pub replicated: BTreeMap<u64, Option<u64>>,
-}
-
-/// State shared by a node's components.
-pub(crate) struct Inner {
-    pub raft: Raft,
-    pub peers: Arc<Peers>,
-    pub shared: Arc<Shared>,
-    pub snapshots: Arc<Snapshots>,
-    pub leadership: watch::Sender<Leadership>,
-    pub timings: Timings,
-    pub proposals: Proposals,
-    pub reads: Reads,
-    /// Serialises membership changes.
-    pub changing: tokio::sync::Mutex<()>,
-    /// Whether the state is at least as new as before the last stop.
-    recovered: watch::Sender<bool>,
-    history: u64,
-    /// The open files and the data directory lock, until shutdown.
-    files: Mutex<Option<OpenFiles>>,
-}
-
-impl Inner {
-    pub fn membership(&self) -> Arc<StoredMembership> {
-        self.raft.metrics().borrow_watched().membership_config.clone()
-    }
-
-    pub fn address_of(&self, id: u64) -> Option<String> {
-        self.membership().membership().get_node(&id).map(|node| node.addr.clone())
-    }
 }
 
 struct Tasks(Mutex<Vec<JoinHandle<()>>>);
@@ -376,22 +344,6 @@ impl RaftStore {
     async fn command(&self, kind: v1::command::Kind) -> Result<Applied, StoreError> {
         let command = Command(Bytes::from(v1::Command { kind: Some(kind) }.encode_to_vec()));
         propose::propose(&self.inner, command).await
-    }
-}
-
-struct OpenFiles {
-    log: LogStore,
-    catalog: Arc<Mutex<Catalog>>,
-    health: Arc<Health>,
-    /// Held for its lock.
-    _lock: std::fs::File,
-}
-
-impl OpenFiles {
-    /// Ends all writing; afterwards the directory can be opened again.
-    fn close(self) {
-        machine::close(&self.catalog, self.health.failure().is_none());
-        self.log.close();
     }
 }
 

@@ -16,10 +16,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::blocking::known_bug;
-use crate::node::Inner;
+use crate::context::{Inner, Proposal, Proposals};
+use crate::machine::Raft;
 use crate::store::StoreError;
 use crate::transport::never_sent;
-use crate::types::{Applied, Command, Raft, TypeConfig, applied_in};
+use crate::types::{Applied, Command, TypeConfig, applied_in};
 
 /// Proposals that wait to be forwarded: twice the 1,024 writers of a large fleet. When it is full, callers wait.
 const QUEUE: usize = 2048;
@@ -39,16 +40,6 @@ pub enum Fate {
     /// It may have been appended.
     Unknown(String),
 }
-
-/// A proposal on its way to the leader.
-pub struct Proposal {
-    command: Command,
-    deadline: Instant,
-    answer: oneshot::Sender<Result<Applied, StoreError>>,
-}
-
-/// A follower's queue of proposals to forward.
-pub type Proposals = mpsc::Sender<Proposal>;
 
 pub fn queue() -> (Proposals, mpsc::Receiver<Proposal>) {
     mpsc::channel(QUEUE)

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use fluvial_model::store::{Event, KeyValue, Revision, prefix_end};
 use rusqlite::{Connection, OptionalExtension as _, Row, ToSql, params};
 
-use crate::schema::{read_state, signed, unsigned};
+use crate::database::{signed, unsigned};
+use crate::schema::read_state;
 use crate::store::{Listing, REMAINING_CAP, StoreError};
 
 /// History rows read at once for a watcher that fell behind. More than the 512 writes that one revision can have, so

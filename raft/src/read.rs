@@ -16,24 +16,16 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::blocking::known_bug;
-use crate::node::Inner;
+use crate::context::{Inner, Reads, Waiting};
+use crate::machine::Raft;
 use crate::propose::leader;
 use crate::store::StoreError;
-use crate::types::{Raft, TypeConfig};
+use crate::types::TypeConfig;
 
 /// Capacity of the read queue: four times the 1,024 readers of a large fleet. Callers wait when it is full.
 const QUEUE: usize = 4096;
 /// The retry delay when the leader could not confirm its leadership.
 const RETRY: Duration = Duration::from_millis(10);
-
-/// A read waiting for a read index.
-pub struct Waiting {
-    deadline: Instant,
-    answer: oneshot::Sender<Result<u64, StoreError>>,
-}
-
-/// The queue of waiting reads.
-pub type Reads = mpsc::Sender<Waiting>;
 
 pub fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
     mpsc::channel(QUEUE)
@@ -43,7 +35,7 @@ pub fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
 pub async fn confirm_here(raft: &Raft) -> Result<Option<u64>, String> {
     #[cfg(debug_assertions)]
     if known_bug!(ReadWithoutQuorum) {
-        return Ok(crate::simulation::believed_index(raft));
+        return Ok(believed_index(raft));
     }
     match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(linearizer) => Ok(Some(linearizer.read_log_id().index())),
@@ -129,4 +121,13 @@ async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
         tokio::time::timeout_at(deadline, ask).await.map_err(|_| late())??
     };
     index.ok_or_else(|| "the leader changed".to_owned())
+}
+
+/// The read index that a presumed leader would return without confirming its leadership.
+#[cfg(debug_assertions)]
+fn believed_index(raft: &Raft) -> Option<u64> {
+    use openraft::async_runtime::watch::WatchReceiver as _;
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    (metrics.state == openraft::ServerState::Leader).then(|| metrics.last_applied.map_or(0, |id| id.index))
 }

@@ -17,14 +17,14 @@ use fluvial_model::store::{Event, KeyValue, Revision};
 use rusqlite::{Connection, OptionalExtension as _};
 use tokio::sync::watch;
 
+use crate::database::{signed, unsigned};
 use crate::health::{self, Failure};
 use crate::machine::{Catalog, MachineError, file_name, record};
 use crate::marker::{self, MarkerError};
-use crate::query;
-use crate::schema::{self, StateRow, read_state, replace_rows, signed, unsigned, write_state};
+use crate::schema::{self, StateRow, read_state, replace_rows, write_state};
 use crate::store::{ListRequest, Listing, StoreError, Watch};
-use crate::trail;
 use crate::watch::{LocalWatch, Shared};
+use crate::{query, trail};
 
 /// Changes between checks of the history's size: 1% of the default retention.
 const TRIM_EVERY: usize = 1000;

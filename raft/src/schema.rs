@@ -14,8 +14,7 @@ use fluvial_model::catalog::{AUDIT, Cell, ColumnType, TABLES, Table, project};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
 
-use crate::database;
-
+use crate::database::{self, signed, unsigned};
 use crate::trail;
 
 /// The format of the tables below.
@@ -230,13 +229,4 @@ pub fn write_state(db: &Connection, state: &StateRow) -> rusqlite::Result<()> {
     db.prepare_cached("UPDATE fv_state SET revision = ?1, compacted = ?2, applied = ?3, membership = ?4")?
         .execute(params![signed(state.revision), signed(state.compacted), state.applied, state.membership])?;
     Ok(())
-}
-
-/// SQLite's integers are signed; revisions count transactions and do not reach 2^63.
-pub fn signed(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
-}
-
-pub fn unsigned(number: i64) -> u64 {
-    u64::try_from(number).unwrap_or(0)
 }

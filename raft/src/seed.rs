@@ -18,10 +18,12 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{BasicNode, Membership};
 use rusqlite::{Connection, params};
 
+use crate::database::signed;
 use crate::log::{self, LogError};
-use crate::machine::{Position, file_name};
+use crate::machine::file_name;
 use crate::marker::{self, MarkerError};
-use crate::schema::{self, replace_rows, signed, write_state};
+use crate::position::Position;
+use crate::schema::{self, replace_rows, write_state};
 use crate::seal;
 use crate::snapshot::{self, Snapshots};
 use crate::store::{StoreError, check_key};

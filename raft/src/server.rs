@@ -17,14 +17,15 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRe
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::blocking::blocking;
-use crate::node::{Inner, RaftStore};
-use crate::snapshot::SnapshotFile;
+use crate::context::Inner;
+use crate::machine::Raft;
+use crate::node::RaftStore;
 use crate::transport::{
     MAX_MESSAGE, PEER_METADATA_CLUSTER, PEER_METADATA_FROM, PEER_METADATA_PROTOCOL, PEER_METADATA_TO, append_result_out,
 };
 use crate::types::{
-    Command, Raft, ShapeError, Snapshot, SnapshotMeta, TypeConfig, applied_out, entry_in, log_id_in, log_id_out,
-    stored_membership_in, vote_in, vote_out,
+    Command, ShapeError, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig, applied_out, entry_in, log_id_in,
+    log_id_out, stored_membership_in, vote_in, vote_out,
 };
 
 /// The next part of a snapshot must come within this time.

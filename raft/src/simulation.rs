@@ -6,12 +6,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver as _;
-
-use crate::node::RaftStore;
-use crate::store::Store as _;
-use crate::types::{Entry, LogId, Raft, Vote, entry_out};
+use crate::types::{Entry, LogId, Vote, entry_out};
 
 /// A log id: the leader that proposed an entry, and its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -91,13 +86,6 @@ pub(crate) fn seen(what: impl FnOnce() -> Seen) {
     }
 }
 
-/// The read index that a presumed leader would return without confirming its leadership.
-pub(crate) fn believed_index(raft: &Raft) -> Option<u64> {
-    let metrics = raft.metrics();
-    let metrics = metrics.borrow_watched();
-    (metrics.state == ServerState::Leader).then(|| metrics.last_applied.map_or(0, |id| id.index))
-}
-
 pub(crate) fn digest(entry: &Entry) -> u32 {
     use prost::Message as _;
     crc32c::crc32c(&entry_out(entry).encode_to_vec())
@@ -116,53 +104,4 @@ pub struct Probe {
     pub voters: Vec<u64>,
     /// Why the node has stopped, if it has.
     pub failed: Option<String>,
-}
-
-impl RaftStore {
-    /// What Raft reports of this node.
-    #[must_use]
-    pub fn probe(&self) -> Probe {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        Probe {
-            leads: metrics.state == ServerState::Leader,
-            vote: metrics.vote.into(),
-            last: metrics.last_log_index,
-            committed: metrics.local_committed.map(At::from),
-            applied: metrics.last_applied.map(At::from),
-            snapshot: metrics.snapshot.map(At::from),
-            purged: metrics.purged.map(At::from),
-            voters: metrics.membership_config.membership().voter_ids().collect(),
-            failed: self.failure().map(|failure| failure.reason).or(metrics
-                .running_state
-                .as_ref()
-                .err()
-                .map(ToString::to_string)),
-        }
-    }
-
-    /// A digest of the catalog's logical contents, and the log index it corresponds to.
-    ///
-    /// # Errors
-    /// On a database error.
-    pub fn state_digest(&self) -> Result<(u64, u32), crate::StoreError> {
-        self.inner.shared.read(|db| {
-            let mut digest = 0;
-            for table in ["fv_objects", "fv_history", "fv_state"] {
-                let mut statement =
-                    db.prepare(&format!("SELECT * FROM {table} ORDER BY 1, 2")).map_err(crate::StoreError::storage)?;
-                let columns = statement.column_count();
-                let mut rows = statement.query([]).map_err(crate::StoreError::storage)?;
-                while let Some(row) = rows.next().map_err(crate::StoreError::storage)? {
-                    for column in 0..columns {
-                        let value = row.get_ref(column).map_err(crate::StoreError::storage)?;
-                        digest = crc32c::crc32c_append(digest, format!("{value:?}").as_bytes());
-                    }
-                }
-            }
-            let row = crate::schema::read_state(db).map_err(crate::StoreError::storage)?;
-            let at = crate::machine::Position::decode(row).map_err(crate::StoreError::storage)?;
-            Ok((at.entries(), digest))
-        })
-    }
 }

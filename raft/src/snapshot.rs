@@ -18,10 +18,10 @@ use rusqlite::backup::{Backup, StepResult};
 use crate::blocking::{blocking, known_bug, seen};
 use crate::database;
 use crate::health::Health;
-use crate::machine::Position;
 use crate::marker::sync_dir;
+use crate::position::Position;
 use crate::schema::{open_reader, read_state};
-use crate::types::{LogId, Snapshot, SnapshotMeta, TypeConfig};
+use crate::types::{LogId, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 
 /// A snapshot needs one new log entry per this many catalog bytes, so that its cost per entry stays below that of the
 /// write.
@@ -32,14 +32,6 @@ const SPARE_BYTES: u64 = 32 << 20;
 const BUSY: std::time::Duration = std::time::Duration::from_secs(1);
 /// How much is copied at a time.
 const CHUNK: usize = 256 << 10;
-
-/// A snapshot's bytes, open for reading; the file may already have been replaced by a newer one.
-#[derive(Debug)]
-pub struct SnapshotFile {
-    pub file: File,
-    pub bytes: u64,
-    pub crc32c: u32,
-}
 
 /// Copies `from` into `to` and verifies the checksum.
 pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {

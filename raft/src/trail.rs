@@ -8,7 +8,7 @@ use fluvial_model::manifest::Digest;
 use jiff::{SignedDuration, Timestamp};
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
 
-use crate::schema::{signed, unsigned};
+use crate::database::{signed, unsigned};
 
 /// The table behind the view `audit`. Despite its name, it is not a projection.
 pub const TABLE: &str = "fv_row_audit";

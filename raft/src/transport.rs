@@ -29,9 +29,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use crate::blocking::blocking;
-use crate::snapshot::SnapshotFile;
 use crate::types::{
-    ShapeError, Snapshot, TypeConfig, Vote, entry_out, log_id_in, log_id_out, stored_membership_out, vote_in, vote_out,
+    ShapeError, Snapshot, SnapshotFile, TypeConfig, Vote, entry_out, log_id_in, log_id_out, stored_membership_out,
+    vote_in, vote_out,
 };
 
 /// The metadata that names the cluster, the calling node, and the node that is called.

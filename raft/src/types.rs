@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::fs::File;
+use std::io::{Seek as _, Write as _};
 
 use bytes::Bytes;
 use fluvial_model::store::{Revision, TxnOutcome};
@@ -57,8 +59,7 @@ pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, crate::snapshot::SnapshotFile>;
-pub type Raft = openraft::Raft<TypeConfig, crate::machine::StateMachine>;
+pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
 /// A message that another version or a damaged peer sent.
 #[derive(Debug, thiserror::Error)]
@@ -179,4 +180,12 @@ pub fn applied_in(applied: v1::Applied) -> Result<Applied, ShapeError> {
         Some(In::Malformed(reason)) => Applied::Malformed { reason },
         None => Applied::Nothing,
     })
+}
+
+/// A snapshot's bytes, open for reading; the file may already have been replaced by a newer one.
+#[derive(Debug)]
+pub struct SnapshotFile {
+    pub file: File,
+    pub bytes: u64,
+    pub crc32c: u32,
 }

@@ -14,8 +14,6 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::Stream;
-
 /// Realistic bugs that a simulation can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
@@ -99,11 +97,11 @@ impl Bytes for TcpStream {
 /// A simulated listener.
 pub trait Incoming: Send + Sync {
     fn address(&self) -> SocketAddr;
-    fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>>;
+    fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Box<dyn Bytes>, SocketAddr)>>;
 }
 
 /// A connection that is being made.
-pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
+pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Bytes>>> + Send>>;
 
 /// The delays and loss injected into one RPC.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -11,7 +11,8 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, Extend
 use tempfile::TempDir;
 
 use crate::bed::{bed_bin, free_port};
-use crate::federation::{DEADLINE, Process, said};
+use crate::federation::{DEADLINE, Process};
+use crate::output::said;
 use crate::wait::wait_for;
 
 /// The name in the certificate of `cert.pem`.

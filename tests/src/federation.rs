@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -18,6 +18,8 @@ use crate::bed::{bed_bin, fluvial_bin, free_port};
 use crate::disk::Disk;
 use crate::network::Network;
 use crate::wait::wait_for;
+
+pub use crate::output::said;
 
 /// How long an election, a start, a join or a small operation may take on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -108,12 +110,6 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.end();
     }
-}
-
-/// Standard output of a command that succeeded, else its standard error.
-pub fn said(output: Output) -> Result<String, String> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
 impl Api {

@@ -24,18 +24,19 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub use self::image::{BUSYBOX, Image};
-pub use self::installation::Installation;
-pub use self::member::{Member, deployed};
-pub use self::node::Node;
-
 use self::certificates::{Authority, Identity};
 use self::machine::Machine;
 use self::node::Plan;
 use crate::bed::bed_bin;
-use crate::federation::{Api, DEADLINE, Process, said};
+use crate::federation::{Api, DEADLINE, Process};
 use crate::network::Network;
+use crate::output::said;
 use crate::wait::wait_for;
+
+pub use self::image::{BUSYBOX, Image};
+pub use self::installation::Installation;
+pub use self::member::{Member, deployed};
+pub use self::node::Node;
 
 /// The control plane's machine number.
 const SERVERS: usize = 1;

@@ -25,6 +25,7 @@ pub mod members;
 pub mod minio;
 pub mod mount;
 pub mod network;
+mod output;
 pub mod promise;
 pub mod proxy;
 pub mod reference;

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::federation::said;
+use crate::output::said;
 
 /// The modulus that maps pids to network ids.
 const PROCESSES: u32 = 64 * 256;

@@ -13,7 +13,7 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 
-use super::row_filter::{FilterViews, VisibleRows};
+use super::row_filter::{FilterViews, RESERVED, TABLE_FUNCTIONS, VisibleRows};
 use super::{Limits, QueryError};
 
 /// SQLite VM steps between deadline checks: tens of microseconds.
@@ -37,9 +37,6 @@ const LIMITS: &[(Limit, i32)] = &[
     (Limit::SQLITE_LIMIT_TRIGGER_DEPTH, 1),
     (Limit::SQLITE_LIMIT_WORKER_THREADS, 0),
 ];
-
-/// Table-valued functions that read only their arguments; `labels` are JSON text.
-pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
 
 /// The allowed SQLite functions, all free of side effects.
 const FUNCTIONS: &[&str] = &[
@@ -324,6 +321,3 @@ fn may_read(accessor: Option<&str>, table: &str, column: &str) -> bool {
     let Some(contract) = TABLES.iter().find(|contract| contract.name == name) else { return false };
     contract.columns.iter().any(|known| known.name == column)
 }
-
-/// Name prefixes of internal tables.
-pub(super) const RESERVED: &[&str] = &["fv_", "sqlite_", "pragma_", "dbstat"];

@@ -13,10 +13,14 @@ use fluvial_model::catalog::{Rows, TABLES, Table};
 use rusqlite::Connection;
 use rusqlite::hooks::AuthContext;
 
-use super::guard::{RESERVED, TABLE_FUNCTIONS};
 use crate::access::{Caller, Verb};
 use crate::rights::Rights;
 
+/// Table-valued functions that read only their arguments; `labels` are JSON text.
+pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
+
+/// Name prefixes of internal tables.
+pub(super) const RESERVED: &[&str] = &["fv_", "sqlite_", "pragma_", "dbstat"];
 /// A caller's row-level filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowFilter {

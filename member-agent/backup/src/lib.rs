@@ -15,6 +15,7 @@ mod entry;
 mod error;
 mod files;
 mod lock;
+mod meter;
 mod place;
 mod repository;
 mod restore;
@@ -25,6 +26,7 @@ mod tree;
 
 pub use entry::{Dataset, Entry, FORMAT};
 pub use error::BackupError;
+pub use meter::Meter;
 pub use repository::{Checked, Repository, Retention, Snapshot, Target};
 pub use restore::{Restore, Restored, restore};
-pub use save::{Meter, Save, Saved, save};
+pub use save::{Save, Saved, save};

@@ -1,11 +1,11 @@
 //! Writes one snapshot of a dataset, reading directly from its sources.
 
-use std::io::{Cursor, Read};
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
-use fluvial_model::manifest::{Built, Entry as ManifestEntry, File, Root, Totals, walk};
+use fluvial_model::manifest::{Entry as ManifestEntry, Root, Totals, walk};
 use fluvial_transfer::listing::{Listing, OpenMount};
 use fluvial_transfer::place::Detail;
 use fluvial_transfer::{BlockStore, TransferError};
@@ -18,13 +18,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
 use crate::digests::{self, Digests};
-use crate::entry::{Dataset, Entry, FORMAT, operation_tag};
+use crate::entry::{Dataset, operation_tag};
+use crate::meter::Meter;
 use crate::repository::{Repository, Snapshot, Target, entry, tell};
-use crate::source::{Before, Counts, Entries, Known, Shared, Source};
+use crate::source::{Before, Catalog, Entries, Known, Shared, Source};
 use crate::tree::{Indexed, Selection, Walk, size_and_time};
-
-/// Maximum paths listed in an error.
-const NAMED_PATHS: usize = 100;
 
 /// What to back up, and where.
 #[derive(Debug, Clone)]
@@ -58,37 +56,6 @@ pub struct Saved {
     pub totals: Totals,
     /// Bytes read; the rest was reused from the parent snapshot.
     pub bytes_read: u64,
-}
-
-/// A backup's progress.
-#[derive(Debug, Default)]
-pub struct Meter {
-    counts: Counts,
-    files_total: AtomicU64,
-    bytes_total: AtomicU64,
-}
-
-impl Meter {
-    /// Returns files done, bytes done, total files and total bytes. All are 0 until the source is listed.
-    #[must_use]
-    pub fn now(&self) -> [u64; 4] {
-        [&self.counts.files_done, &self.counts.bytes_done, &self.files_total, &self.bytes_total]
-            .map(|counter| counter.load(Ordering::Relaxed))
-    }
-
-    pub(crate) fn file_done(&self) {
-        Counts::add(&self.counts.files_done, 1);
-    }
-
-    pub(crate) fn read(&self, bytes: u64) {
-        Counts::add(&self.counts.bytes_done, bytes);
-        Counts::add(&self.counts.bytes_read, bytes);
-    }
-
-    pub(crate) fn unchanged(&self, bytes: u64) {
-        Counts::add(&self.counts.bytes_done, bytes);
-        self.file_done();
-    }
 }
 
 /// Runs a backup.
@@ -295,90 +262,5 @@ impl SavedDigests {
         }
         let digest = <[u8; 32]>::try_from(self.page.split_to(length).as_ref());
         Ok(digest.ok().map(fluvial_model::manifest::Digest::from_bytes))
-    }
-}
-
-/// Builds the catalog entry, which is complete only after every file is read.
-pub(crate) struct Catalog {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) listing: Listing,
-    again: PathBuf,
-    blocks: BlockStore,
-    /// The manifest without digests.
-    bare: Built,
-    dataset: Dataset,
-    objects: serde_json::Value,
-    built: OnceLock<Built>,
-}
-
-impl Catalog {
-    fn text(&self, root: Root) -> Result<Vec<u8>, BackupError> {
-        let entry = Entry {
-            format: FORMAT,
-            dataset: self.dataset.clone(),
-            root: root.to_string(),
-            totals: self.bare.totals,
-            catalog: self.objects.clone(),
-        };
-        serde_json::to_vec_pretty(&entry).map_err(|error| TransferError::Build { why: error.to_string() }.into())
-    }
-
-    /// The entry's size, known in advance because all roots have the same length.
-    pub(crate) fn entry_size(&self) -> Result<u64, BackupError> {
-        Ok(self.text(self.bare.root)?.len() as u64)
-    }
-
-    pub(crate) fn digests_size(&self) -> u64 {
-        self.shared.digests.size()
-    }
-
-    /// Waits for all files, checks that the source is unchanged, and returns the entry.
-    pub(crate) fn read_entry(&self) -> Result<Box<dyn Read + Send>, BackupError> {
-        self.shared.wait();
-        if self.shared.stop.stopped() {
-            return Err(TransferError::Cancelled { op: "back up" }.into());
-        }
-        let again = self.shared.handle.block_on(Listing::of(&self.again, &self.shared.mounts, Detail::Tags))?;
-        let paths = self.listing.changed(&again, NAMED_PATHS)?;
-        if !paths.is_empty() {
-            return Err(TransferError::SourceChanged { paths }.into());
-        }
-        let mut number = 0;
-        let built = self.listing.build(&self.blocks, |row| {
-            let ManifestEntry::File(file) = row.entry else { return Ok(row.entry) };
-            let digest = self.shared.digests.get(number).ok().flatten();
-            number += 1;
-            let why =
-                || TransferError::Build { why: format!("{:?} has no digest after it was read", row.path.as_str()) };
-            Ok(ManifestEntry::File(File { digest: Some(digest.ok_or_else(why)?), ..file }))
-        })?;
-        let text = self.text(built.root)?;
-        let _ = self.built.set(built);
-        Ok(Box::new(Cursor::new(text)))
-    }
-
-    /// Waits for all files.
-    pub(crate) fn read_digests(self: Arc<Self>) -> Result<Box<dyn Read + Send>, BackupError> {
-        self.shared.wait();
-        Ok(Box::new(DigestReader { catalog: self, offset: 0 }))
-    }
-}
-
-struct DigestReader {
-    catalog: Arc<Catalog>,
-    offset: u64,
-}
-
-impl Read for DigestReader {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        let rest = self.catalog.digests_size() - self.offset;
-        let length = usize::try_from(rest).unwrap_or(usize::MAX).min(buffer.len());
-        let read = self.catalog.shared.digests.read_at(&mut buffer[..length], self.offset);
-        read.inspect_err(|error| {
-            let error = std::io::Error::new(error.kind(), error.to_string());
-            self.catalog.shared.stop.fail(BackupError::file("read digests", Path::new("digests"), error));
-        })?;
-        self.offset += length as u64;
-        Ok(length)
     }
 }

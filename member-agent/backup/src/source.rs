@@ -5,16 +5,17 @@
 //! parts of [`PART`] per library thread (one per CPU).
 
 use std::collections::VecDeque;
-use std::io::{self, Read};
+use std::io::{self, Cursor, Read};
 use std::iter::Peekable;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf as _, Bytes};
-use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
-use fluvial_transfer::TransferError;
-use fluvial_transfer::listing::{Listed, OpenMount};
+use fluvial_model::manifest::{Built, DIRECTORY_MODE, Digest, Entry, Entry as ManifestEntry, File, RelativePath, Root};
+use fluvial_transfer::listing::{Listed, Listing, OpenMount};
+use fluvial_transfer::place::Detail;
+use fluvial_transfer::{BlockStore, TransferError};
+use futures::FutureExt as _;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{ReadSource, ReadSourceEntry, ReadSourceOpen, RusticResult, jiff};
 use tokio::runtime::Handle;
@@ -22,10 +23,14 @@ use tokio::task::JoinHandle;
 
 use crate::BackupError;
 use crate::digests::Digests;
-use crate::entry::Dataset;
-use crate::save::{Catalog, Meter};
+use crate::entry::{Dataset, FORMAT};
+use crate::meter::Meter;
+use crate::repository::entry;
 use crate::stop::Stop;
 use crate::tree::{mode_to_restic, time_to_restic};
+
+/// Maximum paths listed in an error.
+const NAMED_PATHS: usize = 100;
 
 /// Bytes per backend request.
 const PART: u64 = 4 << 20;
@@ -438,16 +443,87 @@ impl Read for FileReader {
     }
 }
 
-/// Counts, for progress.
-#[derive(Debug, Default)]
-pub(crate) struct Counts {
-    pub(crate) files_done: AtomicU64,
-    pub(crate) bytes_done: AtomicU64,
-    pub(crate) bytes_read: AtomicU64,
+/// Builds the catalog entry, which is complete only after every file is read.
+pub(crate) struct Catalog {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) listing: Listing,
+    pub(crate) again: PathBuf,
+    pub(crate) blocks: BlockStore,
+    /// The manifest without digests.
+    pub(crate) bare: Built,
+    pub(crate) dataset: Dataset,
+    pub(crate) objects: serde_json::Value,
+    pub(crate) built: OnceLock<Built>,
 }
 
-impl Counts {
-    pub(crate) fn add(counter: &AtomicU64, more: u64) {
-        counter.fetch_add(more, Ordering::Relaxed);
+impl Catalog {
+    pub(crate) fn text(&self, root: Root) -> Result<Vec<u8>, BackupError> {
+        let entry = Entry {
+            format: FORMAT,
+            dataset: self.dataset.clone(),
+            root: root.to_string(),
+            totals: self.bare.totals,
+            catalog: self.objects.clone(),
+        };
+        serde_json::to_vec_pretty(&entry).map_err(|error| TransferError::Build { why: error.to_string() }.into())
+    }
+
+    /// The entry's size, known in advance because all roots have the same length.
+    pub(crate) fn entry_size(&self) -> Result<u64, BackupError> {
+        Ok(self.text(self.bare.root)?.len() as u64)
+    }
+
+    pub(crate) fn digests_size(&self) -> u64 {
+        self.shared.digests.size()
+    }
+
+    /// Waits for all files, checks that the source is unchanged, and returns the entry.
+    pub(crate) fn read_entry(&self) -> Result<Box<dyn Read + Send>, BackupError> {
+        self.shared.wait();
+        if self.shared.stop.stopped() {
+            return Err(TransferError::Cancelled { op: "back up" }.into());
+        }
+        let again = self.shared.handle.block_on(Listing::of(&self.again, &self.shared.mounts, Detail::Tags))?;
+        let paths = self.listing.changed(&again, NAMED_PATHS)?;
+        if !paths.is_empty() {
+            return Err(TransferError::SourceChanged { paths }.into());
+        }
+        let mut number = 0;
+        let built = self.listing.build(&self.blocks, |row| {
+            let ManifestEntry::File(file) = row.entry else { return Ok(row.entry) };
+            let digest = self.shared.digests.get(number).ok().flatten();
+            number += 1;
+            let why =
+                || TransferError::Build { why: format!("{:?} has no digest after it was read", row.path.as_str()) };
+            Ok(ManifestEntry::File(File { digest: Some(digest.ok_or_else(why)?), ..file }))
+        })?;
+        let text = self.text(built.root)?;
+        let _ = self.built.set(built);
+        Ok(Box::new(Cursor::new(text)))
+    }
+
+    /// Waits for all files.
+    pub(crate) fn read_digests(self: Arc<Self>) -> Result<Box<dyn Read + Send>, BackupError> {
+        self.shared.wait();
+        Ok(Box::new(DigestReader { catalog: self, offset: 0 }))
+    }
+}
+
+struct DigestReader {
+    catalog: Arc<Catalog>,
+    offset: u64,
+}
+
+impl Read for DigestReader {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let rest = self.catalog.digests_size() - self.offset;
+        let length = usize::try_from(rest).unwrap_or(usize::MAX).min(buffer.len());
+        let read = self.catalog.shared.digests.read_at(&mut buffer[..length], self.offset);
+        read.inspect_err(|error| {
+            let error = std::io::Error::new(error.kind(), error.to_string());
+            self.catalog.shared.stop.fail(BackupError::file("read digests", Path::new("digests"), error));
+        })?;
+        self.offset += length as u64;
+        Ok(length)
     }
 }

@@ -17,16 +17,19 @@
 //!
 //! Deliberately absent: evicting placed datasets, pinned or not. One that does not fit is `Partial`, and the planner,
 //! which sees the whole fleet, decides what to remove. Also absent: mounts, retries and choosing a range's owner
-//! ([`share`] only requests and serves ranges).
+//! ([`share`] only requests ranges).
 
 mod fill;
 mod index;
 mod maintenance;
 mod open;
 mod order;
+mod origin;
 mod pagecache;
 mod partial;
+mod provenance;
 mod replay;
+mod serve;
 pub mod share;
 mod store;
 mod through;
@@ -46,11 +49,11 @@ use fluvial_transfer::BlockStore;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{Semaphore, watch};
 
+use self::maintenance::Upkeep;
+use self::partial::Partials;
+use self::share::{Peers, Proofs, SharedRange};
+use self::store::Store;
 use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, WarmRequest, Warmed};
-use maintenance::Upkeep;
-use partial::Partials;
-use share::{Peers, Proofs, SharedRange};
-use store::Store;
 
 /// Files of one dataset that are fetched at a time.
 pub const PARALLEL_FILES: usize = 8;
@@ -207,7 +210,7 @@ impl NodeCache {
     /// # Errors
     /// As [`Engine::open`] and [`crate::Filling::fill`], or if the cached data is corrupt.
     pub async fn serve(&self, asked: SharedRange) -> Result<Bytes, EngineError> {
-        self.unless_stopped("share", share::serve(&self.shared, asked)).await
+        self.unless_stopped("share", serve::serve(&self.shared, asked)).await
     }
 
     /// Cache misses since startup: opens of files whose fetch had not started.
@@ -316,7 +319,7 @@ impl Engine for NodeCache {
             let begun = shared.partials.bytes_there();
             let (held, partial) = {
                 let inner = shared.store.lock();
-                (maintenance::held(&inner, &uid, begun)?, inner.partial.contains_key(&uid))
+                (store::held(&inner, &uid, begun)?, inner.partial.contains_key(&uid))
             };
             let Some(held) = held else { return Ok(None) };
             let complete = held.cached_files == held.total_files;
@@ -343,7 +346,7 @@ impl Engine for NodeCache {
     async fn usage(&self) -> Result<Vec<NodeUsage>, EngineError> {
         self.blocking("usage", |shared| {
             let begun = shared.partials.bytes_there();
-            let begun = maintenance::begun(&shared.store.lock(), begun)?;
+            let begun = store::begun(&shared.store.lock(), begun)?;
             let begun: Vec<_> = begun.into_iter().map(|(_, tier, bytes)| (tier, bytes)).collect();
             Ok(vec![NodeUsage { media: shared.store.media(&begun), ..shared.node.clone() }])
         })
@@ -382,6 +385,16 @@ impl Engine for NodeCache {
             tracing::warn!(error = &error as &dyn std::error::Error, "cached files were not synced");
         }
     }
+}
+
+/// Runs a call on the index.
+async fn with_index<T: Send + 'static>(
+    shared: &Arc<Shared>,
+    op: &'static str,
+    call: impl FnOnce(&mut store::Inner) -> Result<T, EngineError> + Send + 'static,
+) -> Result<T, EngineError> {
+    let shared = shared.clone();
+    blocking(op, move || call(&mut shared.store.lock())).await
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub mod error;
 pub mod journal;
 pub mod listing;
 pub mod location;
+mod open;
 pub mod place;
 pub mod remove;
 pub mod scan;
@@ -23,7 +24,8 @@ pub use blocks::BlockStore;
 pub use copy::{CopyContext, CopyJob, CopyReport, Phase, Progress, Verify, copy, discard, source_has_manifest};
 pub use error::TransferError;
 pub use journal::Journal;
-pub use location::{Access, Location, SourceMount, probe};
+pub use location::{Access, Location, SourceMount};
+pub use open::probe;
 pub use remove::{read_range, remove_tree};
 pub use scan::{Scan, scan};
 

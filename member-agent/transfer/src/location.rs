@@ -1,27 +1,13 @@
-//! Where data is: a URI, options and secrets, and the one table of schemes that can be opened.
+//! Where data is: a URI, options and secrets.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use fluvial_model::manifest::RelativePath;
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::TransferError;
-use crate::listing::OpenMount;
-use crate::place::StorageBackend;
-use crate::place::local::LocalBackend;
-use crate::place::objects::Objects;
-use crate::place::readonly::ReadOnly;
-use crate::place::s3::S3Backend;
-use crate::place::store::Store;
-use crate::place::web::Web;
-
-/// The schemes that [`Location::open`] knows.
-pub const SCHEMES: &str = "file, s3, oss, gs, azblob, webhdfs, http, https";
 
 /// A tree somewhere: `file:///dir`, `s3://bucket/prefix`, `oss://bucket/prefix`, `gs://bucket/prefix`, `azblob://container/prefix`,
 /// `webhdfs://host:port/dir`, `https://host/dir/` or one file, `https://host/file`. The last three are only read.
@@ -71,20 +57,6 @@ pub struct SourceMount {
     pub location: Location,
 }
 
-impl SourceMount {
-    /// Opens the backend without contacting it.
-    ///
-    /// # Errors
-    /// As [`Location::open`].
-    pub fn open(&self) -> Result<OpenMount, TransferError> {
-        let place: Arc<dyn StorageBackend> = match self.location.split()? {
-            ("s3", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
-            _ => self.location.open()?,
-        };
-        Ok(OpenMount { path: self.path.clone(), place })
-    }
-}
-
 impl Location {
     /// A location without options.
     #[must_use]
@@ -126,44 +98,14 @@ impl Location {
         TransferError::BadLocation { uri: self.shown(), why: why.into() }
     }
 
-    /// Opens the backend without contacting it.
-    ///
-    /// # Errors
-    /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
-    pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
-        match self.split()? {
-            ("file", rest) => {
-                Ok(Arc::new(LocalBackend::new(self.directory(rest)?).skipping(self.flag("skip_unsupported")?)))
-            }
-            ("s3", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
-            ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
-            ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
-            ("azblob", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),
-            ("webhdfs", rest) => Ok(Arc::new(ReadOnly(Store::webhdfs(self, rest)?))),
-            ("http" | "https", _) => Ok(Arc::new(ReadOnly(Web::new(self)?))),
-            (scheme, _) => Err(TransferError::UnsupportedScheme { scheme: scheme.to_owned(), supported: SCHEMES }),
-        }
-    }
-
-    /// Opens the backend as a copy target, invisible until [`StorageBackend::commit`].
-    ///
-    /// # Errors
-    /// As [`Location::open`].
-    pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
-        match self.split()? {
-            ("file", rest) => Ok(Arc::new(LocalBackend::target(self.directory(rest)?)?)),
-            _ => self.open(),
-        }
-    }
-
-    fn split(&self) -> Result<(&str, &str), TransferError> {
+    pub(crate) fn split(&self) -> Result<(&str, &str), TransferError> {
         self.uri
             .split_once("://")
             .ok_or_else(|| self.bad("it has no scheme; write `file:///dir` or `s3://bucket/prefix`"))
     }
 
     /// The directory of a `file` URI. It is taken as written: no percent-decoding, so that every name can be given.
-    fn directory(&self, rest: &str) -> Result<PathBuf, TransferError> {
+    pub(crate) fn directory(&self, rest: &str) -> Result<PathBuf, TransferError> {
         if !rest.starts_with('/') {
             return Err(self.bad("a file location needs an absolute path, as in `file:///dir`"));
         }
@@ -173,14 +115,6 @@ impl Location {
         let trimmed = rest.trim_end_matches('/');
         Ok(PathBuf::from(if trimmed.is_empty() { "/" } else { trimmed }))
     }
-}
-
-/// Checks that a location is usable.
-///
-/// # Errors
-/// The most specific error that the backend gives: not found, refused, read-only, no such bucket, unreachable.
-pub fn probe<'a>(location: &'a Location, access: Access) -> BoxFuture<'a, Result<(), TransferError>> {
-    async move { location.open()?.probe(access).await }.boxed()
 }
 
 #[cfg(test)]

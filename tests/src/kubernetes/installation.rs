@@ -4,7 +4,8 @@ use std::process::Command;
 
 use super::{Cluster, Node, succeed};
 use crate::bed::fluvial_bin;
-use crate::federation::{Federation, said};
+use crate::federation::Federation;
+use crate::output::said;
 
 /// The agent image name.
 const IMAGE: &str = "docker.io/local/fluvial:1";

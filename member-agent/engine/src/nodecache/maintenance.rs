@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::index::{Held, Unfinished};
-use super::store::Inner;
+use super::index::Unfinished;
 use super::{Shared, blocking};
 use crate::engine::EngineError;
 
@@ -84,33 +83,4 @@ pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
     // Dropping a download's last reference suspends it, which takes the lock.
     drop(open);
     Ok(())
-}
-
-/// The object, tier and fetched bytes of each partial file.
-pub(super) fn begun(
-    inner: &Inner,
-    open: Vec<(String, String, u64)>,
-) -> Result<Vec<(String, String, u64)>, EngineError> {
-    let mut begun = Vec::new();
-    for file in open {
-        // It may have completed meanwhile.
-        if inner.index.tier_of(&file.0)?.is_none() {
-            begun.push(file);
-        }
-    }
-    begun.extend(inner.dormant_bytes());
-    Ok(begun)
-}
-
-/// A dataset's cached totals, including partial files, accurate to one part.
-pub(super) fn held(inner: &Inner, uid: &str, open: Vec<(String, String, u64)>) -> Result<Option<Held>, EngineError> {
-    let Some(mut held) = inner.index.held(uid)? else { return Ok(None) };
-    for (object, tier, bytes) in begun(inner, open)? {
-        let uses = inner.index.uses_of(uid, &object)?;
-        if uses > 0 {
-            held.cached_bytes += bytes * uses;
-            held.by_tier.push((tier, bytes));
-        }
-    }
-    Ok(Some(held))
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_transfer::listing::OpenMount;
 
-use super::fill::{Begun, Of, begin};
+use super::fill::{Begun, begin};
 use super::index::{Missing, Object};
+use super::origin::Of;
 use super::partial::Filler;
 use super::through::Direct;
 use super::{Shared, blocking, replay};

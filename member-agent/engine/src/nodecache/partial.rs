@@ -10,7 +10,7 @@
 //! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
 
 use std::any::Any;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -23,8 +23,9 @@ use bytes::Bytes;
 use fluvial_model::manifest::Digest;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use super::fill::Origin;
 use super::index::Unfinished;
+use super::origin::Origin;
+use super::provenance::{Provenance, digest_of};
 use super::share::{FromPeer, hashes_of};
 use super::store::{Lease, Room};
 use super::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Shared, blocking};
@@ -72,26 +73,6 @@ struct Parts {
     from: Provenance,
     /// Set if the tier failed; the file can then never complete.
     broken: Option<(String, String)>,
-}
-
-/// Where a file's parts came from; kept while its download is suspended.
-#[derive(Default)]
-pub(super) struct Provenance {
-    /// Each part's hash on arrival, if peers may request it.
-    hashes: Vec<Option<blake3::Hash>>,
-    /// The peers that supplied parts.
-    givers: BTreeSet<String>,
-    /// A peer sent wrong bytes, so only the source is used from now on.
-    source_only: bool,
-    /// Some parts predate a restart, so their origin is unknown.
-    earlier: bool,
-}
-
-impl Provenance {
-    /// For a file that predates a restart.
-    pub(super) fn earlier() -> Self {
-        Self { earlier: true, ..Self::default() }
-    }
 }
 
 /// The parts claimed by one fetch; unfetched ones are released on drop. A writer holds the claim until its write ends,
@@ -480,20 +461,6 @@ impl Partial {
         }
         Ok(Some(digest))
     }
-}
-
-/// BLAKE3 of what is in the file now.
-pub(super) fn digest_of(file: &File, bytes: u64) -> std::io::Result<Digest> {
-    let mut hasher = blake3::Hasher::new();
-    let mut buffer = vec![0; 1 << 20];
-    let mut offset = 0;
-    while offset < bytes {
-        let length = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(buffer.len());
-        file.read_exact_at(&mut buffer[..length], offset)?;
-        hasher.update(&buffer[..length]);
-        offset += length as u64;
-    }
-    Ok(Digest::from_bytes(*hasher.finalize().as_bytes()))
 }
 
 impl Claim {

@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use fluvial_model::manifest::RelativePath;
 use futures::StreamExt as _;
 
-use super::fill::{Begun, Of, begin, with_index};
+use super::fill::{Begun, begin};
 use super::index::Index;
 use super::order::{Access, Order};
-use super::{PART_BYTES, Shared};
+use super::origin::Of;
+use super::{PART_BYTES, Shared, with_index};
 use crate::engine::EngineError;
 
 /// Files that are fetched ahead of the one that is opened.

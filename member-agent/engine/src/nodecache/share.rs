@@ -9,18 +9,13 @@
 //! from the source, and avoids a node that sent wrong bytes for a while.
 
 use std::collections::{HashMap, VecDeque};
-use std::fs::File;
-use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{Digest, RelativePath, Root};
 
-use super::open::open_for_peer;
-use super::{PART_BYTES, RANGE_BYTES, Shared, blocking};
-use crate::engine::{Contents, EngineError, OpenFile};
+use super::PART_BYTES;
 
 /// Hashes of parts that are kept: 32 MiB, for 1 TiB of files.
 const HASHES_KEPT: usize = 1 << 20;
@@ -84,7 +79,7 @@ impl Proofs {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn get(&self, object: &str) -> Option<Arc<Vec<blake3::Hash>>> {
+    pub(super) fn get(&self, object: &str) -> Option<Arc<Vec<blake3::Hash>>> {
         self.kept().by_object.get(object).cloned()
     }
 
@@ -108,103 +103,4 @@ impl Proofs {
 /// The hashes of the parts in `data`, whose first byte begins a part.
 pub(super) fn hashes_of(data: &[u8]) -> impl Iterator<Item = blake3::Hash> + '_ {
     data.chunks(usize::try_from(PART_BYTES).unwrap_or(usize::MAX)).map(blake3::hash)
-}
-
-/// The error for corrupt cached data, which makes the peer fall back to the source.
-fn damaged(path: &RelativePath) -> EngineError {
-    let source =
-        std::io::Error::new(std::io::ErrorKind::InvalidData, "the cached bytes are not those that were fetched");
-    EngineError::Io { op: "share", file: path.to_string(), source }
-}
-
-/// Reads a range for another node.
-pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<Bytes, EngineError> {
-    let SharedRange { uid, root, path, tag, offset, length, .. } = asked;
-    // A request must start on a part boundary, and is limited to one range to bound memory.
-    if length > RANGE_BYTES || !offset.is_multiple_of(PART_BYTES) {
-        let source = std::io::Error::from(std::io::ErrorKind::InvalidInput);
-        return Err(EngineError::Io { op: "share", file: path.to_string(), source });
-    }
-    let (object, known_tag, OpenFile { size, contents, lease }) = open_for_peer(shared, &uid, root, &path).await?;
-    if let (Some(asked), Some(known)) = (&tag, &known_tag)
-        && asked != known
-    {
-        let (dataset, path) = (uid, path.to_string());
-        return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have two different versions of it" });
-    }
-    let length = length.min(size.saturating_sub(offset));
-    if offset + length < size && !length.is_multiple_of(PART_BYTES) {
-        return Err(damaged(&path));
-    }
-    let parts = first_part(offset)..first_part(offset + length + PART_BYTES - 1);
-    match contents {
-        Contents::Through(through) => through.read(offset, length).await,
-        Contents::Complete(file) => {
-            let shared = shared.clone();
-            blocking("share", move || {
-                let _lease = lease;
-                let hashes = match shared.proofs.get(&object) {
-                    Some(hashes) => hashes,
-                    None => prove(&shared, &object, &file, size)?.ok_or_else(|| damaged(&path))?,
-                };
-                read_checked(&file, offset, length, parts, |part| hashes.get(part).copied(), &path)
-            })
-            .await
-        }
-        Contents::Filling(file, filling) => {
-            let filling =
-                filling.as_any().downcast_ref::<super::partial::Filler>().map(|filler| filler.partial.clone());
-            let Some(partial) = filling else { return Err(damaged(&path)) };
-            partial.fill_from_source(offset, length).await?;
-            blocking("share", move || {
-                read_checked(&file, offset, length, parts, |part| partial.hash_of(part), &path).inspect_err(|_| {
-                    // The next read fetches it again.
-                    partial.lose(offset, length);
-                })
-            })
-            .await
-        }
-    }
-}
-
-fn first_part(offset: u64) -> usize {
-    usize::try_from(offset / PART_BYTES).unwrap_or(usize::MAX)
-}
-
-/// Computes a complete file's part hashes while verifying its digest; `None` on a mismatch.
-fn prove(shared: &Shared, object: &str, file: &File, size: u64) -> Result<Option<Arc<Vec<blake3::Hash>>>, EngineError> {
-    let digest = shared.store.lock().index.digest_of(object)?;
-    let io = |source| EngineError::Io { op: "share", file: object.to_owned(), source };
-    let (mut whole, mut hashes) = (blake3::Hasher::new(), Vec::new());
-    let mut buffer = vec![0; usize::try_from(PART_BYTES).unwrap_or(usize::MAX)];
-    let mut at = 0;
-    while at < size {
-        let length = usize::try_from((size - at).min(PART_BYTES)).unwrap_or(usize::MAX);
-        file.read_exact_at(&mut buffer[..length], at).map_err(io)?;
-        whole.update(&buffer[..length]);
-        hashes.push(blake3::hash(&buffer[..length]));
-        at += length as u64;
-    }
-    if digest.is_none_or(|digest| digest.as_bytes() != whole.finalize().as_bytes()) {
-        return Ok(None);
-    }
-    let hashes = Arc::new(hashes);
-    shared.proofs.put(object, hashes.clone());
-    Ok(Some(hashes))
-}
-
-/// A range of a file, each part compared with its hash.
-fn read_checked(
-    file: &File,
-    offset: u64,
-    length: u64,
-    parts: Range<usize>,
-    hash: impl Fn(usize) -> Option<blake3::Hash>,
-    path: &RelativePath,
-) -> Result<Bytes, EngineError> {
-    let mut data = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
-    let read = file.read_exact_at(&mut data, offset);
-    read.map_err(|source| EngineError::Io { op: "share", file: path.to_string(), source })?;
-    let right = parts.zip(hashes_of(&data)).all(|(part, found)| hash(part) == Some(found));
-    if right { Ok(data.into()) } else { Err(damaged(path)) }
 }

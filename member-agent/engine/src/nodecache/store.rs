@@ -5,25 +5,24 @@
 //! which is removed at startup.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
+use std::{fs, io};
 
+use dormant::Dormant;
 use fluvial_model::kinds::MediumUsage;
 use fluvial_model::manifest::RelativePath;
 
 use super::Tier;
-use super::index::{Index, Object};
-use super::partial::digest_of;
+use super::index::{Held, Index, Object};
+use super::provenance::digest_of;
 use crate::engine::EngineError;
 
 mod dormant;
 mod room;
 
-use dormant::Dormant;
 pub(super) use room::Room;
 
 /// Directory of complete files in a tier.
@@ -403,4 +402,33 @@ fn remove_others(dir: &Path, known: &HashSet<String>) -> Result<(), EngineError>
         }
     }
     Ok(())
+}
+
+/// The object, tier and fetched bytes of each partial file.
+pub(super) fn begun(
+    inner: &Inner,
+    open: Vec<(String, String, u64)>,
+) -> Result<Vec<(String, String, u64)>, EngineError> {
+    let mut begun = Vec::new();
+    for file in open {
+        // It may have completed meanwhile.
+        if inner.index.tier_of(&file.0)?.is_none() {
+            begun.push(file);
+        }
+    }
+    begun.extend(inner.dormant_bytes());
+    Ok(begun)
+}
+
+/// A dataset's cached totals, including partial files, accurate to one part.
+pub(super) fn held(inner: &Inner, uid: &str, open: Vec<(String, String, u64)>) -> Result<Option<Held>, EngineError> {
+    let Some(mut held) = inner.index.held(uid)? else { return Ok(None) };
+    for (object, tier, bytes) in begun(inner, open)? {
+        let uses = inner.index.uses_of(uid, &object)?;
+        if uses > 0 {
+            held.cached_bytes += bytes * uses;
+            held.by_tier.push((tier, bytes));
+        }
+    }
+    Ok(Some(held))
 }

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-use super::fill::Origin;
+use super::origin::Origin;
 use super::{PART_BYTES, Shared};
 use crate::engine::{EngineError, Through};
 

@@ -12,11 +12,12 @@ use fluvial_transfer::listing::OpenMount;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
-use super::fill::{Begun, Of, begin, with_index};
+use super::fill::{Begun, begin};
 use super::index::{Missing, Object};
+use super::origin::Of;
 use super::pagecache::{self, Budget};
 use super::partial::Partial;
-use super::{PARALLEL_FILES, Shared, blocking, replay};
+use super::{PARALLEL_FILES, Shared, blocking, replay, with_index};
 use crate::engine::{EngineError, WarmRequest, Warmed};
 
 /// Files that are looked up at a time.

@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 use super::file::{MEMORY_UNIT, Previous, Shared, copy_entry, settle};
 use super::progress::{Meter, Phase};
 use super::record::{Recorder, recorder};
-use super::{CopyContext, CopyJob, CopyReport, directories, verify};
+use super::verify::{self, NAMED_PATHS};
+use super::{CopyContext, CopyJob, CopyReport, directories};
 use crate::journal::{DoneFile, Journal, Stage};
 use crate::listing::{Listed, Listing, OpenMount, Rows};
 use crate::place::local::blocking;
@@ -23,8 +24,6 @@ const ROUNDS: usize = 3;
 /// Small files under way for each stream: they wait for round trips and syncs, not for bandwidth. Memory permits bound
 /// their bytes.
 const FILES_PER_STREAM: usize = 4;
-/// Maximum paths listed in an error.
-pub(super) const NAMED_PATHS: usize = 100;
 
 /// Where the listings of a job are, beside the journal.
 fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {

@@ -4,11 +4,13 @@ use std::ops::ControlFlow;
 
 use fluvial_model::manifest::{Change, Entry, File, RelativePath, Root, Totals, TreeBuilder, diff, walk};
 
-use super::round::NAMED_PATHS;
 use crate::journal::Journal;
 use crate::listing::{Listed, Listing};
 use crate::place::Detail;
 use crate::{BlockStore, TransferError};
+
+/// Maximum paths listed in an error.
+pub(super) const NAMED_PATHS: usize = 100;
 
 /// Strips the digest, which listings lack.
 pub(super) fn without_digest(entry: &Entry) -> Entry {

@@ -26,8 +26,8 @@ use fluvial_model::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{OnceCell, mpsc};
 
-use self::checksum::{Receipts, Sum};
-use self::client::{Client, Header, Reply};
+use self::checksum::{Header, Receipts, Sum};
+use self::client::{Client, Reply};
 use super::local::blocking;
 use super::skipped::{SkipLog, Skipped};
 use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, Written, check_link, if_present};

@@ -11,7 +11,7 @@ use super::{Inner, Store, UNFINISHED, key};
 use crate::engine::EngineError;
 use crate::nodecache::Tier;
 use crate::nodecache::index::{Index, Unfinished};
-use crate::nodecache::partial::Provenance;
+use crate::nodecache::provenance::Provenance;
 
 /// The maximum number of suspended downloads.
 const DORMANT: usize = 64;

@@ -1,18 +1,17 @@
 //! Space in a tier: reservations, eviction on demand and background eviction.
 
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
 
 use fluvial_model::manifest::Digest;
 
 use super::{Inner, Store, UNFINISHED, failed, key, now, place, rests};
 use crate::engine::EngineError;
 use crate::nodecache::index::{Held, Object, Unfinished};
-use crate::nodecache::maintenance;
-use crate::nodecache::partial::Provenance;
+use crate::nodecache::provenance::Provenance;
+use crate::nodecache::store;
 
 /// Candidates per eviction pass; about 200 bytes each.
 const CONSIDERED: u32 = 10_000;
@@ -113,7 +112,7 @@ impl Store {
         let mut inner = self.lock();
         let bytes =
             |held: Option<Held>| held.iter().flat_map(|held| &held.by_tier).map(|(_, bytes)| bytes).sum::<u64>();
-        if bytes(maintenance::held(&inner, uid, Vec::new())?) > most_bytes {
+        if bytes(store::held(&inner, uid, Vec::new())?) > most_bytes {
             inner.discard_begun(self, uid)?;
         }
         let mut held = bytes(inner.index.held(uid)?);

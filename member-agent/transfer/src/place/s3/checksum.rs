@@ -10,8 +10,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use crc_fast::{CrcAlgorithm, checksum_combine, crc64_nvme};
 
-use super::client::{Header, Part};
-
 /// The checksum header in requests and responses.
 pub(super) const HEADER: &str = "x-amz-checksum-crc64nvme";
 /// The XML tags around the checksum in a completion response.
@@ -116,6 +114,17 @@ pub(super) fn from_receipts(receipts: &[String], size: u64) -> Receipts {
     }
     let whole = whole.filter(|(_, total)| *total == size).map(|(whole, _)| whole);
     Receipts { parts, whole, confirmed: all_confirmed }
+}
+
+/// A header of a request.
+pub(super) type Header = (&'static str, String);
+
+/// A part that was written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Part {
+    pub(super) etag: String,
+    /// The checksum that the store answered with.
+    pub(super) sum: Option<Sum>,
 }
 
 #[cfg(test)]

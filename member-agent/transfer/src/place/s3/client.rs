@@ -13,7 +13,7 @@ use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload, 
 use rusty_s3::{Bucket, Credentials, UrlStyle};
 use url::Url;
 
-use super::checksum::{self, Sum};
+use super::checksum::{self, Header, Part, Sum};
 use super::response::{advice, element, expected_region, in_s3_namespace};
 use super::{SIGNATURE_LIFE, options};
 use crate::TransferError;
@@ -51,17 +51,6 @@ const MOST_XML: u64 = 16 << 20;
 
 /// What is not escaped in the name of an object that is copied.
 const COPY_SOURCE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-
-/// A header of a request.
-pub(super) type Header = (&'static str, String);
-
-/// A part that was written.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Part {
-    pub(super) etag: String,
-    /// The checksum that the store answered with.
-    pub(super) sum: Option<Sum>,
-}
 
 /// A successful response.
 pub(super) struct Reply {

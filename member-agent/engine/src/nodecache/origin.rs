@@ -1,0 +1,165 @@
+//! Finds a file at its source and reads it there, checking that it is still the version in the manifest.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use bytes::Bytes;
+use fluvial_model::manifest::{Entry, RelativePath, Root};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::place::{Found, StorageBackend, Tag};
+
+use super::index::{ListedFile, Missing};
+use super::share::SharedRange;
+use super::{PART_BYTES, Shared, with_index};
+use crate::engine::EngineError;
+
+/// The dataset version that a file belongs to.
+#[derive(Debug, Clone)]
+pub(super) struct Of {
+    pub uid: String,
+    pub root: Root,
+}
+
+/// A file, and where it can be read.
+pub(super) struct Origin {
+    pub dataset: String,
+    of: Of,
+    pub file: Missing,
+    shared: Weak<Shared>,
+    /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
+    place: Mutex<Arc<dyn StorageBackend>>,
+    path: RelativePath,
+    /// The source version to read, if there is no digest to verify against.
+    tag: Option<Tag>,
+    /// The source version is unknown, and is checked during the file's single read.
+    unseen: bool,
+}
+
+impl Origin {
+    /// Finds a file's source and, if it has no digest, its version there.
+    pub(super) async fn find(
+        shared: &Arc<Shared>,
+        dataset: &str,
+        of: Of,
+        file: Missing,
+        mounts: &[OpenMount],
+    ) -> Result<Self, EngineError> {
+        let missing = || EngineError::NoSource { dataset: dataset.to_owned(), path: file.path.clone() };
+        let path = RelativePath::parse(&file.path).map_err(|_| missing())?;
+        let (mount, below) =
+            mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?))).ok_or_else(missing)?;
+        let (shared, place) = (Arc::downgrade(shared), Mutex::new(mount.place.clone()));
+        let mut origin =
+            Self { dataset: dataset.to_owned(), of, file, shared, place, path: below, tag: None, unseen: false };
+        if origin.file.digest.is_some() {
+            return Ok(origin);
+        }
+        let listed = match origin.file.listed.take() {
+            Some(listed) => listed,
+            None if origin.file.bytes <= PART_BYTES => {
+                origin.unseen = true;
+                return Ok(origin);
+            }
+            None => match mount.place.stat(&origin.path).await {
+                Ok(Found { entry: Entry::File(found), tag, .. }) => {
+                    ListedFile { path: path.to_string(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 }
+                }
+                Ok(_) | Err(TransferError::NotFound { .. }) => return Err(origin.differs("it is gone")),
+                Err(error) => return Err(origin.of_source(error)),
+            },
+        };
+        origin.check(listed.bytes, listed.mtime_ns)?;
+        origin.tag = Some(Tag(listed.tag));
+        Ok(origin)
+    }
+
+    /// Checks the source file's size and time against the manifest.
+    fn check(&self, bytes: u64, mtime_ns: i64) -> Result<(), EngineError> {
+        if bytes != self.file.bytes {
+            return Err(self.differs("it has another size"));
+        }
+        if mtime_ns != self.file.mtime_ns {
+            return Err(self.differs("it has another modification time"));
+        }
+        Ok(())
+    }
+
+    /// Describes a range for a request to a peer.
+    pub(super) fn shared(&self, offset: u64, length: u64) -> Option<SharedRange> {
+        Some(SharedRange {
+            uid: self.of.uid.clone(),
+            root: self.of.root,
+            path: RelativePath::parse(&self.file.path).ok()?,
+            digest: self.file.digest,
+            tag: self.tag(),
+            offset,
+            length,
+        })
+    }
+
+    /// Its version at the source, if that is known and needed.
+    pub(super) fn tag(&self) -> Option<String> {
+        self.tag.as_ref().map(|tag| tag.0.clone())
+    }
+
+    fn place(&self) -> MutexGuard<'_, Arc<dyn StorageBackend>> {
+        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where the file would be read if it were opened now; nothing if the dataset has moved on to another version.
+    async fn current_place(&self) -> Option<Arc<dyn StorageBackend>> {
+        let shared = self.shared.upgrade()?;
+        let mounts = shared.mounts_of(&self.of.uid).ok()?;
+        let (uid, file) = (self.of.uid.clone(), self.file.path.clone());
+        let current = with_index(&shared, "read", move |inner| inner.index.openable(&uid, &file)).await.ok()??;
+        let path = RelativePath::parse(&self.file.path).ok()?;
+        let (mount, below) = mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)))?;
+        (current.root == self.of.root.to_string() && below == self.path).then(|| mount.place.clone())
+    }
+
+    pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let place = self.place().clone();
+        let read = self.read_from(place.as_ref(), offset, length).await;
+        if !matches!(read, Err(EngineError::Source { .. })) {
+            return read;
+        }
+        let Some(current) = self.current_place().await.filter(|current| !Arc::ptr_eq(current, &place)) else {
+            return read;
+        };
+        let Ok(data) = self.read_from(current.as_ref(), offset, length).await else { return read };
+        *self.place() = current;
+        Ok(data)
+    }
+
+    async fn read_from(&self, place: &dyn StorageBackend, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        if !self.unseen {
+            let read = place.read(&self.path, self.tag.as_ref(), offset, length).await;
+            return read.map_err(|error| self.of_source(error));
+        }
+        match place.fetch(&self.path, self.file.bytes).await {
+            Ok((Found { entry: Entry::File(found), .. }, data)) => {
+                self.check(found.size, found.mtime_ns)?;
+                let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
+                Ok(data.slice(at(offset)..at(offset.saturating_add(length))))
+            }
+            Ok(_) | Err(TransferError::NotFound { .. }) => Err(self.differs("it is gone")),
+            Err(error) => Err(self.of_source(error)),
+        }
+    }
+
+    fn of_source(&self, error: TransferError) -> EngineError {
+        // The requested version no longer exists, so retrying cannot help.
+        if matches!(error, TransferError::Changed { .. }) {
+            return self.differs("it was replaced or written to");
+        }
+        EngineError::Source { dataset: self.dataset.clone(), source: Box::new(error) }
+    }
+
+    pub(super) fn differs(&self, why: &'static str) -> EngineError {
+        EngineError::SourceDiffers { dataset: self.dataset.clone(), path: self.file.path.clone(), why }
+    }
+
+    pub(super) fn mismatch(&self) -> EngineError {
+        EngineError::DigestMismatch { dataset: self.dataset.clone(), path: self.file.path.clone() }
+    }
+}

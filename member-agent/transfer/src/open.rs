@@ -1,0 +1,74 @@
+//! Opens a location: the table from URI schemes to storage backends.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use crate::TransferError;
+use crate::listing::OpenMount;
+use crate::location::{Access, Location, SourceMount};
+use crate::place::StorageBackend;
+use crate::place::local::LocalBackend;
+use crate::place::objects::Objects;
+use crate::place::readonly::ReadOnly;
+use crate::place::s3::S3Backend;
+use crate::place::store::Store;
+use crate::place::web::Web;
+
+/// The schemes that [`Location::open`] knows.
+pub const SCHEMES: &str = "file, s3, oss, gs, azblob, webhdfs, http, https";
+
+/// Checks that a location is usable.
+///
+/// # Errors
+/// The most specific error that the backend gives: not found, refused, read-only, no such bucket, unreachable.
+pub fn probe<'a>(location: &'a Location, access: Access) -> BoxFuture<'a, Result<(), TransferError>> {
+    async move { location.open()?.probe(access).await }.boxed()
+}
+
+impl SourceMount {
+    /// Opens the backend without contacting it.
+    ///
+    /// # Errors
+    /// As [`Location::open`].
+    pub fn open(&self) -> Result<OpenMount, TransferError> {
+        let place: Arc<dyn StorageBackend> = match self.location.split()? {
+            ("s3", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
+            _ => self.location.open()?,
+        };
+        Ok(OpenMount { path: self.path.clone(), place })
+    }
+}
+
+impl Location {
+    /// Opens the backend without contacting it.
+    ///
+    /// # Errors
+    /// [`TransferError::UnsupportedScheme`] and [`TransferError::BadLocation`].
+    pub fn open(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+        match self.split()? {
+            ("file", rest) => {
+                Ok(Arc::new(LocalBackend::new(self.directory(rest)?).skipping(self.flag("skip_unsupported")?)))
+            }
+            ("s3", rest) => Ok(Arc::new(S3Backend::new(self, rest)?)),
+            ("oss", rest) => Ok(Arc::new(Objects::oss(self, rest)?)),
+            ("gs", rest) => Ok(Arc::new(Objects::gcs(self, rest)?)),
+            ("azblob", rest) => Ok(Arc::new(Objects::azblob(self, rest)?)),
+            ("webhdfs", rest) => Ok(Arc::new(ReadOnly(Store::webhdfs(self, rest)?))),
+            ("http" | "https", _) => Ok(Arc::new(ReadOnly(Web::new(self)?))),
+            (scheme, _) => Err(TransferError::UnsupportedScheme { scheme: scheme.to_owned(), supported: SCHEMES }),
+        }
+    }
+
+    /// Opens the backend as a copy target, invisible until [`StorageBackend::commit`].
+    ///
+    /// # Errors
+    /// As [`Location::open`].
+    pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
+        match self.split()? {
+            ("file", rest) => Ok(Arc::new(LocalBackend::target(self.directory(rest)?)?)),
+            _ => self.open(),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! ② The state that a node's components share, and the requests that they queue for each other.
+
+use std::sync::{Arc, Mutex};
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use crate::config::Timings;
+use crate::health::Health;
+use crate::log::LogStore;
+use crate::machine::{self, Catalog, Raft};
+use crate::snapshot::Snapshots;
+use crate::store::{Leadership, StoreError};
+use crate::transport::Peers;
+use crate::types::{Applied, Command, StoredMembership};
+use crate::watch::Shared;
+
+/// State shared by a node's components.
+pub(crate) struct Inner {
+    pub raft: Raft,
+    pub peers: Arc<Peers>,
+    pub shared: Arc<Shared>,
+    pub snapshots: Arc<Snapshots>,
+    pub leadership: watch::Sender<Leadership>,
+    pub timings: Timings,
+    pub proposals: Proposals,
+    pub reads: Reads,
+    /// Serialises membership changes.
+    pub changing: tokio::sync::Mutex<()>,
+    /// Whether the state is at least as new as before the last stop.
+    pub recovered: watch::Sender<bool>,
+    pub history: u64,
+    /// The open files and the data directory lock, until shutdown.
+    pub files: Mutex<Option<OpenFiles>>,
+}
+
+impl Inner {
+    pub fn membership(&self) -> Arc<StoredMembership> {
+        self.raft.metrics().borrow_watched().membership_config.clone()
+    }
+
+    pub fn address_of(&self, id: u64) -> Option<String> {
+        self.membership().membership().get_node(&id).map(|node| node.addr.clone())
+    }
+}
+
+pub(crate) struct OpenFiles {
+    pub log: LogStore,
+    pub catalog: Arc<Mutex<Catalog>>,
+    pub health: Arc<Health>,
+    /// Held for its lock.
+    pub _lock: std::fs::File,
+}
+
+impl OpenFiles {
+    /// Ends all writing; afterwards the directory can be opened again.
+    pub fn close(self) {
+        machine::close(&self.catalog, self.health.failure().is_none());
+        self.log.close();
+    }
+}
+
+/// A proposal on its way to the leader.
+pub struct Proposal {
+    pub command: Command,
+    pub deadline: Instant,
+    pub answer: oneshot::Sender<Result<Applied, StoreError>>,
+}
+
+/// A follower's queue of proposals to forward.
+pub type Proposals = mpsc::Sender<Proposal>;
+
+/// A read waiting for a read index.
+pub struct Waiting {
+    pub deadline: Instant,
+    pub answer: oneshot::Sender<Result<u64, StoreError>>,
+}
+
+/// The queue of waiting reads.
+pub type Reads = mpsc::Sender<Waiting>;
