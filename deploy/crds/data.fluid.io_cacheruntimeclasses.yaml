@@ -3534,13 +3534,13 @@ spec:
                           configMaps:
                             type: array
                             items:
-                              description: A ConfigMap of the class and its mount path.
                               type: object
                               properties:
                                 name:
                                   type: string
                                 mountPath:
                                   type: string
+                              description: A ConfigMap of the class and its mount path.
                         description: The class's ConfigMaps to mount as files.
                     description: Resources that the component's pods get in addition to their configuration.
                   executionEntries:
@@ -7073,13 +7073,13 @@ spec:
                           configMaps:
                             type: array
                             items:
-                              description: A ConfigMap of the class and its mount path.
                               type: object
                               properties:
                                 name:
                                   type: string
                                 mountPath:
                                   type: string
+                              description: A ConfigMap of the class and its mount path.
                         description: The class's ConfigMaps to mount as files.
                     description: Resources that the component's pods get in addition to their configuration.
                   executionEntries:
@@ -10612,13 +10612,13 @@ spec:
                           configMaps:
                             type: array
                             items:
-                              description: A ConfigMap of the class and its mount path.
                               type: object
                               properties:
                                 name:
                                   type: string
                                 mountPath:
                                   type: string
+                              description: A ConfigMap of the class and its mount path.
                         description: The class's ConfigMaps to mount as files.
                     description: Resources that the component's pods get in addition to their configuration.
                   executionEntries:
@@ -10659,7 +10659,6 @@ spec:
               configMaps:
                 type: array
                 items:
-                  description: A ConfigMap.
                   type: object
                   properties:
                     name:
@@ -10668,6 +10667,7 @@ spec:
                       type: object
                       additionalProperties:
                         type: string
+                  description: A ConfigMap.
             description: Resources created for each CacheRuntime.
           dataOperationSpecs:
             type: array

@@ -141,17 +141,14 @@ spec:
                       encryptOptions:
                         type: array
                         items:
-                          description: An option whose value is kept in a Secret.
                           type: object
                           properties:
                             name:
                               type: string
                             valueFrom:
-                              description: Where the value of a secret option is.
                               type: object
                               properties:
                                 secretKeyRef:
-                                  description: A key of a Secret.
                                   type: object
                                   properties:
                                     name:
@@ -159,15 +156,18 @@ spec:
                                     key:
                                       type: string
                                     namespace:
+                                      type: string
                                       description: Only where the referring object has no namespace of its own; `default` if empty.
-                                      type: string
                                     cluster:
-                                      description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                       type: string
+                                      description: The cluster whose API server stores the Secret; only its agent reads it. If empty, the hub stores it.
                                   required:
                                   - name
+                                  description: A key of a Secret.
+                              description: Where the value of a secret option is.
                           required:
                           - name
+                          description: An option whose value is kept in a Secret.
                       options:
                         type: object
                         additionalProperties:
