@@ -317,18 +317,93 @@ fn an_untidy_file_is_named_with_each_of_its_faults() {
     assert_eq!(untidy("main.rs", "fn main() {}\n"), Vec::<String>::new());
 }
 
-/// The crates whose top-level modules do not import each other in a cycle. Add a crate once its cycles are gone.
-const LAYERED: [&str; 7] = ["certs", "cli", "hub", "member-agent/engine", "member-agent/mount", "proto", "seams"];
+// --- import cycles ---
 
-/// The top-level modules that a file names by `crate::`, apart from its comments and tests.
-fn imported_modules(text: &str) -> BTreeSet<String> {
+/// A path such as `crate::api::Verb`, or a module's path from its crate's root.
+type Segments<'a> = Vec<&'a str>;
+
+/// The words and punctuation of a file, apart from its comments and tests.
+fn tokens(text: &str) -> Vec<&str> {
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    let code: String = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-    let paths = code.split("crate::").skip(1).flat_map(|rest| match rest.strip_prefix('{') {
-        Some(group) => group.split(';').next().unwrap().split(',').collect(),
-        None => vec![rest],
-    });
-    paths.map(|path| path.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()).collect()
+    let mut tokens = Vec::new();
+    for mut rest in code.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+        while let Some(first) = rest.chars().next() {
+            let word = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
+            let length = if rest.starts_with("::") { 2 } else { word.max(first.len_utf8()) };
+            tokens.push(&rest[..length]);
+            rest = rest[length..].trim_start();
+        }
+    }
+    tokens
+}
+
+/// The paths among these tokens, with groups such as `a::{b, c}` expanded.
+fn paths<'a>(mut tokens: &[&'a str]) -> Vec<Segments<'a>> {
+    let (mut found, mut groups, mut path) = (Vec::new(), Vec::new(), Vec::new());
+    while let [token, rest @ ..] = tokens {
+        match *token {
+            "::" => {}
+            "{" if !path.is_empty() => groups.push(path.clone()),
+            _ if rest.first() == Some(&"::") => path.push(*token),
+            _ => {
+                if *token == "}" {
+                    groups.pop();
+                } else if !path.is_empty() {
+                    path.push(*token);
+                    found.push(path);
+                }
+                path = groups.last().cloned().unwrap_or_default();
+            }
+        }
+        tokens = rest;
+    }
+    found
+}
+
+/// The module of this crate that defines what `path` names in `from`, following re-exports.
+fn resolve<'a>(
+    modules: &BTreeMap<Segments<'a>, Vec<&'a str>>,
+    from: &[&'a str],
+    path: &[&'a str],
+) -> Option<Segments<'a>> {
+    let mut module = from.to_vec();
+    for (position, segment) in path.iter().enumerate() {
+        match *segment {
+            "crate" => module.clear(),
+            "super" => module.truncate(module.len().saturating_sub(1)),
+            "self" => {}
+            name if modules.contains_key(&[&module[..], &[name]].concat()) => module.push(name),
+            _ if position == 0 => return None,
+            name if module != from && name.starts_with(char::is_alphabetic) && name != "as" => {
+                let declarations = modules.get(&module)?.split(|token| *token == "use").skip(1);
+                let mut imports =
+                    declarations.flat_map(|rest| paths(rest.split(|token| *token == ";").next().unwrap()));
+                let import = imports.find(|import| import.last() == Some(&name));
+                return import.and_then(|import| resolve(modules, &module, &import)).or(Some(module));
+            }
+            _ => break,
+        }
+    }
+    Some(module)
+}
+
+/// Which sibling modules each module imports, at every level, given a crate's files by path without `.rs`.
+///
+/// A module counts with everything below it. It may share its own items with its submodules.
+fn sibling_imports(files: &[(String, String)]) -> BTreeMap<String, BTreeSet<String>> {
+    let modules: BTreeMap<Segments<'_>, _> = files
+        .iter()
+        .map(|(name, text)| (name.split('/').filter(|part| !["lib", "main"].contains(part)).collect(), tokens(text)))
+        .collect();
+    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (from, tokens) in &modules {
+        for to in paths(tokens).iter().filter_map(|path| resolve(&modules, from, path)) {
+            if let Some(level) = from.iter().zip(&to).position(|(ours, theirs)| ours != theirs) {
+                imports.entry(from[..=level].join("/")).or_default().insert(to[..=level].join("/"));
+            }
+        }
+    }
+    imports
 }
 
 /// The modules that are on an import cycle, or between two.
@@ -345,34 +420,41 @@ fn on_cycles(mut imports: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     }
 }
 
+/// The crates that still have import cycles.
+const WITH_CYCLES: [&str; 3] = ["fluvial-model", "fluvial-operator", "fluvial-member-agent"];
+
 #[test]
-fn layered_crates_have_no_import_cycles() {
-    for name in LAYERED {
-        let source = repo_root().join(name).join("src");
-        let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for file in rust_files(&source) {
-            let path = file.strip_prefix(&source).unwrap().to_str().unwrap();
-            if !path.contains("tests") {
-                let module = path.split(['/', '.']).next().unwrap().to_owned();
-                imports.entry(module).or_default().extend(imported_modules(&std::fs::read_to_string(&file).unwrap()));
-            }
+fn modules_have_no_import_cycles() {
+    let mut faults = Vec::new();
+    for package in workspace().packages.iter().filter(|package| !WITH_CYCLES.contains(&package.name.as_str())) {
+        let roots = package.targets.iter().map(|target| target.src_path.as_std_path());
+        for root in roots.filter(|root| root.ends_with("lib.rs") || root.ends_with("main.rs")) {
+            let source = root.parent().unwrap();
+            let read = |file: &PathBuf| {
+                let name = file.strip_prefix(source).unwrap().with_extension("").display().to_string();
+                let is_module = !source.ends_with("tests") && !name.contains("tests") && !name.starts_with("bin/");
+                is_module.then(|| (name, std::fs::read_to_string(file).unwrap()))
+            };
+            let files: Vec<_> = rust_files(source).iter().filter_map(read).collect();
+            faults
+                .extend(on_cycles(sibling_imports(&files)).iter().map(|module| format!("{}: {module}", package.name)));
         }
-        assert!(!imports.is_empty(), "{name} has no modules");
-        assert_eq!(
-            on_cycles(imports),
-            Vec::<String>::new(),
-            "{name}: move what these modules share into one below them"
-        );
     }
+    assert_eq!(faults, Vec::<String>::new(), "move what these modules share into one below them");
 }
 
 #[test]
-fn an_import_cycle_is_found() {
+fn import_cycles_are_found_at_every_level_and_through_re_exports() {
     let files = [
+        ("lib", "pub use a::A;"),
         ("top", "use crate::a;"),
-        ("a", "use crate::{base, b::B};"),
-        ("b", "crate::a::f()"),
+        ("a", "use crate::{base::{self, C}, b::B};"),
+        ("b", "mod inner;"),
+        ("b/inner", "crate::A::new()"),
         ("base", "// crate::top"),
+        ("base/x", "use super::{C, y};"),
+        ("base/y", "super::x::f()"),
     ];
-    assert_eq!(on_cycles(files.map(|(name, text)| (name.to_owned(), imported_modules(text))).into()), ["a", "b"]);
+    let files = files.map(|(name, text)| (name.to_owned(), text.to_owned()));
+    assert_eq!(on_cycles(sibling_imports(&files)), ["a", "b", "base/x", "base/y"]);
 }
