@@ -6,14 +6,13 @@
 //! Deliberately absent: route requirements (checked by the planner) and authorization ([`crate::api`]).
 
 use fluvial_model::access::{RoleRef, Subject};
-use fluvial_model::field::{FieldErrors, Path};
+use fluvial_model::field::{Cause, FieldErrors, Path};
 use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_model::kinds::datarestore::RESTORE_FINALIZER;
-use fluvial_model::kinds::rbac;
 use fluvial_model::kinds::{
     BackupRepository, Cluster, ClusterRoleBinding, DataBackup, DataLoad, DataMigrate, DataRestore, Dataset, Namespace,
-    Operation as _, RoleBinding, Storage, User,
+    Operation as _, RoleBinding, Storage, User, rbac,
 };
 use fluvial_model::names::printable;
 use fluvial_model::resource::{DecodeError, KindInfo, Resource};
@@ -273,6 +272,6 @@ async fn require<R: Resource>(
         names.push("…");
     }
     let there = if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
-    errors.push(at, format!("no {} named {}; {there}", R::INFO.kind, printable(name)));
+    errors.push_as(Cause::NotFound, at, format!("no {} named {}; {there}", R::INFO.kind, printable(name)));
     Ok(None)
 }

@@ -185,8 +185,13 @@ impl Hub {
             };
             let trust_domain = keys.trust_domain().clone();
             let dialler = Dialler { credentials: credentials.clone(), trust_domain: trust_domain.clone() };
-            let etcd = (config.etcd, config.etcd_password);
-            let store = HubStore::open(&home, &record, etcd, (config.timings, config.log), &dialler).await?;
+            let options = store::StoreOptions {
+                etcd: config.etcd,
+                password: config.etcd_password,
+                timings: config.timings,
+                log: config.log,
+            };
+            let store = HubStore::open(&home, &record, options, &dialler).await?;
 
             let shared: Arc<dyn Store> = Arc::new(store.clone());
             let objects = Objects { store: shared.clone(), vault: keys.vault() };

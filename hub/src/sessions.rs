@@ -219,7 +219,7 @@ impl AgentService for Sessions {
         let authority = verified.and_then(|verified| verified.authority);
         let (outbound, messages) = mpsc::channel(OUTBOUND);
         // The reply starts at once: an agent may wait for it before it says hello.
-        let session = drive::Session::new(self.context.clone(), (cluster, authority), outbound, self.ending.clone());
+        let session = drive::Session::new(self.context.clone(), cluster, authority, outbound, self.ending.clone());
         self.tasks.spawn(session.run(request.into_inner()));
         Ok(Response::new(ReceiverStream::new(messages).map(unboxed as fn(Outgoing) -> _)))
     }

@@ -5,7 +5,7 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use fluvial_model::causes::chain;
-use fluvial_model::field::{FieldError, FieldErrors};
+use fluvial_model::field::{Cause, FieldError, FieldErrors};
 use fluvial_model::resource::KindInfo;
 use fluvial_raft::StoreError;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -112,7 +112,17 @@ impl ApiError {
     /// A validation error for one field.
     #[must_use]
     pub fn invalid(subject: Subject, field: &str, message: impl Into<String>) -> Self {
-        let errors = FieldErrors(vec![FieldError { field: field.to_owned(), message: message.into() }]);
+        Self::of_field(subject, field, Cause::Invalid, message.into())
+    }
+
+    /// A validation error for one missing field.
+    #[must_use]
+    pub fn required(subject: Subject, field: &str, message: impl Into<String>) -> Self {
+        Self::of_field(subject, field, Cause::Required, message.into())
+    }
+
+    fn of_field(subject: Subject, field: &str, cause: Cause, message: String) -> Self {
+        let errors = FieldErrors(vec![FieldError { field: field.to_owned(), cause, message }]);
         Self::Invalid { subject, errors }
     }
 
@@ -199,14 +209,12 @@ impl ApiError {
     }
 }
 
-/// Derives the Kubernetes cause type from the wording of a `model::field` error.
+/// A field error as an entry of a Kubernetes Status's `causes`.
 fn cause(error: &FieldError) -> Value {
-    let reason = if error.message.starts_with("required value") {
-        "FieldValueRequired"
-    } else if error.message.starts_with("no ") {
-        "FieldValueNotFound"
-    } else {
-        "FieldValueInvalid"
+    let reason = match error.cause {
+        Cause::Required => "FieldValueRequired",
+        Cause::NotFound => "FieldValueNotFound",
+        Cause::Invalid => "FieldValueInvalid",
     };
     json!({ "reason": reason, "message": error.message, "field": error.field })
 }
@@ -300,7 +308,7 @@ mod tests {
     #[test]
     fn each_invalid_field_is_a_status_cause() {
         let subject = Subject { group: "fluvial.io", kind: "Storage", plural: "storages", name: "s".into() };
-        let status = ApiError::invalid(subject, "spec.uri", "required value: a location").status();
+        let status = ApiError::required(subject, "spec.uri", "required value: a location").status();
         let expected = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "code": 422, "reason": "Invalid",
             "message": "Storage.fluvial.io \"s\" is invalid: spec.uri: required value: a location",

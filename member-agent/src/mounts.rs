@@ -203,7 +203,8 @@ impl Mounts {
 
     async fn connection(&self, socket: UnixSeqpacket) {
         let hello = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
-        let Ok(Ok((id, pid, serving, versions))) = hello else { return };
+        let Ok(Ok(hello)) = hello else { return };
+        let (id, pid) = (hello.mount.clone(), hello.pid);
         let slot = self.entries().get(&id).map(|entry| entry.slot.clone());
         let Some(slot) = slot else {
             // The assignment may be about to arrive. A serving process will reconnect.
@@ -216,7 +217,7 @@ impl Mounts {
             }
             return;
         };
-        if let Err(error) = serve::serve(slot, self.shared.engine.clone(), socket, (pid, serving, versions)).await {
+        if let Err(error) = serve::serve(slot, self.shared.engine.clone(), socket, hello).await {
             tracing::warn!(%error, mount = id, pid, "lost the connection to a mount process");
         }
     }

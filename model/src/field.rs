@@ -35,10 +35,20 @@ impl fmt::Display for Path {
     }
 }
 
+/// The type of a validation error, for clients to act on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Invalid,
+    Required,
+    /// The field names an object that does not exist.
+    NotFound,
+}
+
 /// One validation error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldError {
     pub field: String,
+    pub cause: Cause,
     pub message: String,
 }
 
@@ -54,7 +64,11 @@ pub struct FieldErrors(pub Vec<FieldError>);
 
 impl FieldErrors {
     pub fn push(&mut self, path: &Path, message: impl Into<String>) {
-        self.0.push(FieldError { field: path.to_string(), message: message.into() });
+        self.push_as(Cause::Invalid, path, message);
+    }
+
+    pub fn push_as(&mut self, cause: Cause, path: &Path, message: impl Into<String>) {
+        self.0.push(FieldError { field: path.to_string(), cause, message: message.into() });
     }
 
     /// The value is present but invalid.
@@ -64,7 +78,7 @@ impl FieldErrors {
 
     /// The value is missing.
     pub fn required(&mut self, path: &Path, what: impl fmt::Display) {
-        self.push(path, format!("required value: {what}"));
+        self.push_as(Cause::Required, path, format!("required value: {what}"));
     }
 
     /// The change is not allowed once the object exists.

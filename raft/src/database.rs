@@ -5,11 +5,10 @@
 //! beyond the end of the file. With `unix-excl` the index is on the heap, shared by this process's connections, and
 //! other processes are locked out while any connection is open.
 
-use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
+use rusqlite::{Connection, OpenFlags};
 
 /// The SQLite VFS. All connections to a file must use the same one.
 pub const DATABASE_VFS: &str = "unix-excl";

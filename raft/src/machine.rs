@@ -7,7 +7,7 @@
 //! beyond the last synced snapshot. A catalog that was not closed cleanly, or has changed since, is rebuilt: see
 //! [`seal`].
 
-use std::io::{self, Seek as _, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -25,11 +25,10 @@ use crate::database::{self, signed};
 use crate::health::Health;
 use crate::marker::REPLACE;
 use crate::position::{DamagedPosition, Position};
-use crate::schema::{self, StateRow, read_state, replace_rows, write_state};
+use crate::schema::{self, read_state, replace_rows, write_state};
 use crate::snapshot::{SnapshotBuilder, Snapshots, copy_checked};
 use crate::types::{
-    Applied, Entry, LogId, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes, log_id_in,
-    log_id_out, stored_membership_in, stored_membership_out,
+    Applied, Entry, LogId, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes,
 };
 use crate::watch::Shared;
 use crate::{query, seal, trail};

@@ -8,7 +8,6 @@ use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 /// Recovery advice for a node with a corrupt log.

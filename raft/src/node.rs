@@ -19,11 +19,11 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::blocking::blocking;
-use crate::config::{Config, Timings};
+use crate::config::Config;
 use crate::context::{Inner, OpenFiles};
 use crate::health::{self, Failure, FailureKind, Health};
 use crate::log::{LogError, LogStore};
-use crate::machine::{self, MachineError, Raft, StateMachine};
+use crate::machine::{MachineError, Raft, StateMachine};
 use crate::marker::{self, MarkerError};
 use crate::membership::{self, Change, Member, MembershipError};
 use crate::snapshot::Snapshots;

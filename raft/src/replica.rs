@@ -135,7 +135,7 @@ impl Replica {
                 return Err(StoreError::stopped(&failure));
             }
             let _working = health.machine.begin();
-            let events = open.apply((changes, trail), upto, forget, replica.history).map_err(|error| {
+            let events = open.apply(changes, trail, upto, forget, replica.history).map_err(|error| {
                 health.fail_with("writing the catalog", &error);
                 query::failed(error)
             })?;
@@ -271,7 +271,8 @@ impl Replica {
 impl Open {
     fn apply(
         &mut self,
-        (changes, trail): (Vec<Change>, Vec<Trail>),
+        changes: Vec<Change>,
+        trail: Vec<Trail>,
         upto: Revision,
         forget: Option<Revision>,
         history: usize,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::File;
-use std::io::{Seek as _, Write as _};
 
 use bytes::Bytes;
 use fluvial_model::store::{Revision, TxnOutcome};

@@ -1,6 +1,5 @@
 //! The result of a command that a test has run.
 
-use std::io::BufRead as _;
 use std::process::Output;
 
 /// Standard output of a command that succeeded, else its standard error.

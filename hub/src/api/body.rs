@@ -236,7 +236,7 @@ fn refused(kind: &Kind, name: &str, error: DecodeError) -> ApiError {
     let subject = Subject::new(&kind.info, name);
     let at = |field: &str| if path == "." { field.to_owned() } else { format!("{path}.{field}") };
     if let Some(field) = problem.strip_prefix("missing field `").and_then(|rest| rest.split('`').next()) {
-        return ApiError::invalid(subject, &at(field), "required value");
+        return ApiError::required(subject, &at(field), "required value");
     }
     if problem.starts_with("unknown variant") {
         return ApiError::invalid(subject, &path, problem);

@@ -16,7 +16,7 @@ use super::write::{MAX_ATTEMPTS, seconds, too_busy};
 use super::{copies, stored};
 use crate::admission;
 use crate::objects::Objects;
-use crate::status::{ApiError, Subject, deleted};
+use crate::status::{ApiError, Subject};
 
 /// Keeps an object deleted with `propagationPolicy: Orphan` until its dependents have been orphaned.
 pub const ORPHAN_FINALIZER: &str = "fluvial.io/orphan";

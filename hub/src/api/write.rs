@@ -242,7 +242,7 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
     let prefix = metadata.get("generateName").and_then(Value::as_str).unwrap_or_default();
     if prefix.is_empty() {
         let subject = Subject::new(info, "");
-        return Err(ApiError::invalid(subject, "metadata.name", "required value: name or generateName is required"));
+        return Err(ApiError::required(subject, "metadata.name", "required value: name or generateName is required"));
     }
     let longest = info.name_rule.longest();
     let kept: String = prefix.chars().take(longest - SUFFIX).collect();

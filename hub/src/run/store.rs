@@ -33,18 +33,27 @@ pub enum HubStore {
     Etcd(EtcdStore),
 }
 
+/// The store settings that a hub is started with.
+pub(super) struct StoreOptions {
+    /// Overrides the etcd settings in the hub's record.
+    pub etcd: Option<EtcdOptions>,
+    pub password: Option<SecretString>,
+    pub timings: Timings,
+    pub log: LogLimits,
+}
+
 impl HubStore {
-    /// Opens the store named in `record`; `etcd` overrides its etcd settings.
+    /// Opens the store named in `record`.
     pub(super) async fn open(
         home: &Home,
         record: &HubRecord,
-        (etcd, password): (Option<EtcdOptions>, Option<SecretString>),
-        (timings, log): (Timings, LogLimits),
+        options: StoreOptions,
         dialler: &Dialler,
     ) -> Result<Self, RunError> {
+        let StoreOptions { etcd, password, timings, log } = options;
         match (etcd, &record.etcd) {
             (Some(_), None) => Err(RunError::NotOfEtcd),
-            (None, None) => open_raft(home, record, (timings, log), dialler).await.map(Self::Raft),
+            (None, None) => open_raft(home, record, timings, log, dialler).await.map(Self::Raft),
             (given, Some(kept)) => {
                 open_etcd(home, record, given.unwrap_or_else(|| kept.clone()), password, timings).await
             }
@@ -156,7 +165,8 @@ impl HubStore {
 async fn open_raft(
     home: &Home,
     record: &HubRecord,
-    (timings, log): (Timings, LogLimits),
+    timings: Timings,
+    log: LogLimits,
     dialler: &Dialler,
 ) -> Result<RaftStore, RunError> {
     let mut config = Config::new(record.node_id, &record.cluster_id, home.store(), &record.advertise);

@@ -82,7 +82,8 @@ impl From<Status> for End {
 impl Session {
     pub(super) fn new(
         context: SessionContext,
-        (cluster, authority): (String, Option<SpkiPin>),
+        cluster: String,
+        authority: Option<SpkiPin>,
         outbound: mpsc::Sender<Outgoing>,
         ending: CancellationToken,
     ) -> Self {
@@ -136,7 +137,7 @@ impl Session {
         let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
         self.send(ToAgent::Welcome(v1::Welcome { epoch, full: feed.full, hubs, recovering })).await?;
         let caught_up = caught_up(self.context.recovering.clone(), recovering);
-        self.talk(inbound, feed, (secrets, place), caught_up).await
+        self.talk(inbound, feed, secrets, place, caught_up).await
     }
 
     async fn hello(&self, inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, End> {
@@ -157,7 +158,8 @@ impl Session {
         &self,
         mut inbound: Streaming<v1::AgentMessage>,
         feed: Feed,
-        (mut secrets, mut place): (broadcast::Receiver<Option<Arc<str>>>, SessionEntry),
+        mut secrets: broadcast::Receiver<Option<Arc<str>>>,
+        mut place: SessionEntry,
         caught_up: impl Future<Output = ()>,
     ) -> Result<End, End> {
         let Feed { mut watch, mut queue, .. } = feed;

@@ -227,14 +227,19 @@ impl<W: Write> Writer<W> {
     }
 }
 
+/// The fleet that a snapshot is taken of, and the point in its history.
+#[derive(Debug)]
+pub struct Source {
+    pub trust_domain: String,
+    pub cluster: String,
+    pub revision: u64,
+    pub epoch: u64,
+}
+
 /// A header for a snapshot that is taken now.
 #[must_use]
-pub fn header(
-    key: Derivation,
-    created: Timestamp,
-    (trust_domain, cluster): (String, String),
-    (revision, epoch): (u64, u64),
-) -> Header {
+pub fn header(key: Derivation, created: Timestamp, source: Source) -> Header {
+    let Source { trust_domain, cluster, revision, epoch } = source;
     let nonce = STANDARD.encode(rand::random::<[u8; NONCE_PREFIX]>());
     Header {
         fluvial: env!("CARGO_PKG_VERSION").to_owned(),

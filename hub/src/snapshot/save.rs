@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use zeroize::Zeroizing;
 
-use super::format::{Footer, Writer, header};
+use super::format::{Footer, Source, Writer, header};
 use super::key::{Derivation, KEY_BYTES};
 use crate::blocks::Blocks;
 use crate::blocks::keep::below;
@@ -117,8 +117,13 @@ impl Saver {
         _turn: OwnedSemaphorePermit,
     ) -> Result<(), SaveError> {
         let revision = first.revision;
-        let whose = (self.keys.trust_domain().to_string(), self.cluster.clone());
-        let header = header(derivation, self.clock.now(), whose, (revision.0, epoch));
+        let source = Source {
+            trust_domain: self.keys.trust_domain().to_string(),
+            cluster: self.cluster.clone(),
+            revision: revision.0,
+            epoch,
+        };
+        let header = header(derivation, self.clock.now(), source);
         let mut writer = Writer::begin(outlet, &header, &key)?;
         let trust = self.keys.trust();
         let data_key = self.keys.data_key().map_err(|error| SaveError::Keys(Box::new(error)))?;

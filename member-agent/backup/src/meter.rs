@@ -2,9 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Buf as _;
-use futures::FutureExt as _;
-
 /// A backup's progress.
 #[derive(Debug, Default)]
 pub struct Meter {

@@ -1,6 +1,5 @@
 //! Writes one snapshot of a dataset, reading directly from its sources.
 
-use std::io::Read;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};

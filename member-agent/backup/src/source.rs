@@ -11,11 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf as _, Bytes};
-use fluvial_model::manifest::{Built, DIRECTORY_MODE, Digest, Entry, Entry as ManifestEntry, File, RelativePath, Root};
+use fluvial_model::manifest::{Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root};
 use fluvial_transfer::listing::{Listed, Listing, OpenMount};
 use fluvial_transfer::place::Detail;
 use fluvial_transfer::{BlockStore, TransferError};
-use futures::FutureExt as _;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{ReadSource, ReadSourceEntry, ReadSourceOpen, RusticResult, jiff};
 use tokio::runtime::Handle;
@@ -25,7 +24,6 @@ use crate::BackupError;
 use crate::digests::Digests;
 use crate::entry::{Dataset, FORMAT};
 use crate::meter::Meter;
-use crate::repository::entry;
 use crate::stop::Stop;
 use crate::tree::{mode_to_restic, time_to_restic};
 
@@ -458,7 +456,7 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     pub(crate) fn text(&self, root: Root) -> Result<Vec<u8>, BackupError> {
-        let entry = Entry {
+        let entry = crate::entry::Entry {
             format: FORMAT,
             dataset: self.dataset.clone(),
             root: root.to_string(),
@@ -490,12 +488,12 @@ impl Catalog {
         }
         let mut number = 0;
         let built = self.listing.build(&self.blocks, |row| {
-            let ManifestEntry::File(file) = row.entry else { return Ok(row.entry) };
+            let Entry::File(file) = row.entry else { return Ok(row.entry) };
             let digest = self.shared.digests.get(number).ok().flatten();
             number += 1;
             let why =
                 || TransferError::Build { why: format!("{:?} has no digest after it was read", row.path.as_str()) };
-            Ok(ManifestEntry::File(File { digest: Some(digest.ok_or_else(why)?), ..file }))
+            Ok(Entry::File(File { digest: Some(digest.ok_or_else(why)?), ..file }))
         })?;
         let text = self.text(built.root)?;
         let _ = self.built.set(built);
@@ -515,12 +513,12 @@ struct DigestReader {
 }
 
 impl Read for DigestReader {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let rest = self.catalog.digests_size() - self.offset;
         let length = usize::try_from(rest).unwrap_or(usize::MAX).min(buffer.len());
         let read = self.catalog.shared.digests.read_at(&mut buffer[..length], self.offset);
         read.inspect_err(|error| {
-            let error = std::io::Error::new(error.kind(), error.to_string());
+            let error = io::Error::new(error.kind(), error.to_string());
             self.catalog.shared.stop.fail(BackupError::file("read digests", Path::new("digests"), error));
         })?;
         self.offset += length as u64;

@@ -347,7 +347,7 @@ impl Engine for NodeCache {
         self.blocking("usage", |shared| {
             let begun = shared.partials.bytes_there();
             let begun = store::begun(&shared.store.lock(), begun)?;
-            let begun: Vec<_> = begun.into_iter().map(|(_, tier, bytes)| (tier, bytes)).collect();
+            let begun: Vec<_> = begun.into_iter().map(|file| (file.tier, file.bytes)).collect();
             Ok(vec![NodeUsage { media: shared.store.media(&begun), ..shared.node.clone() }])
         })
         .await

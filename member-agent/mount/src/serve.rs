@@ -228,14 +228,24 @@ struct Connection {
     turns: Semaphore,
 }
 
+/// A mount process's first message.
+#[derive(Debug)]
+pub struct Hello {
+    /// The id of its assignment.
+    pub mount: String,
+    pub pid: u32,
+    serving: bool,
+    versions: Vec<NumberedVersion>,
+}
+
 /// Reads a connection's initial hello.
 ///
 /// # Errors
 /// If the first message is missing or not a hello.
-pub async fn hello(socket: &UnixSeqpacket) -> io::Result<(String, u32, bool, Vec<NumberedVersion>)> {
+pub async fn hello(socket: &UnixSeqpacket) -> io::Result<Hello> {
     match wire::receive(socket).await? {
         Some(Received { message: FromMount::Hello { mount, pid, serving, versions }, .. }) => {
-            Ok((mount, pid, serving, versions))
+            Ok(Hello { mount, pid, serving, versions })
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -257,7 +267,7 @@ pub fn serve(
     slot: Arc<Slot>,
     engine: Arc<dyn Engine>,
     socket: UnixSeqpacket,
-    (pid, serving, known): (u32, bool, Vec<NumberedVersion>),
+    hello: Hello,
 ) -> BoxFuture<'static, io::Result<()>> {
     async move {
         let connection = Arc::new(Connection {
@@ -268,9 +278,9 @@ pub fn serve(
             handles: AtomicU64::new(1),
             turns: Semaphore::new(REQUESTS),
         });
-        let served = connection.clone().run(pid, serving, known).await;
+        let served = connection.clone().run(hello.pid, hello.serving, hello.versions).await;
         connection.slot.state.send_modify(|state| {
-            if state.process == Some(pid) {
+            if state.process == Some(hello.pid) {
                 (state.process, state.serving) = (None, false);
             }
         });

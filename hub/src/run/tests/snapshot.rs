@@ -27,7 +27,7 @@ use super::session::{Agent, register};
 use crate::blocks::Blocks;
 use crate::data_dir::Home;
 use crate::run::{Hub, HubConfig};
-use crate::snapshot::format::{Footer, Writer, header};
+use crate::snapshot::format::{Footer, Source, Writer, header};
 use crate::snapshot::key::Derivation;
 use crate::snapshot::{RestoreOptions, RestoreReport, SnapshotError, inspect, restore};
 
@@ -263,7 +263,11 @@ async fn many_datasets_are_restored_and_all_are_there() {
     let authority = Authority::generate(TrustDomain::new("fluvial.test").unwrap(), Timestamp::now()).unwrap();
     let derivation = Derivation::fresh();
     let key = derivation.derive(&PASSWORD.into()).unwrap();
-    let header = header(derivation, Timestamp::now(), ("fluvial.test".into(), "old".into()), (datasets, 1));
+    let header = header(
+        derivation,
+        Timestamp::now(),
+        Source { trust_domain: "fluvial.test".into(), cluster: "old".into(), revision: datasets, epoch: 1 },
+    );
     let mut writer = Writer::begin(std::fs::File::create(&file).unwrap(), &header, &key).unwrap();
     let keys = v1::SnapshotKeys {
         ca: authority.cert_pem(),

@@ -23,7 +23,11 @@ fn noise(seed: u8, bytes: usize) -> Vec<u8> {
 }
 
 fn written(records: &[Record], (derivation, key): &(Derivation, Zeroizing<[u8; KEY_BYTES]>)) -> Vec<u8> {
-    let header = header(derivation.clone(), Timestamp::UNIX_EPOCH, ("fluvial.test".into(), "c".into()), (17, 3));
+    let header = header(
+        derivation.clone(),
+        Timestamp::UNIX_EPOCH,
+        Source { trust_domain: "fluvial.test".into(), cluster: "c".into(), revision: 17, epoch: 3 },
+    );
     let mut writer = Writer::begin(Vec::new(), &header, key).unwrap();
     for record in records {
         writer.put(record.clone()).unwrap();

@@ -225,7 +225,7 @@ pub(super) async fn begin(
                 None => make_file(&shared, &object, found.file.bytes)?.map(|(room, file)| (room, file, None)),
             };
             Ok(match made {
-                Some(made) => Some(Partial::new(&shared, *found, made)),
+                Some((room, file, begun)) => Some(Partial::new(&shared, *found, room, file, begun)),
                 None => {
                     origin = Some(found);
                     None

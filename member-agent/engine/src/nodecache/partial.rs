@@ -27,7 +27,7 @@ use super::index::Unfinished;
 use super::origin::Origin;
 use super::provenance::{Provenance, digest_of};
 use super::share::{FromPeer, hashes_of};
-use super::store::{Lease, Room};
+use super::store::{Lease, PartialBytes, Room};
 use super::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Shared, blocking};
 use crate::engine::{EngineError, Filling};
 
@@ -96,7 +96,9 @@ impl Partial {
     pub(super) fn new(
         shared: &Arc<Shared>,
         origin: Origin,
-        (room, file, begun): (Room, File, Option<(Unfinished, Provenance)>),
+        room: Room,
+        file: File,
+        begun: Option<(Unfinished, Provenance)>,
     ) -> Self {
         let (begun, from) = begun.map_or((None, Provenance::default()), |(begun, from)| (Some(begun), from));
         let count = usize::try_from(origin.file.bytes.div_ceil(PART_BYTES)).unwrap_or(usize::MAX);
@@ -616,8 +618,12 @@ impl Partials {
     }
 
     /// The object, tier and fetched bytes of each download.
-    pub(super) fn bytes_there(&self) -> Vec<(String, String, u64)> {
-        let of = |partial: &Arc<Partial>| (partial.object().to_owned(), partial.place.0.clone(), partial.bytes_there());
+    pub(super) fn bytes_there(&self) -> Vec<PartialBytes> {
+        let of = |partial: &Arc<Partial>| PartialBytes {
+            object: partial.object().to_owned(),
+            tier: partial.place.0.clone(),
+            bytes: partial.bytes_there(),
+        };
         self.all().iter().map(of).collect()
     }
 }

@@ -404,15 +404,19 @@ fn remove_others(dir: &Path, known: &HashSet<String>) -> Result<(), EngineError>
     Ok(())
 }
 
-/// The object, tier and fetched bytes of each partial file.
-pub(super) fn begun(
-    inner: &Inner,
-    open: Vec<(String, String, u64)>,
-) -> Result<Vec<(String, String, u64)>, EngineError> {
+/// How much of a partial file has been fetched, and into which tier.
+pub(super) struct PartialBytes {
+    pub object: String,
+    pub tier: String,
+    pub bytes: u64,
+}
+
+/// All partial files: those in `open` and the suspended ones.
+pub(super) fn begun(inner: &Inner, open: Vec<PartialBytes>) -> Result<Vec<PartialBytes>, EngineError> {
     let mut begun = Vec::new();
     for file in open {
         // It may have completed meanwhile.
-        if inner.index.tier_of(&file.0)?.is_none() {
+        if inner.index.tier_of(&file.object)?.is_none() {
             begun.push(file);
         }
     }
@@ -421,9 +425,9 @@ pub(super) fn begun(
 }
 
 /// A dataset's cached totals, including partial files, accurate to one part.
-pub(super) fn held(inner: &Inner, uid: &str, open: Vec<(String, String, u64)>) -> Result<Option<Held>, EngineError> {
+pub(super) fn held(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<Held>, EngineError> {
     let Some(mut held) = inner.index.held(uid)? else { return Ok(None) };
-    for (object, tier, bytes) in begun(inner, open)? {
+    for PartialBytes { object, tier, bytes } in begun(inner, open)? {
         let uses = inner.index.uses_of(uid, &object)?;
         if uses > 0 {
             held.cached_bytes += bytes * uses;

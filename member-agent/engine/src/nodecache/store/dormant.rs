@@ -7,7 +7,7 @@ use std::fs;
 use std::sync::Arc;
 
 use super::room::Room;
-use super::{Inner, Store, UNFINISHED, key};
+use super::{Inner, PartialBytes, Store, UNFINISHED, key};
 use crate::engine::EngineError;
 use crate::nodecache::Tier;
 use crate::nodecache::index::{Index, Unfinished};
@@ -122,10 +122,10 @@ impl Inner {
     }
 
     /// The object, tier and fetched bytes of each suspended download.
-    pub(in crate::nodecache) fn dormant_bytes(&self) -> Vec<(String, String, u64)> {
+    pub(in crate::nodecache) fn dormant_bytes(&self) -> Vec<PartialBytes> {
         let of = |dormant: &Dormant| {
             let file = &dormant.file;
-            (file.object.clone(), file.tier.clone(), file.bytes_there())
+            PartialBytes { object: file.object.clone(), tier: file.tier.clone(), bytes: file.bytes_there() }
         };
         self.dormant.iter().map(of).collect()
     }
