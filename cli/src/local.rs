@@ -19,7 +19,7 @@ use fluvial_certs::TrustDomain;
 use fluvial_hub::data_dir::Home;
 use fluvial_hub::run::Failure;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
-use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState};
+use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState, engines};
 use fluvial_model::kinds::{Cluster, ClusterState};
 use fluvial_model::names::NameRule;
 use kube::Client;
@@ -48,6 +48,7 @@ pub(crate) struct FederationConfig {
     pub data_dir: PathBuf,
     pub hubs: Option<usize>,
     pub members: Option<Vec<String>>,
+    pub engines: engines::Config,
     pub listen: Option<SocketAddr>,
 }
 
@@ -56,6 +57,7 @@ pub(crate) struct Federation {
     data_dir: PathBuf,
     hubs: Vec<RunningHub>,
     members: BTreeMap<String, RunningAgent>,
+    engines: engines::Config,
     client: Client,
 }
 
@@ -65,10 +67,11 @@ impl Federation {
     /// # Errors
     /// If a component fails to start; the others are then stopped.
     pub(crate) async fn start(wish: FederationConfig) -> Result<Self> {
-        let FederationConfig { data_dir, hubs, members, listen } = wish;
+        let FederationConfig { data_dir, hubs, members, engines, listen } = wish;
         let names = members.unwrap_or_else(|| member_names(&data_dir));
         check_names(&names)?;
         let mut federation = Self::start_hubs(data_dir, hubs, listen).await?;
+        federation.engines = engines;
         for name in names {
             if let Err(error) = federation.add_member(&name).await {
                 federation.shutdown().await;
@@ -121,7 +124,9 @@ impl Federation {
             }
         }
         match Self::complete(&data_dir, &mut hubs, wanted).await {
-            Ok(client) => Ok(Self { data_dir, hubs, members: BTreeMap::new(), client }),
+            Ok(client) => {
+                Ok(Self { data_dir, hubs, members: BTreeMap::new(), engines: engines::Config::default(), client })
+            }
             Err(error) => {
                 stop(hubs).await;
                 Err(error)
@@ -189,6 +194,7 @@ impl Federation {
             // Members of one process reach each other, and nobody else reaches them.
             listen: Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
             mounts_end: true,
+            engines: self.engines.clone(),
             ..AgentConfig::default()
         };
         let agent = Agent::start(config).await.with_context(|| format!("starting member \"{name}\""))?;

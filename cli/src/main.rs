@@ -6,6 +6,7 @@ mod args;
 mod client;
 mod commands;
 mod documents;
+mod engines;
 mod kinds;
 mod local;
 mod nouns;

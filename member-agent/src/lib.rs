@@ -21,6 +21,7 @@
 //! | [`blocks`] | moves manifest blocks to and from the hub | |
 //! | [`rates`] | what the transfers may take of links, as leases of the hub | |
 //! | `memory` | divides the memory limit | |
+//! | [`engines`] | runs external cache engines on this node | 1 for each |
 //! | [`mounts`] | keeps the mount processes running, and answers them | 1 and one for each mount |
 //! | [`processes`] | has jobs and scripts run over datasets on this machine | |
 //! | `control_group` | keeps what the agent starts to a share of the machine, and alive after it | |
@@ -42,6 +43,7 @@ mod control_group;
 pub mod csi;
 pub mod denied;
 pub mod dial;
+pub mod engines;
 pub mod identity;
 pub mod join;
 pub mod ledger;

@@ -84,6 +84,9 @@ fn has_problem(report: &Report) -> bool {
     let problem = match report {
         Report::Scan(report) => &report.problem,
         Report::Cache(report) => &report.problem,
+        Report::Engine(report) => {
+            return report.problem.is_some() || report.nodes.iter().any(|node| node.problem.is_some());
+        }
         Report::Migrate(report) => &report.problem,
         Report::Remove(report) => &report.problem,
         Report::Mount(report) => &report.problem,

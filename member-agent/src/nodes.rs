@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use fluvial_model::desired::Work;
+use fluvial_model::engines::NodeReport;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::report::{AgentReport, CacheReport, LoadReport, Report, StoredReport, merge, merge_loads};
 use fluvial_model::share::Node;
@@ -157,6 +158,16 @@ impl Nodes {
         let table = self.table();
         let stored = table.nodes.get(node)?.reports.get(id)?;
         (stored.generation == generation).then(|| stored.report.clone())
+    }
+
+    /// What the connected nodes last reported on an engine, each of itself.
+    #[must_use]
+    pub fn engine_reports(&self, id: &str) -> Vec<NodeReport> {
+        let own = |(name, known): (&String, &NodeState)| match &known.reports.get(id)?.report {
+            Report::Engine(report) => report.nodes.iter().find(|node| node.node == *name).cloned(),
+            _ => None,
+        };
+        self.table().nodes.iter().filter_map(own).collect()
     }
 
     /// The node chosen for work that only one node needs to do.

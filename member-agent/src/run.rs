@@ -35,6 +35,7 @@ use crate::blocks::HubLink;
 use crate::csi::{self, Driver};
 use crate::denied::{self, Denials};
 use crate::dial::Dialler;
+use crate::engines::{self, Engines};
 use crate::identity::{self, AgentFile, DataDir};
 use crate::join::PodConfig;
 use crate::ledger::{self, Ledger};
@@ -81,6 +82,8 @@ pub struct AgentConfig {
     pub tiers: Vec<TierConfig>,
     /// This machine caches nothing: the other nodes of its cluster do.
     pub without_cache: bool,
+    /// The external cache engines that may run here.
+    pub engines: engines::Config,
     /// The node's name; if not given, the machine's.
     pub node_name: Option<String>,
     /// The node's labels, of which zone and region are reported.
@@ -168,6 +171,7 @@ pub struct RunningAgent {
     state: watch::Receiver<UplinkState>,
     mounts: Mounts,
     mounts_end: bool,
+    engines: Engines,
     processes: Processes,
     volumes: Volumes,
     nodes: Nodes,
@@ -209,6 +213,11 @@ impl Agent {
                 Some(listen) => Some(Port::open(listen, config.advertise.clone()).await.map_err(StartError::Listen)?),
                 None => None,
             };
+            // The members of `up` have no other machines.
+            let advertised = port.as_ref().filter(|_| !mounts_end).and_then(|port| port.address.rsplit_once(':'));
+            let host = advertised.map(|(host, _)| host.trim_matches(['[', ']']).to_owned());
+            let engines = engines::Config { host: config.engines.host.clone().or(host), ..config.engines.clone() };
+            let engines = Engines::new(&data_dir, engines);
             let sharing = watch::Sender::new(Vec::new());
             let shared = sharing.subscribe();
             let Opened {
@@ -264,7 +273,7 @@ impl Agent {
             let is_machine = agent.node.is_some() && agent.reads.is_none();
             let given = match claims {
                 Some(claims) => Given::Claims(claims),
-                None if is_machine => Given::Folders(folder.clone()),
+                None if is_machine => Given::Folders(folder.clone(), engines.clone()),
                 None => Given::Nothing,
             };
             let relays = Relays::new(memory.relayed(), given);
@@ -297,6 +306,7 @@ impl Agent {
                 folder,
                 rates: rates.clone(),
                 memory,
+                engines: engines.clone(),
                 processes: processes.clone(),
                 kubernetes: kubernetes.clone(),
             };
@@ -308,6 +318,7 @@ impl Agent {
                 process,
                 address: port.as_ref().map(|port| port.address.clone()).unwrap_or_default(),
                 engine: engine.clone(),
+                engines: engines.clone(),
                 caches,
                 claims: gives.unwrap_or_default(),
             };
@@ -375,7 +386,19 @@ impl Agent {
                 reconciler::run(ledger, runner, reconcile).await;
                 engine.stop().await;
             });
-            Ok(RunningAgent { agent, cancel, tasks, state, mounts, mounts_end, processes, volumes, nodes, server })
+            Ok(RunningAgent {
+                agent,
+                cancel,
+                tasks,
+                state,
+                mounts,
+                mounts_end,
+                engines,
+                processes,
+                volumes,
+                nodes,
+                server,
+            })
         }
         .boxed()
     }
@@ -441,6 +464,7 @@ struct Profile {
     nodes: Nodes,
     workers: Arc<Workers>,
     engine: Arc<dyn Engine>,
+    engines: Engines,
     /// Whether this machine is one of those that cache.
     caches: bool,
     claims: BTreeSet<String>,
@@ -471,7 +495,7 @@ impl Profile {
             instance: self.agent.instance.clone(),
             process: self.process.clone(),
             machine: host::machine(),
-            engines: vec![self.engine.name().to_owned()],
+            engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).collect(),
             nodes,
             address: self.address.clone(),
             claims: self.claims.clone(),
@@ -529,6 +553,9 @@ impl RunningAgent {
             if tokio::time::timeout(SHUTDOWN, all).await.is_err() {
                 tracing::warn!("the agent did not shut down in time and was dropped");
                 self.tasks.shutdown().await;
+            }
+            if self.mounts_end {
+                self.engines.stop_all().await;
             }
         }
         .boxed()

@@ -130,6 +130,12 @@ impl Sharing {
         Some((pod.name, channel))
     }
 
+    /// The name of and a channel to the first worker of a dataset's external engine.
+    pub(crate) fn master(&self, uid: &str) -> Option<(String, Channel)> {
+        let node = self.workers.master(uid)?;
+        Some((node.name.clone(), self.channel(&node)?))
+    }
+
     /// The name of and a channel to some other reachable node.
     pub(crate) fn machine(&self) -> Option<(String, Channel)> {
         let now = Instant::now();

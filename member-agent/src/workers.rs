@@ -25,13 +25,21 @@ pub struct Workers {
     wishes: watch::Sender<BTreeMap<String, WorkerRequirements>>,
     /// Maintained by the cluster agent, which distributes it to the nodes.
     unmet: watch::Sender<Unmet>,
+    /// The first worker of each external engine, by dataset uid; also maintained by the cluster agent.
+    masters: watch::Sender<HashMap<String, String>>,
 }
 
 impl Workers {
     /// Creates the mapping over a watched node list.
     #[must_use]
     pub fn new(own: &str, nodes: watch::Receiver<Vec<Node>>) -> Self {
-        Self { own: own.to_owned(), nodes, wishes: watch::Sender::default(), unmet: watch::Sender::default() }
+        Self {
+            own: own.to_owned(),
+            nodes,
+            wishes: watch::Sender::default(),
+            unmet: watch::Sender::default(),
+            masters: watch::Sender::default(),
+        }
     }
 
     /// Records a dataset's placement constraints.
@@ -97,6 +105,28 @@ impl Workers {
         share::workers(&self.nodes.borrow(), uid, &self.wish_of(uid)).into_iter().cloned().collect()
     }
 
+    /// The connected nodes that meet the requirements, in the dataset's order of preference.
+    #[must_use]
+    pub fn ranked(&self, uid: &str, requirements: WorkerRequirements) -> Vec<Node> {
+        let all = WorkerRequirements { replicas: Some(usize::MAX), ..requirements };
+        share::workers(&self.nodes.borrow(), uid, &all).into_iter().cloned().collect()
+    }
+
+    /// Records the first worker of a dataset's external engine, or forgets it.
+    pub fn note_master(&self, uid: &str, node: Option<&String>) {
+        self.masters.send_modify(|masters| {
+            masters.remove(uid);
+            masters.extend(node.map(|node| (uid.to_owned(), node.clone())));
+        });
+    }
+
+    /// The first worker of a dataset's external engine, if it is connected.
+    #[must_use]
+    pub fn master(&self, uid: &str) -> Option<Node> {
+        let name = self.masters.borrow().get(uid)?.clone();
+        self.other(|node| node.name == name)
+    }
+
     /// The number of workers for a dataset.
     #[must_use]
     pub fn count(&self, uid: &str) -> usize {
@@ -110,6 +140,9 @@ impl Workers {
     pub fn is_local_worker(&self, uid: &str) -> bool {
         let (nodes, wish) = (self.nodes.borrow(), self.wish_of(uid));
         let is_own = |node: &Node| node.name == self.own;
+        if let Some(named) = &wish.named {
+            return named.contains(&self.own);
+        }
         // A partial list is safe: a node that ranks among the first overall also does in any subset.
         wish.replicas != Some(0)
             && (!nodes.iter().any(is_own) || share::workers(&nodes, uid, &wish).into_iter().any(is_own))

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-use crate::desired::{CacheWork, DatasetKey, RemoveWork, ScanWork, Work, WorkerNodes};
+use crate::desired::{CacheWork, DatasetKey, Endpoint, ExternalCache, RemoveWork, ScanWork, Work, WorkerNodes};
+use crate::engines::{Access, NATIVE, Runtime};
 use crate::kinds::cachelocation::CacheLocationSpec;
 use crate::kinds::{
     CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountStatus, DatasetPhase,
@@ -25,10 +26,8 @@ use crate::uri::Uri;
 pub mod first;
 mod mounts;
 pub mod rescan;
+mod runtimes;
 pub mod writes;
-
-/// The engine that fills caches.
-pub const ENGINE: &str = "nodecache";
 
 /// The inputs for reconciling a dataset.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +43,8 @@ pub struct Inputs<'a> {
     pub migrations: &'a [String],
     /// The mounts of the dataset.
     pub mounts: &'a [&'a DatasetMount],
+    /// The runtimes of the same name on the hub, in order of precedence.
+    pub runtimes: &'a [&'a Runtime],
     pub now: Timestamp,
 }
 
@@ -87,6 +88,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         return next;
     }
     writes::notice(inputs, &mut next.status);
+    runtimes::plan(inputs, &mut next);
     scan(inputs, &mut next);
     homes(inputs, &mut next);
     caches(inputs, &mut next);
@@ -111,13 +113,17 @@ fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Option<&'a Rep
 fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     let dataset = inputs.dataset;
     let generation = dataset.metadata.generation;
-    if let Some(unsupported) = dataset.spec.unsupported_mount() {
-        let message = unsupported.to_string();
+    // A dataset of objects has an empty version, so that it can be mounted and placed like any other.
+    let holds_objects = runtimes::holds_objects(&next.status);
+    let engine = next.status.engines.iter().find(|engine| engine.source || holds_objects).cloned();
+    if let Some(unsupported) = dataset.spec.unsupported_mount().filter(|_| engine.is_none()) {
+        let message = format!("{unsupported}; or create a runtime whose engine mounts it");
         condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "Unsupported", &message);
         return;
     }
-    let endpoints = route::mount_endpoints(dataset);
-    if endpoints.is_empty() {
+    let endpoints =
+        if engine.is_some() && !holds_objects { vec![Endpoint::engine()] } else { route::mount_endpoints(dataset) };
+    if endpoints.is_empty() && !holds_objects {
         next.status.observed_generation = generation;
         condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "NoMounts", "the dataset has no mounts");
         return;
@@ -125,6 +131,13 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     let Some(request) = rescan::request(dataset, inputs.now) else { return };
     rescan::begin(&mut next.status);
     let known = next.status.observed_generation == generation && next.status.root.is_some();
+    if let Some(engine) = engine.as_ref().filter(|engine| !engine.ready) {
+        if !known {
+            let message = format!("waiting for {}: {}", engine.name, engine.message);
+            condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "Waiting", &message);
+        }
+        return;
+    }
     let allow_empty = writes::access(&dataset.spec.access_modes) != writes::WriteAccess::None;
     let work = Work::Scan(ScanWork {
         dataset: key(dataset),
@@ -134,7 +147,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         allow_empty,
     });
     let (mut said, mut waiting) = (Vec::new(), false);
-    for cluster in scanners(inputs) {
+    for cluster in engine.map_or_else(|| scanners(inputs), |engine| vec![engine.cluster]) {
         next.assignments.insert((cluster.clone(), WorkById(work.clone())));
         let current = match report(inputs, &cluster, &work) {
             Some(Report::Scan(scan)) if scan.generation == generation && scan.request == request => Some(scan),
@@ -197,7 +210,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
 /// Sources that were empty or missing are polled until they have files and two scans agree: the first scan that finds any is
 /// likely to see only a part of an upload.
 fn await_files(inputs: &Inputs<'_>, status: &mut DatasetStatus, has_appeared: bool, has_changed: bool) {
-    let (reason, message) = if status.files == 0 {
+    let (reason, message) = if status.files == 0 && !runtimes::holds_objects(status) {
         ("Empty", "the sources have no files yet and are scanned periodically")
     } else if has_appeared || (has_changed && rescan::awaiting_files_since(status).is_some()) {
         ("Filling", "files have appeared; the sources are scanned until they stop changing")
@@ -303,7 +316,9 @@ impl Limits {
 
 /// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
 fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
-    let mut wanted: BTreeMap<&str, DesiredCache> = BTreeMap::new();
+    let engines = next.status.engines.clone();
+    let mut wanted: BTreeMap<&str, DesiredCache> =
+        engines.iter().map(|engine| (engine.cluster.as_str(), DesiredCache::default())).collect();
     // Writable mounts read directly from the source and need no cache.
     for mount in mounts::live(inputs).filter(|mount| !writes::wanted(inputs, mount)) {
         wanted.entry(&mount.spec.cluster).or_default();
@@ -335,23 +350,33 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
             CacheLocationSpec { dataset: dataset.metadata.name.clone(), cluster: cluster.to_owned() },
         );
         let mut status =
-            CacheLocationStatus { engine: ENGINE.to_owned(), phase: "Pending".to_owned(), ..Default::default() };
-        let source = route::nearest(&sources, cluster);
+            CacheLocationStatus { engine: NATIVE.to_owned(), phase: "Pending".to_owned(), ..Default::default() };
+        let engine = runtimes::assigned(next, cluster);
+        let source = match engine {
+            Some((_, Access::Socket)) => Some((None, Vec::new())),
+            _ => route::nearest(&sources, cluster).map(|source| (source.root.clone(), source.endpoints.clone())),
+        };
         match (next.status.root.clone(), source) {
             (None, _) => "waiting until the dataset's sources are listed".clone_into(&mut status.message),
             (Some(_), None) => {
                 "Failed".clone_into(&mut status.phase);
                 "the cluster cannot reach a home or the mounts of the dataset".clone_into(&mut status.message);
             }
-            (Some(root), Some(source)) => {
+            (Some(root), Some((source_root, sources))) => {
                 let all = paths.contains("");
-                // A placed dataset is cached in full on every node.
-                let Limits { replicas, worker_nodes, quota_bytes } = if placed { Limits::default() } else { limits };
-                let writes::Homes { endpoints: homes, read_only_paths } = writes::of_volumes(inputs, &next.status);
+                let external = engine.filter(|(_, access)| *access != Access::Cached).map(|(work, _)| ExternalCache {
+                    engine: work.engine.clone(),
+                    workers: work.topology.clone().unwrap_or_default().workers,
+                });
+                // A placed dataset is cached in full on every node, and an external engine has its own limits.
+                let Limits { replicas, worker_nodes, quota_bytes } =
+                    if placed || external.is_some() { Limits::default() } else { limits };
+                let writes::Homes { endpoints: homes, read_only_paths } =
+                    writes::of_volumes(inputs, &next.status, engine.map(|(work, _)| work));
                 let work = Work::Cache(CacheWork {
                     dataset: key(&dataset),
-                    root: source.root.clone().unwrap_or(root),
-                    sources: source.endpoints.clone(),
+                    root: source_root.unwrap_or(root),
+                    sources,
                     paths: if all { Vec::new() } else { paths.into_iter().collect() },
                     pinned,
                     on_demand: !placed,
@@ -360,7 +385,8 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     replicas,
                     worker_nodes,
                     quota_bytes,
-                    load_first: first::tier(&dataset),
+                    load_first: first::tier(&dataset).filter(|_| external.is_none()),
+                    external,
                     homes,
                     read_only_paths,
                 });
@@ -379,7 +405,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
 #[must_use]
 pub fn cache_status(said: &CacheReport, now: Timestamp) -> CacheLocationStatus {
     CacheLocationStatus {
-        engine: if said.engine.is_empty() { ENGINE.to_owned() } else { said.engine.clone() },
+        engine: if said.engine.is_empty() { NATIVE.to_owned() } else { said.engine.clone() },
         phase: said.phase.clone(),
         cached_bytes: said.cached_bytes,
         total_bytes: said.total_bytes,
@@ -404,9 +430,14 @@ fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
 
 fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLocation]) {
     let unreadable = is_unreadable(status);
+    if runtimes::holds_objects(status) {
+        status.files = status.engines.iter().filter_map(|engine| engine.objects).sum();
+        status.total_bytes = locations.iter().flat_map(|location| &location.status).map(|held| held.cached_bytes).sum();
+    }
+    let is_down = status.engines.first().is_some_and(|engine| engine.ready_workers == 0);
     status.phase = match status.root {
         _ if !inputs.migrations.is_empty() => DatasetPhase::DataMigrating,
-        Some(_) if status.observed_generation == inputs.dataset.metadata.generation => DatasetPhase::Bound,
+        Some(_) if !is_down && status.observed_generation == inputs.dataset.metadata.generation => DatasetPhase::Bound,
         _ if unreadable => DatasetPhase::Failed,
         _ => DatasetPhase::NotBound,
     };

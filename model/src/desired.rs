@@ -6,14 +6,11 @@
 //! Invariants: an id is never reused for other work; an agent never reverts to an older generation; the same generation
 //! never has different content.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::embedded::{NodeSelector, Toleration};
-use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention, SecretKeySelector};
-use crate::manifest::BlockHash;
-use crate::uri::Uri;
+pub use crate::endpoint::{DatasetKey, Endpoint, WorkerNodes, caches_of};
+use crate::engines::EngineWork;
+use crate::kinds::{LoadTier, MigrateVerify, Processor, Retention};
 
 /// The key prefix of all assignments.
 pub const ASSIGNMENTS: &str = "/assignments/";
@@ -34,55 +31,6 @@ pub fn assignment_key(cluster: &str, id: &str) -> String {
 #[must_use]
 pub fn split_assignment_key(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(ASSIGNMENTS)?.split_once('/')
-}
-
-/// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
-#[must_use]
-pub fn caches_of(namespace: &str, dataset: &str) -> String {
-    format!("cache/{namespace}/{dataset}/")
-}
-
-/// The identity of a dataset in assignments.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct DatasetKey {
-    pub namespace: String,
-    pub name: String,
-    pub uid: String,
-}
-
-impl DatasetKey {
-    /// The id of the dataset's cache assignment.
-    #[must_use]
-    pub fn cache_id(&self) -> String {
-        caches_of(&self.namespace, &self.name) + &self.uid
-    }
-}
-
-/// A storage location to read or write, with references to its credentials.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Endpoint {
-    /// Where it appears in the dataset's tree; empty for the root.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub path: String,
-    pub uri: Uri,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub options: BTreeMap<String, String>,
-    /// Option name → the Secret's key that gives its value. The namespace is always filled in.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub secrets: BTreeMap<String, SecretKeySelector>,
-}
-
-impl Endpoint {
-    /// The Secrets that the hub resolves. It must skip those of a member cluster: its own Secret of that name is another one.
-    pub fn hub_secrets(&self) -> impl Iterator<Item = &SecretKeySelector> {
-        self.secrets.values().filter(|reference| reference.cluster.is_empty())
-    }
-
-    /// The key under which a secret's value is sent with the assignment.
-    #[must_use]
-    pub fn secret_id(reference: &SecretKeySelector) -> String {
-        format!("{}/{}/{}", reference.namespace, reference.name, reference.key)
-    }
 }
 
 /// List the sources of a dataset.
@@ -122,6 +70,9 @@ pub struct CacheWork {
     /// Fluid serves the dataset in this cluster; the agent only reports what Fluid's cache holds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
+    /// The engine that caches the dataset, unless it is the native one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalCache>,
     /// How many nodes keep data that is cached on demand; the others evict it when they have no readers. All nodes if
     /// unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -143,28 +94,12 @@ pub struct CacheWork {
     pub read_only_paths: Vec<String>,
 }
 
-/// The nodes of a Kubernetes cluster that may cache a dataset.
+/// An external engine that caches a dataset in place of the native cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(default)]
-pub struct WorkerNodes {
-    /// Selects nodes by label and name; any node if unset.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub required: Option<NodeSelector>,
-    /// The tolerated taints.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub tolerations: Vec<Toleration>,
-    /// The nodes cache no other dataset.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub exclusive: bool,
-}
-
-impl WorkerNodes {
-    /// A short hash of the selector and tolerations, equal for datasets with the same constraints.
-    #[must_use]
-    pub fn rule(&self) -> String {
-        let asked = serde_json::json!([self.required, self.tolerations]);
-        BlockHash::of(asked.to_string().as_bytes()).to_string()[..16].to_owned()
-    }
+pub struct ExternalCache {
+    pub engine: String,
+    /// The names of its worker nodes.
+    pub workers: Vec<String>,
 }
 
 /// Copy a dataset into a Storage.
@@ -379,6 +314,7 @@ pub struct PausedWork {
 pub enum Work {
     Scan(ScanWork),
     Cache(CacheWork),
+    Engine(EngineWork),
     Migrate(MigrateWork),
     Remove(RemoveWork),
     Mount(MountWork),
@@ -418,6 +354,7 @@ impl Work {
         match self {
             Self::Scan(w) => format!("scan/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
             Self::Cache(w) => w.dataset.cache_id(),
+            Self::Engine(w) => format!("engine/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
             Self::Migrate(w) => format!("migrate/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
             Self::Remove(w) => format!(
                 "remove/{}/{}/{}",
@@ -446,6 +383,7 @@ impl Work {
         match self {
             Self::Scan(w) => &w.dataset,
             Self::Cache(w) => &w.dataset,
+            Self::Engine(w) => &w.dataset,
             Self::Migrate(w) => &w.dataset,
             Self::Remove(w) => &w.dataset,
             Self::Mount(w) => &w.dataset,
@@ -483,11 +421,16 @@ impl Work {
             Self::Backup(w) => (&[], Some(&w.repository)),
             Self::Restore(w) => (&w.copy.sources, Some(&w.copy.target)),
             Self::Repository(w) => (&[], Some(&w.place)),
-            Self::Scan(_) | Self::Serve(_) | Self::Load(_) | Self::Process(_) | Self::Paused(_) | Self::Leave(_) => {
-                (&[], None)
-            }
+            Self::Scan(_)
+            | Self::Engine(_)
+            | Self::Serve(_)
+            | Self::Load(_)
+            | Self::Process(_)
+            | Self::Paused(_)
+            | Self::Leave(_) => (&[], None),
         };
-        self.sources().iter().chain(others).chain(target)
+        let mounts = if let Self::Engine(w) = self { &w.mounts[..] } else { &[] };
+        self.sources().iter().chain(others).chain(target).chain(mounts.iter().map(|mount| &mount.endpoint))
     }
 }
 

@@ -21,6 +21,8 @@ pub mod dataset_controller;
 pub mod dependency;
 pub mod desired;
 pub mod dialect;
+mod endpoint;
+pub mod engines;
 pub mod field;
 pub mod job;
 pub mod kinds;

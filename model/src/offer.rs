@@ -21,7 +21,7 @@ pub const CLUSTER_LABEL: &str = "fluvial.io/cluster";
 /// Dataset, and clusters on the hub's Storages and BackupRepositories.
 pub const SHARED_WITH: &str = "fluvial.io/shared-with";
 /// The annotations of a cluster's Dataset that the hub acts on.
-const FORWARDED: [&str; 2] = ["fluvial.io/rescan-every", "fluvial.io/rescan-requested"];
+const FORWARDED: [&str; 3] = ["fluvial.io/rescan-every", "fluvial.io/rescan-requested", crate::engines::FREE_REQUESTED];
 /// Lists those that the hub's Dataset has from its cluster, so that they go when the cluster drops them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
 /// The key prefix of dataset registration records.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::engines::{self, EngineReport};
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
 
@@ -64,6 +65,7 @@ pub struct Version {
 pub enum Report {
     Scan(ScanReport),
     Cache(CacheReport),
+    Engine(EngineReport),
     Migrate(MigrateReport),
     Remove(RemoveReport),
     Mount(MountReport),
@@ -150,7 +152,7 @@ pub struct CacheReport {
 /// Merges the cache reports of the agent's machine (`own`) and the other nodes into one for the cluster.
 ///
 /// Placed data is cached on every node, and on-demand data on each node that reads it, so the cluster holds at least as
-/// much as its fullest node. The phase is that of the least advanced node.
+/// much as its fullest node; the workers of a distributed engine add up. The phase is that of the least advanced node.
 #[must_use]
 pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
     // The worst first.
@@ -170,7 +172,10 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
         if rank(&other.phase) < rank(&merged.phase) {
             merged.phase.clone_from(&other.phase);
         }
-        if other.cached_bytes > merged.cached_bytes {
+        if engines::definition(&other.engine).is_some_and(|engine| engine.distributed) {
+            merged.cached_bytes = merged.cached_bytes.saturating_add(other.cached_bytes);
+            merged.cached_files = merged.cached_files.max(other.cached_files);
+        } else if other.cached_bytes > merged.cached_bytes {
             (merged.cached_bytes, merged.cached_files) = (other.cached_bytes, other.cached_files);
         }
         if merged.problem.is_none() {

@@ -105,8 +105,16 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
             })
         })
         .collect();
+    let engines = || status.engines.iter().filter(|engine| engine.source);
+    found.extend(engines().map(|engine| Source {
+        endpoints: vec![Endpoint::engine()],
+        cluster: Some(engine.cluster.clone()),
+        root: None,
+        maybe_shared: false,
+        what: format!("the mount of {}", engine.name),
+    }));
     let endpoints = mount_endpoints(dataset);
-    if !endpoints.is_empty() {
+    if !endpoints.is_empty() && engines().next().is_none() {
         let cluster = status.source_cluster;
         let is_somebodys = offer::cluster_of(dataset).is_some() || !owners(&endpoints, storages).is_empty();
         let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_somebodys;

@@ -48,6 +48,8 @@ pub struct WorkerRequirements {
     pub rule: Option<String>,
     /// The nodes cache no other dataset.
     pub exclusive: bool,
+    /// The workers of an external engine, which chooses its own.
+    pub named: Option<Vec<String>>,
 }
 
 impl WorkerRequirements {
@@ -56,13 +58,23 @@ impl WorkerRequirements {
     pub fn of(work: &CacheWork) -> Self {
         Self {
             replicas: work.replicas.map(|replicas| usize::try_from(replicas).unwrap_or(usize::MAX)),
-            rule: work.worker_nodes.as_ref().map(WorkerNodes::rule),
             exclusive: work.worker_nodes.as_ref().is_some_and(|nodes| nodes.exclusive),
+            named: work.external.as_ref().map(|external| external.workers.clone()),
+            ..Self::on(work.worker_nodes.as_ref())
         }
+    }
+
+    /// All nodes that satisfy these constraints.
+    #[must_use]
+    pub fn on(nodes: Option<&WorkerNodes>) -> Self {
+        Self { rule: nodes.map(WorkerNodes::rule), ..Self::default() }
     }
 
     /// Whether a node may keep the dataset with this uid.
     fn admits(&self, node: &Node, uid: &str) -> bool {
+        if let Some(named) = &self.named {
+            return named.contains(&node.name);
+        }
         let is_free = match &node.only {
             Some(only) => only == uid,
             None => !self.exclusive,
@@ -128,7 +140,7 @@ fn give(nodes: &mut [Node], uid: &str, wish: &WorkerRequirements, may: impl Fn(&
     let has = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
     let lacks = wish.replicas.map(|replicas| replicas.saturating_sub(has));
     let free: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && may(node)).cloned().collect();
-    let wish = WorkerRequirements { replicas: lacks, exclusive: false, rule: wish.rule.clone() };
+    let wish = WorkerRequirements { replicas: lacks, exclusive: false, rule: wish.rule.clone(), named: None };
     let chosen: BTreeSet<&str> = workers(&free, uid, &wish).into_iter().map(|node| node.name.as_str()).collect();
     nodes
         .iter_mut()
@@ -191,6 +203,7 @@ mod tests {
         let mut nodes = ["a", "b", "c", "d"].map(|name| node(name, 1));
         nodes[3].unmet.insert("gpu".into());
         let wish = |replicas, rule: Option<&str>, exclusive| WorkerRequirements {
+            named: None,
             replicas,
             rule: rule.map(str::to_owned),
             exclusive,

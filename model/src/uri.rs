@@ -54,6 +54,8 @@ pub enum UriError {
     TooLong(usize),
 }
 
+/// The text of [`Uri::engine`].
+pub const ENGINE_URI: &str = "engine://mount";
 const MAX_URI: usize = 1024;
 
 /// A store's naming rule for buckets or containers.
@@ -88,6 +90,18 @@ pub fn own_scheme(scheme: &str) -> Option<&'static str> {
 }
 
 impl Uri {
+    /// The mount of the dataset's own external engine. Only assignments contain it; [`Self::parse`] refuses it.
+    #[must_use]
+    pub fn engine() -> Self {
+        Self { scheme: "engine".to_owned(), authority: "mount".to_owned(), path: String::new() }
+    }
+
+    /// Whether this is [`Self::engine`].
+    #[must_use]
+    pub fn is_engine(&self) -> bool {
+        self.scheme == "engine"
+    }
+
     /// Parses and checks a location.
     ///
     /// # Errors
@@ -157,7 +171,7 @@ impl Uri {
     /// Whether only the machines of one cluster can reach it.
     #[must_use]
     pub fn is_local(&self) -> bool {
-        self.is_folder() || self.is_claim()
+        self.is_folder() || self.is_claim() || self.is_engine()
     }
 
     /// Whether this is a local directory (`file://`).
@@ -242,7 +256,7 @@ impl fmt::Display for Uri {
 impl TryFrom<String> for Uri {
     type Error = UriError;
     fn try_from(text: String) -> Result<Self, UriError> {
-        Self::parse(&text)
+        if text == ENGINE_URI { Ok(Self::engine()) } else { Self::parse(&text) }
     }
 }
 

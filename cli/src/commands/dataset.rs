@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_model::dataset_controller::rescan;
+use fluvial_model::engines::FREE_REQUESTED;
 use fluvial_model::kinds::{Dataset, DatasetSpec, DatasetStatus, Mount};
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::resource::Resource as _;
@@ -46,6 +47,12 @@ pub(crate) enum Command {
     Diff(tree::Diff),
     /// List the sources again and record a new version if they changed.
     Rescan(Rescan),
+    /// Empty the caches of a dataset's external engines. They restart, and Vineyard loses its objects.
+    Free {
+        name: String,
+        #[command(flatten)]
+        namespace: Namespace,
+    },
     /// Copy a file or directory of a dataset to this machine.
     Cp(copy::Arguments),
     /// Let users or groups read a dataset and mount it read-only. Without --with or --with-group, show who may.
@@ -132,6 +139,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Ls(arguments) => tree::ls(&client::connect(kubeconfig).await?, arguments).await,
         Command::Cat(arguments) => tree::cat(&client::connect(kubeconfig).await?, arguments).await,
         Command::Diff(arguments) => tree::diff(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Free { name, namespace } => free(&client::connect(kubeconfig).await?, &namespace, &name).await,
         Command::Cp(arguments) => copy::run(&client::connect(kubeconfig).await?, arguments).await,
         Command::Share(arguments) => share::share(&client::connect(kubeconfig).await?, arguments).await,
         Command::Unshare(arguments) => share::unshare(&client::connect(kubeconfig).await?, arguments).await,
@@ -155,6 +163,18 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
     let after = wait_for_scan(client, namespace, &name, timeout, &request).await?;
     let changed = if before.root == after.root { "; nothing changed" } else { "; a new version" };
     output::print(&format!("{}{changed}", totals(&name, &after)))
+}
+
+async fn free(client: &Client, namespace: &Namespace, name: &str) -> Result<()> {
+    let namespace = namespace.of(client);
+    let patch = json!({ "metadata": { "annotations": { FREE_REQUESTED: jiff::Timestamp::now().to_string() } } });
+    let dataset = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
+    if dataset["status"]["engines"].is_null() {
+        bail!(
+            "no external engine serves dataset \"{name}\"; the native cache is freed when nothing places or mounts it"
+        );
+    }
+    output::print(&format!("dataset.data.fluid.io/{name}: its engines restart with empty caches"))
 }
 
 /// The parameters of a new dataset.

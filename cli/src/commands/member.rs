@@ -18,6 +18,7 @@ use secrecy::SecretString;
 
 use super::{kubernetes, shutdown_signal};
 use crate::args::duration;
+use crate::engines::EngineOptions;
 use crate::output;
 
 #[derive(Debug, Subcommand)]
@@ -91,7 +92,7 @@ pub(crate) enum Command {
     },
 }
 
-/// Options for providing datasets to the local kubelet.
+/// Options for providing datasets on this machine.
 #[derive(Debug, Args)]
 pub(crate) struct Volumes {
     /// Serve the CSI driver on this socket.
@@ -108,13 +109,15 @@ pub(crate) struct Volumes {
     /// Allow local sources only below this directory.
     #[arg(long, value_name = "DIR")]
     pub(super) local: Option<PathBuf>,
+    #[command(flatten)]
+    engines: EngineOptions,
 }
 
 impl Volumes {
     /// An agent configuration with these options.
-    pub(super) fn config(self) -> AgentConfig {
-        let Self { csi_endpoint: csi, kubelet, control_groups, local: folder } = self;
-        AgentConfig { csi, kubelet, control_groups, folder, ..AgentConfig::default() }
+    pub(super) fn config(self) -> Result<AgentConfig> {
+        let Self { csi_endpoint: csi, kubelet, control_groups, local: folder, engines } = self;
+        Ok(AgentConfig { csi, kubelet, control_groups, folder, engines: engines.config()?, ..AgentConfig::default() })
     }
 }
 
@@ -234,7 +237,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 kubernetes,
                 process_user,
                 metrics: metrics.config(),
-                ..volumes.config()
+                ..volumes.config()?
             };
             serve(AgentConfig { data_dir, tiers, staging_bytes, node_name, labels, listen, advertise, ..rest }).await
         }

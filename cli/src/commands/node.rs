@@ -192,7 +192,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 }
             }
             let labels = node_labels.into_iter().collect();
-            let rest = AgentConfig { metrics: metrics.config(), ..volumes.config() };
+            let rest = AgentConfig { metrics: metrics.config(), ..volumes.config()? };
             serve(AgentConfig { data_dir, tiers, memory, labels, listen, advertise, ..rest }).await
         }
         Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory } => {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::shutdown_signal;
 use crate::args::duration;
+use crate::engines::EngineOptions;
 use crate::local::{Federation, FederationConfig};
 use crate::{client, output};
 
@@ -52,6 +53,8 @@ pub(crate) struct Arguments {
     /// Marks the background process that --detach starts.
     #[arg(long, hide = true)]
     background: bool,
+    #[command(flatten)]
+    engines: EngineOptions,
 }
 
 #[derive(Debug, Args)]
@@ -69,7 +72,8 @@ fn in_home(path: &str) -> Result<PathBuf> {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let Arguments { data_dir, hubs, mut members, listen, detach, background } = arguments;
+    let Arguments { data_dir, hubs, mut members, listen, detach, background, engines } = arguments;
+    let engines = engines.config()?;
     let is_default = data_dir.is_none();
     let data_dir = data_dir.map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
     if is_default && !data_dir.join("members").exists() {
@@ -82,7 +86,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let federation = tokio::select! {
-        started = Box::pin(Federation::start(FederationConfig { data_dir: data_dir.clone(), hubs, members, listen })) => started?,
+        started = Box::pin(Federation::start(FederationConfig { data_dir: data_dir.clone(), hubs, members, engines, listen })) => started?,
         () = &mut stop => return Ok(()),
     };
     let lock = lock_pid_file(&data_dir).with_context(|| format!("writing {}", data_dir.join(PID_FILE).display()))?;

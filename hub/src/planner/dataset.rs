@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use fluvial_model::dataset_controller::{self, Inputs, Plan};
-use fluvial_model::kinds::{CacheLocation, Dataset, DatasetMount, DatasetMountStatus, Placement};
+use fluvial_model::kinds::{CacheLocation, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Placement};
 use fluvial_model::placement::{Decision, chooses};
 use fluvial_model::report::StoredReport;
 use fluvial_model::resource::Resource;
@@ -67,6 +67,7 @@ async fn forget(context: &PlannerContext, informer: &InformerCache, name: &Datas
         let status = DatasetMountStatus { observed_generation, message, ..Default::default() };
         put_mount(context, &mut change, at, status)?;
     }
+    put_runtimes(&mut change, informer, name, &DatasetStatus::default());
     change.commit_for(context, name.key(), None).await?;
     Ok(true)
 }
@@ -105,6 +106,7 @@ async fn plan(
             put_mount(context, &mut change, at, status.clone())?;
         }
     }
+    put_runtimes(&mut change, informer, name, &next.status);
     change.commit_for(context, name.key(), Some(revision)).await?;
     tell(context, informer, name, next.cache_locations).await
 }
@@ -176,6 +178,7 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         reports: &reports,
         migrations: &migrations,
         mounts: &mounts,
+        runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
         now: context.clock.now(),
     })
 }
@@ -184,6 +187,18 @@ fn mounts_of<'a>(informer: &'a InformerCache, name: &'a DatasetName) -> impl Ite
     let from = informer.mounts.range((name.namespace().to_owned(), String::new())..);
     let there = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
     there.filter(|at| at.value.spec.dataset == name.name())
+}
+
+/// Writes the status of the dataset's runtimes if it changed.
+fn put_runtimes(change: &mut Change, informer: &InformerCache, name: &DatasetName, dataset: &DatasetStatus) {
+    for cached in informer.runtimes.of(name) {
+        let status = cached.runtime.status(dataset);
+        if cached.object["status"] != status {
+            let mut object = cached.object.clone();
+            object["status"] = status;
+            change.put_bytes(cached.key.clone(), Some(cached.revision), object.to_string().into_bytes());
+        }
+    }
 }
 
 /// Writes a mount's status if it changed.

@@ -12,6 +12,7 @@ mod entry;
 mod locations;
 mod names;
 mod operations;
+mod runtimes;
 mod work;
 mod work_queue;
 
@@ -34,6 +35,7 @@ pub(super) use self::entry::{At, Named};
 pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
 pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
+use self::runtimes::Runtimes;
 pub(super) use self::work::DatasetWorkIndex;
 use self::work_queue::WorkQueue;
 use crate::objects::{ObjectError, Objects, Stored};
@@ -86,6 +88,7 @@ pub(super) struct InformerCache {
     pub(super) placements: BTreeMap<Named, At<Placement>>,
     pub(super) locations: Locations,
     pub(super) mounts: BTreeMap<Named, At<DatasetMount>>,
+    pub(super) runtimes: Runtimes,
     pub(super) storages: BTreeMap<String, Storage>,
     pub(super) storage_revisions: BTreeMap<String, Revision>,
     pub(super) clusters: BTreeMap<String, Cluster>,
@@ -224,6 +227,11 @@ impl InformerCache {
                 self.enqueue_operation(&operation, &cached);
                 self.operations.insert(operation, cached);
             }
+        } else if let Some(runtime) = Runtimes::parse_key(key) {
+            if let Some(object) = json(kv) {
+                self.work_queue.dataset(runtime.0.clone());
+                self.runtimes.put(runtime, object, kv.mod_revision);
+            }
         } else if key.starts_with(&BackupRepository::INFO.prefix()) {
             if let Some(at) = read::<BackupRepository>(objects, kv) {
                 let name = at.value.metadata.name.clone();
@@ -287,8 +295,8 @@ impl InformerCache {
     fn put_cluster(&mut self, at: At<Cluster>) {
         let name = at.value.metadata.name.clone();
         let steers = |c: &Cluster| {
-            let address = c.status.as_ref().map(|status| status.address.clone());
-            (c.state(), address, c.metadata.labels.clone(), c.spec.clone(), c.metadata.deletion_timestamp.is_some())
+            let agent = c.status.as_ref().map(|status| (status.address.clone(), status.engines.clone()));
+            (c.state(), agent, c.metadata.labels.clone(), c.spec.clone(), c.metadata.deletion_timestamp.is_some())
         };
         if self.clusters.get(&name).is_none_or(|old| steers(old) != steers(&at.value)) {
             self.enqueue_for_cluster(&name);
@@ -327,6 +335,9 @@ impl InformerCache {
                 self.enqueue_operation(&operation, &deleted);
                 self.work_queue.orphans.insert(deleted.object.meta().uid.clone());
             }
+        } else if let Some(runtime) = Runtimes::parse_key(key) {
+            self.runtimes.remove(&runtime);
+            self.work_queue.dataset(runtime.0);
         } else if let Some(name) = key.strip_prefix(&BackupRepository::INFO.prefix()) {
             self.repositories.remove(name);
             self.work_queue.repositories.insert(name.to_owned());

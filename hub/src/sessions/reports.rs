@@ -260,6 +260,11 @@ fn without_progress(report: &Report) -> Report {
         Report::Cache(cache) => {
             Report::Cache(CacheReport { cached_bytes: 0, cached_files: 0, nodes: Vec::new(), ..cache.clone() })
         }
+        Report::Engine(engine) => {
+            let mut engine = engine.clone();
+            engine.nodes.iter_mut().for_each(|node| node.usage = None);
+            Report::Engine(engine)
+        }
         Report::Migrate(migrate) => Report::Migrate(MigrateReport { progress: Default::default(), ..migrate.clone() }),
         Report::Load(load) => {
             Report::Load(LoadReport { progress: Default::default(), page_cache_bytes: None, ..load.clone() })

@@ -9,7 +9,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use fuser::{Config, Filesystem, Session, SessionACL};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -145,11 +145,24 @@ pub fn bind(directory: &Path, to: &Path) -> io::Result<()> {
     Ok(mount(Some(directory), to, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 
+/// Makes a bind mount read-only.
+///
+/// # Errors
+/// If it is not a mount point, or permission is denied.
+pub fn make_read_only(directory: &Path) -> io::Result<()> {
+    let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
+    Ok(mount(None::<&str>, directory, None::<&str>, flags, None::<&str>)?)
+}
+
 /// A line of the mount table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountLine {
     /// Number of the device.
     pub device: String,
+    /// The directory of the file system that is mounted; `/` unless it is a bind mount.
+    pub root: String,
+    /// The mount point.
+    pub directory: PathBuf,
     /// Type of the file system.
     pub fs_type: String,
     /// The mount source.
@@ -161,8 +174,24 @@ pub struct MountLine {
 /// # Errors
 /// When the mount table cannot be read.
 pub fn mounted_at(directory: &Path) -> io::Result<Option<MountLine>> {
+    Ok(mounted_below(directory)?.into_iter().rfind(|line| line.directory == directory))
+}
+
+/// The mounts at or below a directory, the oldest first.
+///
+/// # Errors
+/// When the mount table cannot be read.
+pub fn mounted_below(directory: &Path) -> io::Result<Vec<MountLine>> {
     let table = std::fs::read_to_string("/proc/self/mountinfo")?;
-    Ok(table.lines().filter_map(|line| mount_line(line, directory)).next_back())
+    Ok(table.lines().filter_map(|line| mount_line(line, directory)).collect())
+}
+
+/// The device numbers of [`mounted_below`], which change when a file system that is still open is replaced.
+///
+/// # Errors
+/// When the mount table cannot be read.
+pub fn devices_below(directory: &Path) -> io::Result<String> {
+    Ok(mounted_below(directory)?.into_iter().map(|line| line.device).collect::<Vec<_>>().join(","))
 }
 
 /// `36 35 98:0 /root /directory options - type source options`
@@ -170,10 +199,10 @@ fn mount_line(line: &str, directory: &Path) -> Option<MountLine> {
     let (front, back) = line.split_once(" - ")?;
     let mut front = front.split(' ').skip(2);
     let device = front.next()?.to_owned();
-    let at = unescape(front.nth(1)?);
+    let (root, at) = (unescape(front.next()?), PathBuf::from(unescape(front.next()?)));
     let mut back = back.split(' ');
     let (fs_type, source) = (back.next()?.to_owned(), unescape(back.next()?));
-    (Path::new(&at) == directory).then_some(MountLine { device, fs_type, source })
+    at.starts_with(directory).then_some(MountLine { device, root, directory: at, fs_type, source })
 }
 
 /// Spaces and the like are written as a backslash and three octal digits.
@@ -217,6 +246,8 @@ mod tests {
             r"141 29 0:52 / /mnt/a\040b ro,nosuid,nodev,noatime shared:77 - fuse.fluvial default/set ro,user_id=0";
         let expected = MountLine {
             device: "0:52".to_owned(),
+            root: "/".to_owned(),
+            directory: "/mnt/a b".into(),
             fs_type: "fuse.fluvial".to_owned(),
             source: "default/set".to_owned(),
         };

@@ -343,7 +343,7 @@ impl Session {
     /// Returns the node's part of an assignment, if any.
     fn part(&self, assignment: &Assignment) -> Option<Assignment> {
         // A non-caching cluster agent keeps an unassigned cache until it has no readers, so its nodes keep it too.
-        let is_kept = !self.nodes.shared.caches && matches!(assignment.work, Work::Cache(_));
+        let is_kept = !self.nodes.shared.caches && matches!(assignment.work, Work::Cache(_) | Work::Engine(_));
         if assignment.withdrawn && !is_kept {
             return None;
         }
@@ -456,6 +456,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
                 on_demand: true,
                 replicas,
                 quota_bytes: None,
+                external: None,
                 homes: Vec::new(),
                 read_only_paths: Vec::new(),
                 ..cache.clone()
@@ -469,7 +470,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
 /// Whether the work involves this node. `scans` is set for the one node that scans common folders.
 fn concerns(work: &Work, node: &str, scans: bool) -> bool {
     match work.itself() {
-        Work::Cache(_) => true,
+        Work::Cache(_) | Work::Engine(_) => true,
         // Fluid performs the loads of adopted datasets.
         Work::Load(load) => !load.adopted,
         Work::Mount(mount) => mount.node == node,

@@ -20,7 +20,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
         let message = format!("{uri} is not below {allowed}, all that this cluster shows of its machines");
         return Some(problem("AccessDenied", message));
     }
-    if caches || matches!(work, Work::Cache(_)) {
+    if caches || matches!(work, Work::Cache(_) | Work::Engine(_)) {
         return None;
     }
     // Nodes read on this agent's behalf, but do not write for it.

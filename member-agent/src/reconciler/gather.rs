@@ -52,7 +52,12 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
         generation: assignment.generation,
         withdrawn: assignment.withdrawn,
         leaves_traces: match assignment.work.itself() {
-            Work::Cache(_) | Work::Migrate(_) | Work::Mount(_) | Work::Restore(_) | Work::Process(_) => true,
+            Work::Cache(_)
+            | Work::Engine(_)
+            | Work::Migrate(_)
+            | Work::Mount(_)
+            | Work::Restore(_)
+            | Work::Process(_) => true,
             Work::Load(load) => load.adopted,
             Work::Scan(_)
             | Work::Remove(_)
@@ -72,7 +77,7 @@ fn finished(report: &Report) -> bool {
     let given_up = |problem: &Option<Problem>| problem.as_ref().is_some_and(|problem| !problem.retrying);
     match report {
         Report::Scan(scan) => scan.found.is_some(),
-        Report::Cache(_) | Report::Mount(_) | Report::Serve(_) => false,
+        Report::Cache(_) | Report::Engine(_) | Report::Mount(_) | Report::Serve(_) => false,
         Report::Backup(backup) => backup.written.is_some() || given_up(&backup.problem),
         Report::Repository(repository) => repository.found.is_some() || given_up(&repository.problem),
         Report::Migrate(migrate) | Report::Restore(RestoreReport { copy: migrate, .. }) => match migrate.phase {

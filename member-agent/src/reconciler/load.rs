@@ -51,12 +51,15 @@ impl WorkContext {
         let news = progress.subscribe();
         let began = Instant::now();
         let warm = async {
+            if let Some(external) = self.cache_of(&work.dataset)?.and_then(|cache| cache.external) {
+                return self.load_engine(&request.uid, &external, &request.paths, &progress).await;
+            }
             loop {
                 match self.engine.warm(&request, &progress).await {
                     Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. }) => {
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
-                    warmed => return warmed,
+                    warmed => return Ok(warmed?),
                 }
             }
         };

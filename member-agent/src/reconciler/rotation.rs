@@ -38,7 +38,7 @@ impl Rotation {
     fn watched(&self, id: &str) -> Option<Assignment> {
         self.ledger.assignment(id).filter(|Assignment { work, withdrawn, .. }| {
             let mut secrets = work.endpoints().flat_map(|endpoint| endpoint.secrets.values());
-            let is_long_lived = matches!(work, Work::Cache(_) | Work::Mount(_) | Work::Serve(_));
+            let is_long_lived = matches!(work, Work::Cache(_) | Work::Engine(_) | Work::Mount(_) | Work::Serve(_));
             !withdrawn && is_long_lived && secrets.any(|secret| !secret.cluster.is_empty())
         })
     }

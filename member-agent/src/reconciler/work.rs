@@ -8,6 +8,9 @@
 mod adopted;
 mod backup;
 mod cache;
+mod engine;
+mod engine_cache;
+mod engine_mount;
 mod migrate;
 mod mount;
 mod relay;
@@ -34,6 +37,7 @@ use super::report::{self, WorkError};
 use super::{folders, locate, process};
 use crate::blocks::{self, HubLink};
 use crate::dial::Dialler;
+use crate::engines::Engines;
 use crate::ledger::{Assignment, Ledger, Secrets};
 use crate::listener::AgentHandler;
 use crate::memory::{COPIES, MemoryLimit};
@@ -85,6 +89,8 @@ pub struct Peers {
     pub rates: Rates,
     /// The agent's memory limit.
     pub memory: MemoryLimit,
+    /// External cache engines on this machine.
+    pub engines: Engines,
     /// Jobs on this machine.
     pub processes: Processes,
     /// The cluster's API server, which has secrets of its own.
@@ -257,6 +263,7 @@ impl WorkContext {
             Work::Scan(scan) if !self.peers.caches && is_on_machines(scan) => self.scan_elsewhere(id, generation).await,
             Work::Scan(scan) => self.scan(scan, &secrets, cancel).await,
             Work::Cache(cache) => self.cache(id, generation, cache, &secrets).await,
+            Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => self.discard(migrate, &secrets).await.map(Report::Migrate),
             Work::Migrate(migrate) => self.migrate(id, generation, migrate, &secrets, cancel).await,
             Work::Remove(remove) => self.remove(remove, &secrets).await,
@@ -268,6 +275,9 @@ impl WorkContext {
             Work::Repository(repository) => self.repository(repository, &secrets, cancel).await,
             Work::Mount(mount) if self.peers.leads && !mount.node.is_empty() && mount.node != self.peers.node => {
                 self.mount_elsewhere(id, generation, mount).await
+            }
+            Work::Mount(mount) if mount.homes.iter().any(|home| home.uri.is_engine()) => {
+                self.mount_engine(id, generation, mount).await
             }
             Work::Mount(mount) => self.mount(id, generation, mount, &secrets).await,
             Work::Serve(serve) => self.serve(id, generation, serve, &secrets).await,
@@ -303,6 +313,7 @@ impl WorkContext {
                 let phase = if problem.retrying { "Filling" } else { "Failed" };
                 Report::Cache(CacheReport { phase: phase.to_owned(), problem: Some(problem), ..held })
             }
+            Work::Engine(engine) => self.engine_failed(id, engine, problem),
             Work::Migrate(_) | Work::Restore(_) => {
                 let phase = if problem.retrying { MigratePhase::Copying } else { MigratePhase::Failed };
                 let progress = self.last_progress(id);
@@ -418,6 +429,7 @@ impl WorkContext {
                     self.discard(work, &secrets).await?;
                 }
             }
+            Work::Engine(work) => self.remove_engine(work).await?,
             Work::Process(work) => self.remove_process(work).await?,
             Work::Load(work) if work.adopted => self.remove_adopted_load(work).await?,
             // The mount's node unmounts it.
@@ -426,6 +438,8 @@ impl WorkContext {
                 let directory = mounts::resolve(Path::new(&work.directory)).await?;
                 let source = mounts::source(&work.dataset, &work.mount);
                 self.mounts.remove_mount(&work.mount, &directory, &source).await?;
+                Engines::unbind_socket(&work.dataset.uid, &directory)
+                    .map_err(|error| WorkError::new("Internal", &error, true))?;
             }
             Work::Scan(_)
             | Work::Remove(_)

@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::RelayBackend;
+use super::serve::ENGINE_EXPORT;
 use crate::share::{SILENT_FOR, Sharing};
 
 /// How long a reader waits for an exporter.
@@ -46,6 +47,17 @@ impl ExportedBackend {
         Self { name: format!("{uri} of the cluster's machines"), path: uri.path().to_owned(), namespace: None, sharing }
     }
 
+    /// The mount of a dataset's external engine.
+    #[must_use]
+    pub fn engine(sharing: Arc<Sharing>, uid: &str) -> Self {
+        Self {
+            name: "the dataset's engine".to_owned(),
+            path: format!("{ENGINE_EXPORT}{uid}"),
+            namespace: None,
+            sharing,
+        }
+    }
+
     /// Returns the current exporter's name and a relay to it.
     fn relay(&self) -> Result<(String, RelayBackend), TransferError> {
         let (giver, none) = match &self.namespace {
@@ -54,6 +66,9 @@ impl ExportedBackend {
                 "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
                  fluvial.io/claims-of, which are created by an agent installed in its cluster",
             ),
+            None if let Some(uid) = self.path.strip_prefix(ENGINE_EXPORT) => {
+                (self.sharing.master(uid), "its first worker is not connected")
+            }
             None => (self.sharing.machine(), "none of them is here (yet), or none answers"),
         };
         let (giver, channel) = giver.ok_or_else(|| TransferError::Unreachable {

@@ -14,6 +14,7 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::place::local::LocalBackend;
+use fluvial_transfer::place::readonly::ReadOnly;
 use fluvial_transfer::place::{Detail, LISTING_QUEUE, StorageBackend, Tag};
 use futures::Stream;
 use tokio::sync::{Semaphore, mpsc};
@@ -22,9 +23,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
 use super::to_wire;
+use crate::engines::{EngineBackend, Engines};
 use crate::memory::MemoryLimit;
 use crate::reconciler::folders::is_below;
 
+/// Followed by a dataset's uid, names the mount of its engine among a node's exports.
+pub(super) const ENGINE_EXPORT: &str = "engine:";
 /// Bytes per read response.
 pub(crate) const CHUNK: u64 = 1 << 20;
 /// Entries per listing page, at about 200 bytes each.
@@ -65,20 +69,23 @@ impl Claims {
 pub enum Given {
     #[default]
     Nothing,
-    /// Host directories by absolute path, optionally restricted to one root.
-    Folders(Option<PathBuf>),
+    /// Host directories by absolute path, optionally restricted to one root, and the mounts of engines.
+    Folders(Option<PathBuf>, Engines),
     Claims(Claims),
 }
 
 impl Given {
-    fn open(&self, asked: &str) -> Option<Result<LocalBackend, Status>> {
+    fn open(&self, asked: &str) -> Option<Result<Arc<dyn StorageBackend>, Status>> {
         match self {
             Self::Nothing => None,
-            Self::Folders(Some(allowed)) if !is_below(Path::new(asked), allowed) => {
+            Self::Folders(_, engines) if let Some(uid) = asked.strip_prefix(ENGINE_EXPORT) => {
+                Some(Ok(Arc::new(ReadOnly(EngineBackend { engines: engines.clone(), uid: uid.to_owned() }))))
+            }
+            Self::Folders(Some(allowed), _) if !is_below(Path::new(asked), allowed) => {
                 Some(Err(Status::permission_denied(format!("{asked} is not below {}", allowed.display()))))
             }
-            Self::Folders(_) => Some(Ok(LocalBackend::new(asked.into()))),
-            Self::Claims(claims) => Some(claims.open(asked)),
+            Self::Folders(..) => Some(Ok(Arc::new(LocalBackend::new(asked.into())))),
+            Self::Claims(claims) => Some(claims.open(asked).map(|folder| Arc::new(folder) as _)),
         }
     }
 }
@@ -139,8 +146,7 @@ impl Relays {
     /// The source that a call is about, if the caller may read it.
     fn source<T>(&self, request: &Request<T>, operation: &str, source: u32) -> Result<Source, Status> {
         if let Some(place) = self.given.open(operation) {
-            let place = Arc::new(place?);
-            return Ok(Source { place, over: CancellationToken::new(), reads: self.reads.clone() });
+            return Ok(Source { place: place?, over: CancellationToken::new(), reads: self.reads.clone() });
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let caller = peer.map(|verified| &verified.identity);

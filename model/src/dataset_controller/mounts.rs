@@ -1,8 +1,9 @@
 //! ③⑧ Assignments and status for the mounts of a dataset.
 
 use super::writes::{self, Refusal};
-use super::{Inputs, Plan, WorkById, key, report};
+use super::{Inputs, Plan, WorkById, key, report, runtimes};
 use crate::desired::{MountWork, Work};
+use crate::engines::Access;
 use crate::kinds::{Cluster, ClusterState, DatasetMount, DatasetMountPhase, DatasetMountStatus};
 use crate::report::{MountReport, Report};
 use crate::route;
@@ -38,6 +39,13 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let fails = |message: String| (DatasetMountPhase::Failed, message);
         let source = route::nearest(&sources, cluster);
         let earlier = rival(inputs, mount);
+        // A mount shows a version unless it writes, or its engine has a cache of its own.
+        let homes = match runtimes::assigned(next, cluster) {
+            Some((engine, access)) if access != Access::Cached || writes::wanted(inputs, mount) => {
+                Some(writes::through_engine(inputs, engine, mount))
+            }
+            _ => writes::wanted(inputs, mount).then(|| writes::homes(inputs, &next.status, mount)),
+        };
         let stands = match (inputs.clusters.get(cluster), &next.status.root, source) {
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
             (Some(known), ..) if !can_mount(known) => {
@@ -47,7 +55,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                 "mount \"{}\" has this directory already",
                 earlier.map(|other| other.metadata.name.as_str()).unwrap_or_default()
             )),
-            _ if writes::wanted(inputs, mount) => match writes::homes(inputs, &next.status, mount) {
+            _ if let Some(homes) = homes => match homes {
                 Err(Refusal::Waits(message)) => waits(message),
                 Err(Refusal::Fails(message)) => fails(message),
                 Ok(homes) => {

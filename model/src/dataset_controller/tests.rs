@@ -69,6 +69,7 @@ impl World {
         let mounts: Vec<_> = self.mounts.iter().collect();
         let reports = self.reports.iter().map(|(named, stored)| (named.clone(), stored)).collect();
         plan(&Inputs {
+            runtimes: &[],
             dataset: &self.dataset,
             storages: &self.storages,
             clusters: &self.clusters,

@@ -6,6 +6,7 @@
 use super::mounts::live;
 use super::{Inputs, rescan};
 use crate::desired::Endpoint;
+use crate::engines::EngineWork;
 use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetStatus};
 use crate::report::Report;
 use crate::route;
@@ -60,7 +61,6 @@ pub(super) struct Homes {
 /// Why the mount cannot be writable, and how to fix that.
 pub(super) fn homes(inputs: &Inputs<'_>, status: &DatasetStatus, mount: &DatasetMount) -> Result<Homes, Refusal> {
     let fails = |message: String| Err(Refusal::Fails(message));
-    let spec = &inputs.dataset.spec;
     let Homes { endpoints, read_only_paths } = sources(inputs, status).map_err(Refusal::Fails)?;
     if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
         if !mount.spec.node.is_empty() {
@@ -81,16 +81,30 @@ pub(super) fn homes(inputs: &Inputs<'_>, status: &DatasetStatus, mount: &Dataset
             ));
         }
     }
-    if access(&spec.access_modes) == WriteAccess::Once
+    check_single_writer(inputs, mount)?;
+    Ok(Homes { endpoints, read_only_paths })
+}
+
+/// The endpoint of a mount that forwards to an engine's mount.
+pub(super) fn through_engine(inputs: &Inputs<'_>, engine: &EngineWork, mount: &DatasetMount) -> Result<Homes, Refusal> {
+    let endpoints = vec![Endpoint::engine()];
+    if mount.spec.read_only || !engine.writable {
+        return Ok(Homes { endpoints, read_only_paths: vec![String::new()] });
+    }
+    check_single_writer(inputs, mount).map(|()| Homes { endpoints, read_only_paths: Vec::new() })
+}
+
+fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), Refusal> {
+    if access(&inputs.dataset.spec.access_modes) == WriteAccess::Once
         && let Some(first) = rival(inputs, mount)
     {
-        return fails(format!(
+        return Err(Refusal::Fails(format!(
             "mount \"{}\" on cluster \"{}\" writes to the dataset already, and its access mode is ReadWriteOnce: \
              unmount that one, or mount this one with --read-only",
             first.metadata.name, first.spec.cluster
-        ));
+        )));
     }
-    Ok(Homes { endpoints, read_only_paths })
+    Ok(())
 }
 
 /// The sources of a dataset, if all of them can be written through a mount.
@@ -127,9 +141,15 @@ fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<Homes, String>
 
 /// The endpoints that pod volumes write to; empty if they are read-only. Local directories are excluded because pods
 /// run on any machine, and `ReadWriteOnce` because nothing enforces a single writer.
-pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus) -> Homes {
+pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus, engine: Option<&EngineWork>) -> Homes {
     let is_everywhere = |homes: &Homes| homes.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
     let many = access(&inputs.dataset.spec.access_modes) == WriteAccess::Many;
+    if let Some(engine) = engine {
+        return Homes {
+            endpoints: (many && engine.writable).then(Endpoint::engine).into_iter().collect(),
+            ..Homes::default()
+        };
+    }
     let homes = many.then(|| sources(inputs, status).ok()).flatten();
     homes.filter(is_everywhere).unwrap_or_default()
 }

@@ -91,6 +91,41 @@ pub struct BoundRuntime {
     pub quota_bytes: Option<u64>,
     /// Fluid serves it, and not the cluster's agent.
     pub adopted: Option<bool>,
+    /// The external engine that serves it, such as `juicefs`.
+    pub engine: Option<String>,
+    /// The runtime's fields that this engine honours.
+    pub settings: Option<BTreeMap<String, String>>,
+}
+
+/// An external engine that serves a dataset in one cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EngineStatus {
+    pub cluster: String,
+    /// Such as `alluxio`, or `thin/PROFILE`.
+    pub name: String,
+    /// As the running engine reports it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
+    pub ready: bool,
+    /// Why it is not ready.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// Scans, migrations and backups read the dataset through it.
+    pub source: bool,
+    pub desired_workers: u32,
+    pub ready_workers: u32,
+    pub ready_masters: u32,
+    pub ready_clients: u32,
+    /// The number of named objects, if it holds objects instead of files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objects: Option<u64>,
+    /// The runtime's fields that have an effect.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<String, String>,
+    /// The runtime's fields that have none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignored_fields: Vec<String>,
 }
 
 /// Where Hadoop's clients reach a dataset.
@@ -217,6 +252,9 @@ pub struct DatasetStatus {
     pub writes_noticed: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Home>,
+    /// The external engines. In all other clusters the native cache serves.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub engines: Vec<EngineStatus>,
     /// Running operations by kind, names joined by commas.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub operation_ref: BTreeMap<String, String>,
@@ -242,6 +280,14 @@ pub struct DatasetStatus {
     pub data_load_ref: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub data_backup_ref: String,
+}
+
+impl DatasetStatus {
+    /// The external engine in a cluster, if any.
+    #[must_use]
+    pub fn engine_in(&self, cluster: &str) -> Option<&EngineStatus> {
+        self.engines.iter().find(|engine| engine.cluster == cluster)
+    }
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
@@ -325,6 +371,10 @@ impl Resource for Dataset {
 
     fn project(&self) -> Vec<Row> {
         let status = self.status.clone().unwrap_or_default();
+        let adopted = self.spec.runtimes.iter().find(|runtime| runtime.adopted == Some(true));
+        let adopted =
+            adopted.and_then(|runtime| Some(runtime.kind.as_ref()?.trim_end_matches("Runtime").to_lowercase()));
+        let engine = status.engines.first().map(|engine| engine.name.clone()).or(adopted);
         let mut rows = vec![Row {
             table: "datasets",
             cells: vec![
@@ -334,7 +384,7 @@ impl Resource for Dataset {
                 Cell::integer(status.total_bytes),
                 Cell::integer(status.files),
                 Cell::optional(status.root.as_deref()),
-                Cell::text("nodecache"),
+                Cell::text(engine.as_deref().unwrap_or("nodecache")),
                 Cell::json(&self.metadata.labels),
                 Cell::time(self.metadata.creation_timestamp),
             ],
@@ -362,6 +412,11 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
     match mount.mount_point.split_once("://") {
         // Schemes of Fluid and other engines are left to them to validate.
         Some((scheme, _)) if own_scheme(scheme).is_none() && !scheme.is_empty() && mount.mount_point.len() >= 5 => {}
+        // So is `HOST:/PATH`, as NFS and CephFS write it.
+        None if mount
+            .mount_point
+            .split_once(":/")
+            .is_some_and(|(host, _)| !host.is_empty() && own_scheme(host).is_none()) => {}
         _ => validate_uri(&mount.mount_point, &point, errors),
     }
     let tree_path = mount.tree_path();
@@ -388,24 +443,27 @@ impl DatasetSpec {
         self.mounts.iter().find_map(|mount| Uri::parse(&mount.mount_point).err())
     }
 
+    /// A mount with the shared options filled in.
+    #[must_use]
+    pub fn with_shared_options(&self, mount: &Mount) -> Mount {
+        let mut mount = mount.clone();
+        for (key, value) in &self.shared_options {
+            mount.options.entry(key.clone()).or_insert_with(|| value.clone());
+        }
+        for option in &self.shared_encrypt_options {
+            if !mount.encrypt_options.iter().any(|own| own.name == option.name) {
+                mount.encrypt_options.push(option.clone());
+            }
+        }
+        mount
+    }
+
     /// The mounts whose locations this release reads, with the shared options filled in.
     #[must_use]
     pub fn readable_mounts(&self) -> Vec<(Mount, Uri)> {
-        let with_shared = |mount: &Mount| {
-            let mut mount = mount.clone();
-            for (key, value) in &self.shared_options {
-                mount.options.entry(key.clone()).or_insert_with(|| value.clone());
-            }
-            for option in &self.shared_encrypt_options {
-                if !mount.encrypt_options.iter().any(|own| own.name == option.name) {
-                    mount.encrypt_options.push(option.clone());
-                }
-            }
-            mount
-        };
         self.mounts
             .iter()
-            .filter_map(|mount| Uri::parse(&mount.mount_point).ok().map(|uri| (with_shared(mount), uri)))
+            .filter_map(|mount| Uri::parse(&mount.mount_point).ok().map(|uri| (self.with_shared_options(mount), uri)))
             .collect()
     }
 }

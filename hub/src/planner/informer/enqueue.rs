@@ -28,7 +28,7 @@ impl InformerCache {
         let orphans =
             self.dataset_work.owners().chain(self.locations.datasets()).filter(|name| !self.datasets.contains(name));
         let mut datasets: BTreeSet<DatasetName> = orphans.map(DatasetName::from).collect();
-        datasets.extend(self.mounted());
+        datasets.extend(self.mounted().chain(self.runtimes.datasets()));
         datasets.append(&mut self.datasets.names().cloned().collect());
         self.work_queue.all_datasets(datasets);
     }
@@ -58,7 +58,7 @@ impl InformerCache {
     pub(super) fn enqueue_for_cluster(&mut self, cluster: &str) {
         self.work_queue.placements.extend(self.placements.keys().cloned());
         let there = self.dataset_work.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
-        let datasets: BTreeSet<DatasetName> = there.chain(self.mounted()).collect();
+        let datasets: BTreeSet<DatasetName> = there.chain(self.mounted()).chain(self.runtimes.datasets()).collect();
         self.work_queue.datasets(datasets.into_iter().collect());
         // A finished operation may still have work there: a process keeps its log.
         self.enqueue_operations(|operation| operation.status().is_some_and(|status| status.executor == cluster));

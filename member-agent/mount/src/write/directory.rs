@@ -28,6 +28,7 @@ const SET_GROUP_ID: u32 = 0o2000;
 #[derive(Debug)]
 pub struct Directory {
     root: OwnedFd,
+    hidden: Option<String>,
 }
 
 impl Directory {
@@ -37,7 +38,12 @@ impl Directory {
     /// If it cannot be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_RDONLY | OFlag::O_CLOEXEC;
-        Ok(Self { root: nix::fcntl::open(path, flags, Mode::empty())? })
+        Ok(Self { root: nix::fcntl::open(path, flags, Mode::empty())?, hidden: None })
+    }
+
+    /// Refuses every entry of this name.
+    pub(crate) fn hiding(self, hidden: Option<String>) -> Self {
+        Self { hidden, ..self }
     }
 
     /// Opens what is at a path.
@@ -49,6 +55,9 @@ impl Directory {
     /// The directory that a path lies in, and its name there.
     fn parent<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
         let (parent, name) = split(path)?;
+        if self.hidden.as_deref() == Some(name) {
+            return Err(errno(libc::ENOENT));
+        }
         Ok((self.at(&parent, OFlag::O_PATH | OFlag::O_DIRECTORY)?, name))
     }
 }

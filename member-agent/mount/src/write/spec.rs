@@ -12,11 +12,17 @@ use fluvial_transfer::{Location, TransferError};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
+use crate::device;
 use crate::write::directory::Directory;
 use crate::write::home::Home;
 use crate::write::homes::{Homes, Placed};
 use crate::write::s3::S3Home;
 use crate::write::staging::{Staging, Unfinished};
+
+/// An option of a directory that is an engine's mount: its [`device::devices_below`].
+pub const MOUNTED_DEVICES: &str = "mounted_devices";
+/// An option of such a directory: a file name that cannot be opened through the mount.
+pub const HIDDEN_NAME: &str = "hidden_name";
 
 /// A home and its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +115,15 @@ pub async fn open(specs: &[HomeSpec], staging: &StagingSpec) -> Result<(Homes, S
     Ok((place(specs, &staging, &unfinished).await?, staging))
 }
 
+fn open_directory(path: &Path, options: &BTreeMap<String, String>) -> io::Result<Directory> {
+    let directory = Directory::open(path)?.hiding(options.get(HIDDEN_NAME).cloned());
+    match options.get(MOUNTED_DEVICES) {
+        // Writes would go to the empty mount point.
+        Some(devices) if *devices != device::devices_below(path)? => Err(io::Error::other("its engine has stopped")),
+        _ => Ok(directory),
+    }
+}
+
 /// Opens homes with an existing staging area, and aborts the `unfinished` uploads.
 ///
 /// # Errors
@@ -122,7 +137,7 @@ pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinish
         let path = path.map_err(|error| OpenError::Path { uri: uri.clone(), why: error.to_string() })?;
         let home: Arc<dyn Home> = match uri.split_once("://") {
             Some(("file", directory)) => {
-                let directory = Directory::open(Path::new(directory));
+                let directory = open_directory(Path::new(directory), &spec.options);
                 Arc::new(directory.map_err(|source| OpenError::Directory { uri, source })?)
             }
             Some(("s3", _)) => {

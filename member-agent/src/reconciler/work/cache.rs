@@ -50,7 +50,7 @@ impl WorkContext {
             sources: self.places(work, secrets)?,
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             pinned: work.pinned,
-            on_demand: work.on_demand || !self.peers.caches,
+            on_demand: work.on_demand || !self.peers.caches || work.external.is_some(),
         };
         self.peers.workers.want(work);
         match self.engine.prepare(&request).await {
@@ -62,6 +62,9 @@ impl WorkContext {
         }
         if let Some(kubernetes) = self.peers.kubernetes.as_ref().filter(|_| work.adopted) {
             return Box::pin(self.follow_adopted(id, generation, work, kubernetes)).await;
+        }
+        if let Some(external) = &work.external {
+            return Box::pin(self.follow_engine_cache(id, generation, work, external, &request.paths)).await;
         }
         let uid = &work.dataset.uid;
         if !self.peers.caches {
@@ -98,10 +101,11 @@ impl WorkContext {
 
     /// Waits until no pod reads a withdrawn cache. Returns false if it is assigned again first, as when its runtime is replaced.
     pub(in crate::reconciler) async fn until_evictable(&self, id: &str) -> bool {
-        let Some(Work::Cache(work)) = self.ledger.assignment(id).map(|assignment| assignment.work) else { return true };
+        let work = self.ledger.assignment(id).map(|assignment| assignment.work);
+        let Some(work @ (Work::Cache(_) | Work::Engine(_))) = work else { return true };
         let unused = async {
-            self.volumes.until_unused(&work.dataset.uid).await;
-            self.peers.nodes.until_no_readers(&work.dataset.uid).await;
+            self.volumes.until_unused(&work.dataset().uid).await;
+            self.peers.nodes.until_no_readers(&work.dataset().uid).await;
         };
         let assigned_again = async {
             let mut changes = self.ledger.changes();

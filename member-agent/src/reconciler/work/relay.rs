@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fluvial_model::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use fluvial_model::report::{Problem, Report, ServeReport};
-use fluvial_model::uri::Uri;
+use fluvial_model::uri::{ENGINE_URI, Uri};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::place::StorageBackend;
 use fluvial_transfer::place::readonly::ReadOnly;
@@ -13,6 +13,7 @@ use fluvial_transfer::{Location, SourceMount};
 use super::super::locate;
 use super::super::report::WorkError;
 use super::WorkContext;
+use crate::engines::EngineBackend;
 use crate::ledger::Secrets;
 use crate::relay::{ExportedBackend, RelayBackend, reverse};
 
@@ -25,7 +26,13 @@ impl WorkContext {
     ) -> Result<Vec<OpenMount>, WorkError> {
         let open = |mount: &SourceMount| {
             let share = || self.peers.share.clone();
+            let is_engine = mount.location.uri == ENGINE_URI;
+            if is_engine && self.peers.caches {
+                let engine = EngineBackend { engines: self.peers.engines.clone(), uid: dataset.uid.clone() };
+                return Ok(OpenMount { path: mount.path.clone(), place: Arc::new(ReadOnly(engine)) });
+            }
             let place = match Uri::parse(&mount.location.uri) {
+                _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
                 Ok(uri) if uri.is_claim() => ExportedBackend::claim(share(), &dataset.namespace, &uri),
                 Ok(uri) if uri.is_folder() && !self.peers.caches => ExportedBackend::folder(share(), &uri),
                 _ => return Ok(mount.open()?),

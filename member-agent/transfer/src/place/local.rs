@@ -58,7 +58,8 @@ impl LocalBackend {
     }
 
     /// Whether listings leave out what a dataset cannot hold instead of failing.
-    pub(crate) fn skipping(mut self, skip: bool) -> Self {
+    #[must_use]
+    pub fn skipping(mut self, skip: bool) -> Self {
         self.inner.skipped = skip.then(SkipLog::default);
         self
     }

@@ -1,0 +1,204 @@
+//! The state of this node's engines, by dataset uid.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use fluvial_model::engines::{Access, Role, Usage};
+use fluvial_mount::device;
+use fluvial_mount::write::spec::{HIDDEN_NAME, HomeSpec, MOUNTED_DEVICES};
+use tokio::sync::watch;
+
+use super::config::Config;
+use super::directory::EngineDirectory;
+use super::process;
+
+/// How long a reader waits for an engine to start or recover.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An engine that serves on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Serving {
+    pub access: Access,
+    /// The engine's mount, or the directory with its socket.
+    pub directory: PathBuf,
+    /// Identifies the file systems mounted there, and changes when the client restarts.
+    pub devices: String,
+    pub control_file: Option<&'static str>,
+}
+
+impl Serving {
+    /// The engine's mount, as the directory that one of Fluvial's mounts forwards to.
+    #[must_use]
+    pub fn home(&self, read_only: bool) -> HomeSpec {
+        let mut options = BTreeMap::from([(MOUNTED_DEVICES.to_owned(), self.devices.clone())]);
+        options.extend(self.control_file.map(|name| (HIDDEN_NAME.to_owned(), name.to_owned())));
+        let uri = format!("file://{}", self.directory.display());
+        HomeSpec { path: String::new(), uri, options, secrets: BTreeMap::new(), read_only }
+    }
+}
+
+/// An engine's state on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct State {
+    /// The error says why it does not serve.
+    pub serving: Result<Serving, String>,
+    pub usage: Option<Usage>,
+    /// The cluster's workers, the master's node first.
+    pub workers: Vec<String>,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self { serving: Err("the engine is starting".to_owned()), usage: None, workers: Vec::new() }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Instance {
+    pub(super) state: watch::Sender<State>,
+    /// The number of attachments.
+    pub(super) readers: watch::Sender<usize>,
+}
+
+/// Keeps an engine's client running on this node until it is dropped.
+#[derive(Debug)]
+pub struct Attachment {
+    instance: Arc<Instance>,
+    pub state: watch::Receiver<State>,
+}
+
+impl Attachment {
+    /// Waits until the engine serves.
+    ///
+    /// # Errors
+    /// On timeout, the reason why it does not.
+    pub async fn ready(&mut self) -> Result<Serving, String> {
+        let _ = tokio::time::timeout(READY_TIMEOUT, self.state.wait_for(|state| state.serving.is_ok())).await;
+        self.state.borrow().serving.clone()
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.instance.readers.send_modify(|readers| *readers -= 1);
+    }
+}
+
+/// The engines of this node. Clones share state.
+#[derive(Debug, Clone)]
+pub struct Engines {
+    pub(super) config: Arc<Config>,
+    root: PathBuf,
+    instances: Arc<Mutex<HashMap<String, Arc<Instance>>>>,
+}
+
+impl Engines {
+    #[must_use]
+    pub fn new(data_dir: &Path, config: Config) -> Self {
+        // The mount table has canonical paths.
+        let root = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()).join("engines");
+        Self { config: Arc::new(config), root, instances: Arc::default() }
+    }
+
+    /// The names of the enabled engines.
+    pub fn enabled(&self) -> impl Iterator<Item = String> {
+        self.config.enabled.keys().cloned()
+    }
+
+    fn instances(&self) -> MutexGuard<'_, HashMap<String, Arc<Instance>>> {
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn instance(&self, uid: &str) -> Arc<Instance> {
+        self.instances().entry(uid.to_owned()).or_default().clone()
+    }
+
+    pub(super) fn directory(&self, uid: &str) -> EngineDirectory {
+        EngineDirectory(self.root.join(uid))
+    }
+
+    /// Watches a dataset's engine without starting a client.
+    #[must_use]
+    pub fn watch(&self, uid: &str) -> watch::Receiver<State> {
+        self.instance(uid).state.subscribe()
+    }
+
+    /// Asks for a client of a dataset's engine on this node.
+    #[must_use]
+    pub fn attach(&self, uid: &str) -> Attachment {
+        let instance = self.instance(uid);
+        instance.readers.send_modify(|readers| *readers += 1);
+        Attachment { state: instance.state.subscribe(), instance }
+    }
+
+    /// Whether the directory with a dataset's socket is bound at `at`.
+    #[must_use]
+    pub fn is_socket_at(uid: &str, at: &Path) -> bool {
+        let mounted = device::mounted_at(at).ok().flatten();
+        mounted.is_some_and(|mount| mount.root.contains(&format!("/{uid}/mount")))
+    }
+
+    /// Binds the directory with a dataset's socket at the empty directory `at`, read-only.
+    ///
+    /// # Errors
+    /// If `at` is in use, or mounting is not permitted.
+    pub fn bind_socket(&self, uid: &str, at: &Path) -> io::Result<()> {
+        let from = self.directory(uid).mount_point();
+        if Self::is_socket_at(uid, at) && at.metadata()?.ino() == from.metadata()?.ino() {
+            return Ok(());
+        }
+        Self::unbind_socket(uid, at)?;
+        std::fs::create_dir_all(at)?;
+        if at.read_dir()?.next().is_some() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        device::bind(&from, at)?;
+        device::make_read_only(at)
+    }
+
+    /// Undoes [`Self::bind_socket`], if it was done.
+    ///
+    /// # Errors
+    /// If unmounting fails.
+    pub fn unbind_socket(uid: &str, at: &Path) -> io::Result<()> {
+        if Self::is_socket_at(uid, at) { device::unmount(at) } else { Ok(()) }
+    }
+
+    async fn stop(&self, uid: &str) -> io::Result<()> {
+        let state = State { serving: Err("the engine has stopped".to_owned()), ..State::default() };
+        self.instance(uid).state.send_replace(state);
+        let directory = self.directory(uid);
+        directory.unmount()?;
+        for role in Role::ALL.into_iter().rev() {
+            process::stop(&directory, role).await;
+        }
+        Ok(())
+    }
+
+    /// Stops a dataset's engine and deletes its cache.
+    ///
+    /// # Errors
+    /// If something cannot be unmounted or deleted.
+    pub async fn remove(&self, uid: &str) -> io::Result<()> {
+        self.stop(uid).await?;
+        let directory = self.directory(uid);
+        tokio::task::spawn_blocking(move || directory.remove()).await??;
+        self.instances().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
+        Ok(())
+    }
+
+    /// Stops every engine and keeps its cache, for a shutdown with full cleanup.
+    pub async fn stop_all(&self) {
+        let directories = self.root.read_dir().into_iter().flatten().flatten();
+        let uids: Vec<String> = directories.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        for stopped in futures::future::join_all(uids.iter().map(|uid| self.stop(uid))).await {
+            if let Err(error) = stopped {
+                tracing::warn!(%error, "failed to stop an engine");
+            }
+        }
+    }
+}

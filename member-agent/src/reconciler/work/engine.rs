@@ -1,0 +1,135 @@
+//! Engine work: every node supervises its components, and the cluster agent also chooses the workers and merges the
+//! nodes' reports.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use fluvial_model::engines::{EngineReport, EngineWork, NodeReport, Topology};
+use fluvial_model::report::{Problem, Report};
+use fluvial_model::share::WorkerRequirements;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{WorkContext, WorkError};
+use crate::engines::Supervisor;
+use crate::ledger::Secrets;
+
+/// How long a worker may be disconnected before another node takes its place.
+const WORKER_GRACE: Duration = Duration::from_secs(60);
+/// How often the cluster agent merges its nodes' reports.
+const MERGE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The problem of work that waits for an engine.
+pub(super) fn not_ready(message: String) -> Problem {
+    Problem { reason: "EngineNotReady".to_owned(), message, retrying: true }
+}
+
+impl WorkContext {
+    /// Runs an engine until cancelled, which leaves its components running.
+    pub(super) async fn run_engine(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &EngineWork,
+        secrets: &Secrets,
+    ) -> Result<Report, WorkError> {
+        let (own, mut changes) = watch::channel(None);
+        let supervise = async {
+            let peers = &self.peers;
+            if !peers.caches {
+                return std::future::pending().await;
+            }
+            let supervisor = Supervisor::new(&peers.engines, &peers.node, work, &secrets.0, peers.folder.as_deref());
+            let mut supervisor = supervisor.map_err(|why| WorkError::Problem(not_ready(why)))?;
+            loop {
+                own.send_replace(Some(Box::pin(supervisor.reconcile()).await));
+                supervisor.wait().await;
+            }
+        };
+        let report = async {
+            let (mut last, mut last_seen) = (None, HashMap::new());
+            let mut topology = self.last_topology(id, work);
+            if self.peers.caches {
+                // Cannot fail: the sender outlives this future.
+                let _ = changes.changed().await;
+            }
+            loop {
+                let nodes = changes.borrow_and_update().clone().into_iter().collect();
+                let mut report = EngineReport { engine: work.engine.clone(), topology, nodes, problem: None };
+                if self.peers.leads {
+                    self.coordinate(id, work, &mut report, &mut last_seen);
+                }
+                topology = report.topology.clone();
+                if last.as_ref() != Some(&report) {
+                    self.tell(id, generation, Report::Engine(report.clone())).await?;
+                    last = Some(report);
+                }
+                tokio::select! {
+                    _ = changes.changed() => {}
+                    () = tokio::time::sleep(MERGE_INTERVAL), if self.peers.leads => {}
+                }
+            }
+        };
+        tokio::select! {
+            failed = supervise => failed,
+            failed = report => failed,
+        }
+    }
+
+    /// The topology that this agent last chose, which the hub may not have returned yet.
+    fn last_topology(&self, id: &str, work: &EngineWork) -> Option<Topology> {
+        match self.ledger.last_report(id).map(|stored| stored.report) {
+            _ if !self.peers.leads => None,
+            Some(Report::Engine(report)) => report.topology,
+            _ => work.topology.clone(),
+        }
+    }
+
+    /// Adds the other nodes to the report, and updates its topology.
+    fn coordinate(
+        &self,
+        id: &str,
+        work: &EngineWork,
+        report: &mut EngineReport,
+        last_seen: &mut HashMap<String, Instant>,
+    ) {
+        report.nodes.extend(self.peers.nodes.engine_reports(id));
+        let find = |name: &str| report.nodes.iter().find(|node| node.node == name);
+        let mut ranked =
+            self.peers.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
+        // Scans and migrations run on this machine, so it is the best first worker.
+        ranked.sort_by_key(|node| !node.leads);
+        let eligible: Vec<String> =
+            ranked.into_iter().map(|node| node.name).filter(|name| find(name).is_some()).collect();
+        let mut topology = report.topology.clone().unwrap_or_default();
+        last_seen.retain(|name, _| find(name).is_none() && topology.workers.contains(name));
+        for absent in topology.workers.iter().filter(|name| find(name).is_none()) {
+            last_seen.entry(absent.clone()).or_insert_with(Instant::now);
+        }
+        let may_return = |name: &str| last_seen.get(name).is_some_and(|at| at.elapsed() < WORKER_GRACE);
+        topology.workers = topology.next_workers(&eligible, may_return, work.replicas() as usize);
+        if let Some(NodeReport { host, port, .. }) = topology.workers.first().and_then(|master| find(master)) {
+            (topology.master_host, topology.master_port) = (host.clone(), *port);
+        }
+        report.nodes.retain(|node| topology.workers.contains(&node.node) || !node.components.is_empty());
+        if topology.workers.is_empty() {
+            report.problem = Some("no connected node has the engine enabled and may cache the dataset".to_owned());
+        } else {
+            self.peers.workers.note_master(&work.dataset.uid, topology.workers.first());
+            report.topology = Some(topology);
+        }
+    }
+
+    /// The report of an engine that cannot run. It keeps the topology, so that the workers stay the same.
+    pub(super) fn engine_failed(&self, id: &str, work: &EngineWork, problem: Problem) -> Report {
+        let (engine, topology) = (work.engine.clone(), self.last_topology(id, work));
+        Report::Engine(EngineReport { engine, topology, nodes: Vec::new(), problem: Some(problem.message) })
+    }
+
+    /// Stops an engine and deletes its cache.
+    pub(super) async fn remove_engine(&self, work: &EngineWork) -> Result<(), WorkError> {
+        self.peers.workers.note_master(&work.dataset.uid, None);
+        let removed = self.peers.engines.remove(&work.dataset.uid).await;
+        removed.map_err(|error| WorkError::Problem(not_ready(format!("remove engine {}: {error}", work.engine))))
+    }
+}

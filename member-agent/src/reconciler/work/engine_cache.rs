@@ -1,0 +1,113 @@
+//! Caches and loads of datasets whose external engine has its own cache. They report as the native cache does.
+
+use std::time::Duration;
+
+use fluvial_engine::Warmed;
+use fluvial_model::dataset_controller::human_bytes;
+use fluvial_model::desired::{CacheWork, ExternalCache};
+use fluvial_model::engines::{self, Access};
+use fluvial_model::kinds::cachelocation::MediumUsage;
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::report::{CacheReport, Problem, Report};
+use tokio::sync::watch;
+
+use super::engine::not_ready;
+use super::{WorkContext, WorkError};
+use crate::engines::State;
+use crate::engines::prefetch::{Pass, Prefetch};
+
+/// How long an engine may take to write what was read to its cache.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl WorkContext {
+    /// Reports this node's part of an engine's cache until cancelled. A placed dataset is loaded first.
+    pub(super) async fn follow_engine_cache(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        external: &ExternalCache,
+        paths: &[RelativePath],
+    ) -> Result<Report, WorkError> {
+        let uid = &work.dataset.uid;
+        let totals = self.engine.status(uid).await?.unwrap_or_default();
+        let node = self.engine.usage().await?.into_iter().next().unwrap_or_default();
+        let has_objects = engines::definition(&external.engine).is_some_and(|engine| engine.access == Access::Socket);
+        let is_worker = external.workers.contains(&self.peers.node);
+        let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
+            (true, _) => ("OnDemand", None),
+            (false, true) => ("Filling", None),
+            (false, false) => ("Ready", None),
+        };
+        let progress = watch::Sender::default();
+        let mut load = Box::pin(self.load_engine(uid, external, paths, &progress));
+        let (mut state, mut last) = (self.peers.engines.watch(uid), None);
+        loop {
+            let usage = state.borrow_and_update().usage.clone();
+            let medium = if has_objects { "MEM" } else { "SSD" }.to_owned();
+            let nodes = usage.iter().map(|usage| {
+                let (cached_bytes, capacity_bytes) = (usage.cached_bytes, usage.capacity_bytes);
+                let media = vec![MediumUsage { medium: medium.clone(), cached_bytes, capacity_bytes }];
+                fluvial_model::kinds::NodeUsage { media, ..node.clone() }
+            });
+            let report = CacheReport {
+                engine: external.engine.clone(),
+                phase: phase.to_owned(),
+                nodes: nodes.collect(),
+                cached_bytes: usage.as_ref().map_or(0, |usage| usage.cached_bytes),
+                cached_files: usage.and_then(|usage| usage.objects).unwrap_or(0),
+                problem: problem.clone(),
+                ..totals.clone()
+            };
+            if last.as_ref() != Some(&report) {
+                self.tell(id, generation, Report::Cache(report.clone())).await?;
+                last = Some(report);
+            }
+            tokio::select! {
+                loaded = &mut load, if is_worker && phase == "Filling" => {
+                    let no_space = |message| Problem { reason: "NoSpace".to_owned(), message, retrying: false };
+                    problem = loaded?.without_room.map(no_space);
+                    phase = if problem.is_some() { "Partial" } else { "Ready" };
+                }
+                changed = state.changed() => changed.map_err(|_| WorkError::Cancelled)?,
+            }
+        }
+    }
+
+    /// Loads this worker's part of the paths, or of the whole dataset if there are none.
+    pub(in crate::reconciler) async fn load_engine(
+        &self,
+        uid: &str,
+        external: &ExternalCache,
+        paths: &[RelativePath],
+        progress: &watch::Sender<Warmed>,
+    ) -> Result<Warmed, WorkError> {
+        let Some(definition) = engines::definition(&external.engine).filter(|engine| engine.access != Access::Socket)
+        else {
+            let message =
+                format!("{} holds objects that programs put there, so there is nothing to load", external.engine);
+            return Err(WorkError::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
+        };
+        let mut attachment = self.peers.engines.attach(uid);
+        let serving = attachment.ready().await.map_err(|why| WorkError::Problem(not_ready(why)))?;
+        let rank =
+            external.workers.iter().position(|worker| *worker == self.peers.node).filter(|_| definition.distributed);
+        let (share, shares) = rank.map_or((0, 1), |rank| (rank as u64, external.workers.len() as u64));
+        let prefetch = Prefetch { serving: &serving, paths, share, shares };
+        prefetch.run(Pass::Count, progress).await?;
+        let needed = progress.borrow().bytes_total;
+        let capacity = attachment.state.borrow().usage.as_ref().map_or(0, |usage| usage.capacity_bytes);
+        if (1..needed).contains(&capacity) {
+            let [needed, capacity] = [needed, capacity].map(human_bytes);
+            let message = format!("a worker would cache {needed}, but the runtime's tieredstore gives it {capacity}");
+            return Ok(Warmed { without_room: Some(message), ..progress.borrow().clone() });
+        }
+        prefetch.run(Pass::Read, progress).await?;
+        // An engine may skip caching when its disk is slower than the source. The second pass reads what is missing.
+        let is_cached = |state: &State| state.usage.as_ref().is_none_or(|usage| usage.cached_bytes >= needed);
+        if tokio::time::timeout(SETTLE_TIMEOUT, attachment.state.wait_for(is_cached)).await.is_err() && shares == 1 {
+            prefetch.run(Pass::Read, &watch::Sender::default()).await?;
+        }
+        Ok(progress.borrow().clone())
+    }
+}

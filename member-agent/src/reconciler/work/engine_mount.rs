@@ -1,0 +1,61 @@
+//! Mounts of datasets that an external engine serves directly.
+//!
+//! Applications use one of Fluvial's mounts, which forwards to the engine's. When the engine's client restarts, that
+//! mount stays in place and switches over.
+
+use std::path::Path;
+
+use fluvial_model::desired::MountWork;
+use fluvial_model::engines::Access;
+use fluvial_model::report::{MountReport, Report};
+use fluvial_mount::serve::MountContent;
+
+use super::super::report;
+use super::engine::not_ready;
+use super::{WorkContext, WorkError};
+use crate::mounts::{self, DesiredMount};
+
+impl WorkContext {
+    /// Maintains the mount and reports status changes until cancelled.
+    pub(super) async fn mount_engine(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, WorkError> {
+        let (engines, uid) = (&self.peers.engines, &work.dataset.uid);
+        let directory = mounts::resolve(Path::new(&work.directory)).await?;
+        // Only the job reaches its mount, and it runs as an unprivileged user.
+        let for_all = mounts::is_job_mount(&work.directory).await?;
+        let read_only = !work.read_only_paths.is_empty();
+        let mut attachment = engines.attach(uid);
+        let mut last = None;
+        loop {
+            let serving = attachment.state.borrow_and_update().serving.clone();
+            let mut mount = None;
+            let report = match serving {
+                Err(why) => MountReport { problem: Some(not_ready(why)), ..MountReport::default() },
+                Ok(serving) if serving.access == Access::Socket => {
+                    let failed = |source| mounts::Error::Directory { directory: work.directory.clone(), source };
+                    engines.bind_socket(uid, &directory).map_err(failed)?;
+                    MountReport { mounted: true, writable: true, ..MountReport::default() }
+                }
+                Ok(serving) => {
+                    let (homes, staging) = (vec![serving.home(read_only)], self.mounts.staging(&work.mount));
+                    let state = mount.insert(self.mounts.want(&DesiredMount {
+                        id: work.mount.clone(),
+                        uid: uid.clone(),
+                        source: mounts::source(&work.dataset, &work.mount),
+                        directory: directory.clone(),
+                        shows: MountContent::Homes { homes, staging, for_all },
+                    }));
+                    MountReport { writable: !read_only, ..report::mount(&work.root, &state.borrow_and_update()) }
+                }
+            };
+            if last.as_ref() != Some(&report) {
+                self.tell(id, generation, Report::Mount(report.clone())).await?;
+                last = Some(report);
+            }
+            let changed = tokio::select! {
+                changed = attachment.state.changed() => changed,
+                Some(changed) = async { Some(mount.as_mut()?.changed().await) } => changed,
+            };
+            changed.map_err(|_| WorkError::Cancelled)?;
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! ③⑧ Chooses the clusters in which external engines serve a dataset, assigns them, and reports on them.
+//!
+//! A runtime's engine runs in one primary cluster, and in every other that has it enabled and caches the dataset.
+//! Everywhere else the native cache serves.
+//!
+//! Invariants: a cluster has one engine per dataset; the primary cluster stays the same while it has the engine.
+
+use std::collections::BTreeSet;
+
+use super::writes::{self, WriteAccess};
+use super::{Inputs, Limits, Plan, WorkById, condition, key, report};
+use crate::desired::Work;
+use crate::engines::{self, Access, Definition, EngineMount, EngineWork, Runtime, Sources};
+use crate::kinds::{ClusterState, Dataset, DatasetStatus};
+use crate::report::Report;
+use crate::{offer, route};
+
+/// Assigns the dataset's engines and writes `status.engines` and the condition.
+pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
+    let dataset = inputs.dataset;
+    let owner = offer::cluster_of(dataset);
+    let registered: Vec<_> =
+        dataset.spec.runtimes.iter().filter_map(|bound| Runtime::registered(bound, owner?)).collect();
+    next.status.engines.clear();
+    let mut fallbacks = Vec::new();
+    for (index, runtime) in registered.iter().chain(inputs.runtimes.iter().copied()).enumerate() {
+        let Some(name) = &runtime.engine else { continue };
+        let Some(definition) = engines::definition(name) else { continue };
+        let mut clusters = candidates(inputs, runtime, name);
+        // A cluster alone decides how it serves its own Dataset.
+        clusters.retain(|cluster| index < registered.len() || Some(*cluster) != owner);
+        let in_use = in_use(inputs);
+        let (mut has_primary, mut refusal) = (false, None);
+        for cluster in clusters {
+            if has_primary && !in_use.contains(cluster) {
+                continue;
+            }
+            match mounts(inputs, &next.status, definition, cluster) {
+                Ok(mounts) => {
+                    assign(inputs, next, cluster, runtime, definition, mounts);
+                    has_primary = true;
+                }
+                Err(why) => refusal = refusal.or(Some(why)),
+            }
+        }
+        if !has_primary {
+            fallbacks.push(refusal.unwrap_or_else(|| runtime.not_enabled()));
+        }
+    }
+    // An engine may arrange the mounts differently, so the tree is listed again when it comes or goes.
+    let source =
+        |status: &DatasetStatus| status.engines.iter().find(|engine| engine.source).map(|engine| engine.name.clone());
+    if dataset.status.as_ref().and_then(source) != source(&next.status) {
+        next.status.observed_generation = 0;
+    }
+    if next.status.engines.is_empty() && fallbacks.is_empty() {
+        next.status.conditions.retain(|condition| condition.kind != engines::CONDITION);
+    } else {
+        let summary = engines::summary(&next.status.engines, &fallbacks);
+        condition(inputs, &mut next.status, engines::CONDITION, summary.status, summary.reason, &summary.message);
+    }
+}
+
+/// The clusters that mount the dataset or have it placed.
+fn in_use<'a>(inputs: &Inputs<'a>) -> BTreeSet<&'a str> {
+    let mounted = inputs.mounts.iter().filter(|mount| mount.metadata.deletion_timestamp.is_none());
+    let placed = inputs.placements.iter().flat_map(|(_, decision)| &decision.clusters);
+    mounted.map(|mount| &mount.spec.cluster).chain(placed).map(String::as_str).collect()
+}
+
+/// The clusters that have the engine enabled, the best primary first.
+fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Vec<&'a str> {
+    let (status, in_use) = (inputs.dataset.status.as_ref(), in_use(inputs));
+    let primary = status.and_then(|status| status.engines.iter().find(|known| known.name == *engine));
+    let mut clusters: Vec<_> = inputs.clusters.iter().collect();
+    clusters.retain(|(name, cluster)| {
+        // A cluster registers a runtime with its engine only if that is enabled.
+        let is_enabled = offer::cluster_of(inputs.dataset) == Some(name)
+            || cluster.status.as_ref().is_some_and(|status| status.engines.contains(engine));
+        is_enabled
+            && cluster.state() != ClusterState::Leaving
+            && runtime.cluster.as_ref().is_none_or(|only| only == *name)
+    });
+    clusters.sort_by_key(|(name, cluster)| {
+        let is_primary = primary.is_some_and(|primary| primary.cluster == **name);
+        let is_source = status.is_some_and(|status| status.source_cluster.as_ref() == Some(name));
+        [is_primary, cluster.state() == ClusterState::Ready, in_use.contains(name.as_str()), is_source].map(|is| !is)
+    });
+    clusters.into_iter().map(|(name, _)| name.as_str()).collect()
+}
+
+/// What the engine mounts in a cluster, or why it cannot serve there.
+fn mounts(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    definition: &Definition,
+    cluster: &str,
+) -> Result<Vec<EngineMount>, String> {
+    if let Some(other) = status.engine_in(cluster) {
+        return Err(format!("{} already serves the dataset in {cluster}", other.name));
+    }
+    let (dataset, mut mounts) = (inputs.dataset, EngineMount::of(inputs.dataset));
+    if let Sources::Native(_) = definition.sources {
+        let mut known = Dataset { status: Some(status.clone()), ..dataset.clone() };
+        let known_status = known.status.get_or_insert_default();
+        known_status.engines.clear();
+        known_status.source_cluster.get_or_insert_with(|| cluster.to_owned());
+        let sources = route::sources(&known, inputs.storages);
+        let is_readable = dataset.spec.unsupported_mount().is_none();
+        // The dataset's own mounts come last. They are preferred, so that a migration does not empty the cache.
+        let source = sources.iter().rev().find(|source| match source.root {
+            Some(_) => source.reached_by(cluster),
+            None => is_readable && (source.reached_by(cluster) || (source.maybe_shared && sources.len() == 1)),
+        });
+        let source = source.ok_or_else(|| {
+            format!(
+                "{} in {cluster} cannot read the mounts: migrate the dataset to a Storage that it reaches",
+                definition.name
+            )
+        })?;
+        let is_read_only = |at: usize| source.root.is_some() || !is_writable(inputs) || mounts[at].read_only;
+        mounts = (0..)
+            .zip(&source.endpoints)
+            .map(|(at, endpoint)| EngineMount::native(endpoint, is_read_only(at)))
+            .collect();
+    }
+    definition.check(&mounts).map(|()| mounts)
+}
+
+fn is_writable(inputs: &Inputs<'_>) -> bool {
+    writes::access(&inputs.dataset.spec.access_modes) != WriteAccess::None
+}
+
+fn assign(
+    inputs: &Inputs<'_>,
+    next: &mut Plan,
+    cluster: &str,
+    runtime: &Runtime,
+    definition: &Definition,
+    mounts: Vec<EngineMount>,
+) {
+    let dataset = inputs.dataset;
+    let mut work = EngineWork {
+        dataset: key(dataset),
+        engine: runtime.engine.clone().unwrap_or_default(),
+        runtime: runtime.name.clone(),
+        settings: runtime.settings.honoured(definition.honours),
+        writable: is_writable(inputs) && mounts.iter().any(|mount| !mount.read_only),
+        mounts,
+        worker_nodes: Limits::of(&dataset.spec).worker_nodes.filter(|_| offer::cluster_of(dataset) == Some(cluster)),
+        free_request: dataset.metadata.annotations.get(engines::FREE_REQUESTED).cloned().unwrap_or_default(),
+        topology: None,
+    };
+    let reported = match report(inputs, cluster, &Work::Engine(work.clone())) {
+        Some(Report::Engine(report)) => Some(report),
+        _ => None,
+    };
+    work.topology = reported.and_then(|report| report.topology.clone());
+    let mut status = engines::status(cluster, &work, reported);
+    status.ignored_fields = runtime.settings.ignored(definition.honours);
+    next.status.engines.push(status);
+    next.assignments.insert((cluster.to_owned(), WorkById(Work::Engine(work))));
+}
+
+/// The engine assigned to a cluster, with the way that applications reach it.
+pub(super) fn assigned<'a>(next: &'a Plan, cluster: &str) -> Option<(&'a EngineWork, Access)> {
+    next.status.engine_in(cluster)?;
+    next.assignments.iter().find_map(|(assigned, work)| match &work.0 {
+        Work::Engine(work) if assigned == cluster => Some((work, engines::definition(&work.engine)?.access)),
+        _ => None,
+    })
+}
+
+/// Whether the dataset consists of objects in an engine's memory, not of files.
+pub(super) fn holds_objects(status: &DatasetStatus) -> bool {
+    status
+        .engines
+        .iter()
+        .filter_map(|engine| engines::definition(&engine.name))
+        .any(|engine| engine.access == Access::Socket)
+}

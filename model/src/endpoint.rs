@@ -1,0 +1,89 @@
+//! ④ The parts that all kinds of assignments share: the dataset, its storage endpoints, and the nodes that may cache it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::kinds::SecretKeySelector;
+use crate::kinds::embedded::{NodeSelector, Toleration};
+use crate::manifest::BlockHash;
+use crate::uri::Uri;
+
+/// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
+#[must_use]
+pub fn caches_of(namespace: &str, dataset: &str) -> String {
+    format!("cache/{namespace}/{dataset}/")
+}
+
+/// The identity of a dataset in assignments.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct DatasetKey {
+    pub namespace: String,
+    pub name: String,
+    pub uid: String,
+}
+
+impl DatasetKey {
+    /// The id of the dataset's cache assignment.
+    #[must_use]
+    pub fn cache_id(&self) -> String {
+        caches_of(&self.namespace, &self.name) + &self.uid
+    }
+}
+
+/// A storage location to read or write, with references to its credentials.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// Where it appears in the dataset's tree; empty for the root.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    pub uri: Uri,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
+    /// Option name → the Secret's key that gives its value. The namespace is always filled in.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, SecretKeySelector>,
+}
+
+impl Endpoint {
+    /// The mount of the dataset's external engine.
+    #[must_use]
+    pub fn engine() -> Self {
+        Self { path: String::new(), uri: Uri::engine(), options: BTreeMap::new(), secrets: BTreeMap::new() }
+    }
+
+    /// The Secrets that the hub resolves. It must skip those of a member cluster: its own Secret of that name is another one.
+    pub fn hub_secrets(&self) -> impl Iterator<Item = &SecretKeySelector> {
+        self.secrets.values().filter(|reference| reference.cluster.is_empty())
+    }
+
+    /// The key under which a secret's value is sent with the assignment.
+    #[must_use]
+    pub fn secret_id(reference: &SecretKeySelector) -> String {
+        format!("{}/{}/{}", reference.namespace, reference.name, reference.key)
+    }
+}
+
+/// The nodes of a Kubernetes cluster that may cache a dataset.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkerNodes {
+    /// Selects nodes by label and name; any node if unset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub required: Option<NodeSelector>,
+    /// The tolerated taints.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tolerations: Vec<Toleration>,
+    /// The nodes cache no other dataset.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub exclusive: bool,
+}
+
+impl WorkerNodes {
+    /// A short hash of the selector and tolerations, equal for datasets with the same constraints.
+    #[must_use]
+    pub fn rule(&self) -> String {
+        let asked = serde_json::json!([self.required, self.tolerations]);
+        BlockHash::of(asked.to_string().as_bytes()).to_string()[..16].to_owned()
+    }
+}

@@ -1,0 +1,276 @@
+//! Alluxio 2.9: a master, workers that each cache a part of the dataset, and a FUSE client on each node.
+//!
+//! Writes go through to the sources, so the journal is as disposable as the cache, and no job service is needed.
+
+use std::collections::BTreeMap;
+
+use super::definition::{Access, Definition, Sources, Usage};
+use super::plan::{Component, Node, Plan, Probe};
+use super::script::{Script, command, quote};
+use super::settings::Settings;
+use super::topology::Role;
+use super::work::{EngineMount, EngineWork};
+
+pub(super) const ENGINE: Definition = Definition {
+    name: "alluxio",
+    kind: "AlluxioRuntime",
+    template_field: None,
+    program: "/opt/alluxio",
+    access: Access::Direct,
+    sources: Sources::Native(check),
+    distributed: true,
+    honours,
+    render,
+    usage,
+};
+
+const MASTER_RPC: u16 = 0;
+const MASTER_WEB: u16 = 1;
+const WORKER_RPC: u16 = 2;
+const WORKER_WEB: u16 = 3;
+
+const FIELDS: &[&str] = &[
+    "replicas",
+    "worker.replicas",
+    "tieredstore.levels[].quota*",
+    "tieredstore.levels[].high",
+    "tieredstore.levels[].low",
+];
+/// The properties that a runtime may set. None names a path, an address or a class.
+const PROPERTIES: &[&str] = &[
+    "alluxio.user.block.size.bytes.default",
+    "alluxio.user.file.metadata.*",
+    "alluxio.user.file.passive.cache.enabled",
+    "alluxio.user.file.readtype.default",
+    "alluxio.user.metadata.cache.*",
+    "alluxio.user.streaming.*",
+    "alluxio.*.bytes",
+    "alluxio.*.buffer.size",
+    "alluxio.*.threads",
+    "alluxio.*.threads.max",
+    "alluxio.*.timeout",
+];
+/// The JVM options that a runtime may set. Others can run programs or write files.
+const JVM_OPTIONS: &[&str] = &[
+    "-Xm*",
+    "-Xss*",
+    "-XX:MaxDirectMemorySize=*",
+    "-XX:ActiveProcessorCount=*",
+    "-XX:TieredStopAtLevel=*",
+    "-XX:+Use*GC",
+    "-XX:+UnlockExperimentalVMOptions",
+];
+const DEFAULTS: [(&str, &str); 16] = [
+    // The embedded journal would listen on every address.
+    ("alluxio.master.journal.type", "UFS"),
+    ("alluxio.master.journal.tailer.shutdown.quiet.wait.time", "100ms"),
+    ("alluxio.master.journal.tailer.sleep.time", "100ms"),
+    ("alluxio.master.worker.connect.wait.time", "500ms"),
+    ("alluxio.master.worker.timeout", "30s"),
+    ("alluxio.master.lost.worker.detection.interval", "2s"),
+    ("alluxio.master.update.check.enabled", "false"),
+    ("alluxio.fuse.update.check.enabled", "false"),
+    // Fluvial's mount checks permissions.
+    ("alluxio.security.authorization.permission.enabled", "false"),
+    ("alluxio.user.file.writetype.default", "CACHE_THROUGH"),
+    ("alluxio.user.file.metadata.sync.interval", "5s"),
+    ("alluxio.user.file.passive.cache.enabled", "false"),
+    ("alluxio.user.short.circuit.enabled", "false"),
+    ("alluxio.user.block.size.bytes.default", "16MB"),
+    ("alluxio.worker.tieredstore.level0.alias", "SSD"),
+    ("alluxio.worker.tieredstore.level0.dirs.mediumtype", "SSD"),
+];
+const KEYS: [(&str, &str); 3] = [
+    ("access_key_id", "AWS_ACCESS_KEY_ID"),
+    ("secret_access_key", "AWS_SECRET_ACCESS_KEY"),
+    ("session_token", "AWS_SESSION_TOKEN"),
+];
+const LOGGING: &str = "log4j.rootLogger=WARN, console\nlog4j.appender.console=org.apache.log4j.ConsoleAppender\n\
+    log4j.appender.console.layout=org.apache.log4j.SimpleLayout\n";
+
+type Properties = BTreeMap<String, String>;
+
+fn honours(field: &str) -> bool {
+    let shared = ["master.", "worker.", "fuse."].iter().find_map(|part| field.strip_prefix(part)).unwrap_or(field);
+    shared == "jvmOptions[]"
+        || shared
+            .strip_prefix("properties.")
+            .is_some_and(|name| !name.contains('=') && Settings::matches(PROPERTIES, name))
+        || Settings::matches(FIELDS, field)
+}
+
+fn buckets(mounts: &[EngineMount]) -> impl Iterator<Item = &EngineMount> {
+    mounts.iter().filter(|mount| mount.scheme() == "s3")
+}
+
+fn check(mounts: &[EngineMount]) -> Result<(), String> {
+    if mounts.iter().any(|mount| !["file", "s3"].contains(&mount.scheme())) {
+        return Err("Alluxio is set up for folders and S3 only".to_owned());
+    }
+    // The keys are in the environment, because Alluxio gives its properties and mount options to every client.
+    let keys = buckets(mounts).next().map(|first| &first.endpoint.secrets);
+    if buckets(mounts).any(|mount| mount.endpoint.secrets.is_empty() || Some(&mount.endpoint.secrets) != keys) {
+        return Err("Alluxio needs access keys for S3, and the same for all mounts".to_owned());
+    }
+    let mut options = buckets(mounts).flat_map(|mount| mount.endpoint.options.keys());
+    match options.find(|option| !["endpoint", "region"].contains(&option.as_str())) {
+        Some(option) => Err(format!("Alluxio does not take the S3 option \"{option}\"")),
+        None => Ok(()),
+    }
+}
+
+/// A source's address and options, as Alluxio names them.
+fn under_store(mount: &EngineMount) -> (String, Properties) {
+    if mount.scheme() == "file" {
+        return (mount.endpoint.uri.path().to_owned(), Properties::new());
+    }
+    let given = &mount.endpoint.options;
+    let region = given.get("region").map_or("us-east-1", String::as_str);
+    let mut options = vec![("inherit.acl", "false"), ("default.mode", "0755"), ("region", region)];
+    if let Some(endpoint) = given.get("endpoint") {
+        options.extend([("endpoint", endpoint.as_str()), ("endpoint.region", region), ("disable.dns.buckets", "true")]);
+    }
+    let options = options.into_iter().map(|(name, value)| (format!("alluxio.underfs.s3.{name}"), value.to_owned()));
+    (format!("{}/", mount.mount_point), options.collect())
+}
+
+struct Renderer<'a> {
+    work: &'a EngineWork,
+    node: &'a Node<'a>,
+    script: Script,
+}
+
+impl Renderer<'_> {
+    /// The command that starts a JVM for the runtime's `part`, up to the class name.
+    fn java(&self, part: &str, own: &[(&str, String)]) -> Result<String, String> {
+        let Self { work, node, .. } = self;
+        let lists = ["jvmOptions[".to_owned(), format!("{part}.jvmOptions[")];
+        let options =
+            lists.iter().flat_map(|list| work.settings.0.iter().filter(move |(key, _)| key.starts_with(list)));
+        let options: Vec<&str> = options.flat_map(|(_, option)| option.split_whitespace()).collect();
+        if let Some(option) = options.iter().find(|option| !Settings::matches(JVM_OPTIONS, option)) {
+            return Err(format!("JVM option {option} is not allowed: use {}", JVM_OPTIONS.join(", ")));
+        }
+        let (home, directory) = (node.program, node.directory);
+        let fixed = [
+            ("alluxio.home", home.to_owned()),
+            ("alluxio.conf.dir", format!("{directory}/config")),
+            ("alluxio.site.conf.dir", format!("{directory}/config")),
+            ("alluxio.work.dir", node.cache(work)),
+            ("java.io.tmpdir", node.cache(work)),
+            ("user.home", directory.to_owned()),
+            ("alluxio.master.hostname", node.topology.master_host.clone()),
+            ("alluxio.master.rpc.port", node.topology.master_port.to_string()),
+            ("alluxio.user.hostname", node.host.to_owned()),
+            ("alluxio.locality.node", node.name.to_owned()),
+        ];
+        let of_part = format!("{part}.properties");
+        let mut properties = BTreeMap::from(DEFAULTS);
+        properties.extend(work.settings.below("properties").chain(work.settings.below(&of_part)));
+        properties.extend(fixed.iter().chain(own).map(|(name, value)| (*name, value.as_str())));
+        let properties = command(properties.iter().map(|(name, value)| format!("-D{name}={value}")));
+        let class_path = quote(&format!("{directory}/config:{home}/assembly/*:{home}/integration/fuse/*"));
+        Ok(format!("java -Xmx2g {} -cp {class_path} {properties}", command(options)))
+    }
+
+    fn port(&self, offset: u16) -> String {
+        self.node.port.saturating_add(offset).to_string()
+    }
+
+    fn master(&self) -> Result<Component, String> {
+        let (node, cache) = (self.node, self.node.cache(self.work));
+        let root = self.work.mounts.iter().find(|mount| mount.endpoint.path.is_empty());
+        let (store, options) = root.map_or_else(|| (format!("{cache}/root"), Properties::new()), under_store);
+        let names: Vec<_> =
+            options.keys().map(|name| format!("alluxio.master.mount.table.root.option.{name}")).collect();
+        let mut own = vec![
+            ("alluxio.master.bind.host", node.host.to_owned()),
+            ("alluxio.master.web.bind.host", node.host.to_owned()),
+            ("alluxio.master.web.port", self.port(MASTER_WEB)),
+            ("alluxio.master.mount.table.root.ufs", store),
+            ("alluxio.master.mount.table.root.readonly", root.is_some_and(|root| root.read_only).to_string()),
+        ];
+        own.extend(names.iter().map(String::as_str).zip(options.into_values()));
+        let java = self.java("master", &own)?;
+        let mut script = self.script.clone().line(&command(["cd", &cache])).line("mkdir -p root journal");
+        script = script.line(&format!("[ -e formatted ] || {{ {java} alluxio.cli.Format MASTER; : >formatted; }}"));
+        let shell = self.java("shell", &[])? + " alluxio.cli.fs.FileSystemShell";
+        let mut mounting = Vec::new();
+        for (index, mount) in self.work.mounts.iter().enumerate().filter(|_| root.is_none()) {
+            let path = &mount.endpoint.path;
+            if let Some((parent, _)) = path.rsplit_once('/') {
+                script = script.line(&command(["mkdir", "-p", &format!("root/{parent}")]));
+                mounting.push(format!("{shell} {} || :;", command(["ls", &format!("/{parent}")])));
+            }
+            let (store, options) = under_store(mount);
+            let options = options.iter().flat_map(|(name, value)| ["--option".to_owned(), format!("{name}={value}")]);
+            let flags = options.chain(mount.read_only.then(|| "--readonly".to_owned()));
+            let arguments = command(flags.chain([format!("/{path}"), store]));
+            mounting.push(format!(
+                "until [ -e mounted-{index} ] || {shell} mount {arguments}; do sleep 5; done; : >mounted-{index};"
+            ));
+        }
+        let script = script.line(&format!("( {} : ) &", mounting.join(" ")));
+        let readiness = Some(Probe::Connect(node.address(MASTER_RPC)));
+        Ok(script.exec(Role::Master, &format!("{java} alluxio.master.AlluxioMaster"), readiness))
+    }
+
+    fn worker(&self) -> Result<Component, String> {
+        let Self { work, node, .. } = self;
+        let watermark = |name, default| work.settings.get(name).unwrap_or(default).to_owned();
+        let own = [
+            ("alluxio.worker.hostname", node.host.to_owned()),
+            ("alluxio.worker.bind.host", node.host.to_owned()),
+            ("alluxio.worker.web.bind.host", node.host.to_owned()),
+            ("alluxio.worker.rpc.port", self.port(WORKER_RPC)),
+            ("alluxio.worker.web.port", self.port(WORKER_WEB)),
+            ("alluxio.worker.tieredstore.level0.dirs.path", node.cache(work)),
+            ("alluxio.worker.tieredstore.level0.dirs.quota", work.settings.quota_bytes("tieredstore").to_string()),
+            ("alluxio.worker.tieredstore.level0.watermark.high.ratio", watermark("tieredstore.levels[0].high", "0.95")),
+            ("alluxio.worker.tieredstore.level0.watermark.low.ratio", watermark("tieredstore.levels[0].low", "0.7")),
+        ];
+        let code = self.java("worker", &own)? + " alluxio.worker.AlluxioWorker";
+        Ok(self.script.clone().exec(Role::Worker, &code, Some(Probe::Connect(node.address(WORKER_WEB)))))
+    }
+
+    fn client(&self) -> Result<Component, String> {
+        let arguments = command(["alluxio.fuse.AlluxioFuse", "-m", &self.node.mount_point(), "-a", "/", "-c", "false"]);
+        let code = format!("{} {arguments}", self.java("fuse", &[])?);
+        Ok(Script::inside(self.node).exec(Role::Client, &code, Some(Probe::Mounted(1))))
+    }
+}
+
+fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
+    check(&work.mounts)?;
+    let options = buckets(&work.mounts).next().map(|mount| node.options(mount)).transpose()?.unwrap_or_default();
+    let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
+    // A dataset must not borrow the machine's cloud identity.
+    let script = Script::inside(node).env(keys).env([("AWS_EC2_METADATA_DISABLED", "true")]);
+    let renderer = Renderer { work, node, script };
+    let mut components = vec![renderer.master()?, renderer.worker()?, renderer.client()?];
+    components.retain(|component| node.runs(component.role));
+
+    let master = Probe::Http(format!("http://{}/api/v1/master/info", node.master_address(MASTER_WEB)));
+    let worker = Probe::Http(format!("http://{}/api/v1/worker/info", node.address(WORKER_WEB)));
+    let mounted =
+        work.mounts.iter().map(|mount| format!("{}:", serde_json::json!(format!("/{}", mount.endpoint.path))));
+    let folders = work.mounts.iter().filter(|mount| mount.scheme() == "file");
+    Ok(Plan {
+        components,
+        files: BTreeMap::from([("config/log4j.properties".to_owned(), LOGGING.to_owned())]),
+        folders: folders.map(|mount| mount.endpoint.uri.path().to_owned()).collect(),
+        startup: mounted.chain([r#""workers":[{"#.to_owned()]).map(|text| (master.clone(), text)).collect(),
+        usage: node.runs(Role::Worker).then_some(worker).into_iter().collect(),
+        control_file: None,
+    })
+}
+
+fn usage(answers: &[String]) -> Option<Usage> {
+    let info: serde_json::Value = serde_json::from_str(answers.first()?).ok()?;
+    Some(Usage {
+        version: info["version"].as_str()?.to_owned(),
+        cached_bytes: info["capacity"]["used"].as_u64()?,
+        capacity_bytes: info["capacity"]["total"].as_u64()?,
+        objects: None,
+    })
+}

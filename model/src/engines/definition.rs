@@ -1,0 +1,79 @@
+//! What an engine module defines.
+
+use serde::{Deserialize, Serialize};
+
+use super::plan::{Node, Plan};
+use super::work::{EngineMount, EngineWork};
+
+/// How applications reach an engine's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Its mount is the source of the native cache.
+    Cached,
+    /// It has its own cache, and Fluvial's mounts forward to its mount.
+    Direct,
+    /// It has no files. A mount is a directory with its socket.
+    Socket,
+}
+
+/// Checks that an engine can mount these sources, or says why not.
+type Check = fn(&[EngineMount]) -> Result<(), String>;
+
+/// Which sources an engine mounts.
+#[derive(Debug, Clone, Copy)]
+pub enum Sources {
+    /// Locations that Fluvial reads too: the dataset's mounts, or a copy in a Storage.
+    Native(Check),
+    /// The dataset's mounts as written. Scans, migrations and backups read them through the engine.
+    Own(Check),
+    /// None at all.
+    Nothing,
+}
+
+/// What an engine reports on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Usage {
+    pub version: String,
+    pub cached_bytes: u64,
+    pub capacity_bytes: u64,
+    /// The number of named objects in the cluster, if the engine holds objects.
+    pub objects: Option<u64>,
+}
+
+/// An external engine.
+#[derive(Debug)]
+pub struct Definition {
+    pub name: &'static str,
+    /// The runtime kind that asks for it.
+    pub kind: &'static str,
+    /// The runtime's field that names a profile or class, if the engine is defined by one.
+    pub template_field: Option<&'static str>,
+    /// The program or installation directory, unless the administrator names another.
+    pub program: &'static str,
+    pub access: Access,
+    pub sources: Sources,
+    /// Each worker caches a different part of the dataset, rather than its own copy.
+    pub distributed: bool,
+    /// Whether a field of the runtime has an effect. List indexes are written `[]`.
+    pub honours: fn(&str) -> bool,
+    /// What runs on a node, or why nothing can.
+    pub render: fn(&EngineWork, &Node<'_>) -> Result<Plan, String>,
+    /// Parses the answers to [`Plan::usage`].
+    pub usage: fn(&[String]) -> Option<Usage>,
+}
+
+impl Definition {
+    /// Checks that the engine can mount these sources.
+    ///
+    /// # Errors
+    /// The reason why it cannot.
+    pub fn check(&self, mounts: &[EngineMount]) -> Result<(), String> {
+        match self.sources {
+            Sources::Nothing if mounts.is_empty() => Ok(()),
+            Sources::Nothing => Err(format!("{} holds objects, and its Dataset must have no mounts", self.name)),
+            _ if mounts.is_empty() => Err("the dataset has no mounts".to_owned()),
+            Sources::Native(check) | Sources::Own(check) => check(mounts),
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! JuiceFS Community Edition 1.3 and later: one client on each node, each with its own cache.
+
+use std::collections::BTreeMap;
+
+use percent_encoding::percent_decode_str;
+
+use super::definition::{Access, Definition, Sources, Usage};
+use super::plan::{Node, Plan, Probe};
+use super::script::{Script, command};
+use super::settings::Settings;
+use super::topology::Role;
+use super::work::{EngineMount, EngineWork};
+
+pub(super) const ENGINE: Definition = Definition {
+    name: "juicefs",
+    kind: "JuiceFSRuntime",
+    template_field: None,
+    program: "juicefs",
+    access: Access::Direct,
+    sources: Sources::Own(check),
+    distributed: false,
+    honours,
+    render,
+    usage,
+};
+
+/// The options of `juicefs format` that a Dataset may set.
+const FORMAT_OPTIONS: &str =
+    "storage bucket storage-class block-size compress hash-prefix shards capacity inodes trash-days";
+/// The options of `juicefs mount` that a Dataset or runtime may set. None names a path or an address. `writeback` is
+/// left out, because the cache is disposable.
+const MOUNT_OPTIONS: &str = "attr-cache entry-cache dir-entry-cache negative-entry-cache open-cache open-cache-limit \
+    readdir-cache buffer-size max-readahead prefetch cache-partial-only cache-large-write cache-eviction cache-expire \
+    free-space-ratio verify-cache-checksum get-timeout put-timeout io-retries max-uploads max-deletes upload-limit \
+    download-limit backup-meta heartbeat no-bgjob atime-mode";
+/// Options that are passed in the environment.
+const KEYS: [(&str, &str); 3] =
+    [("access-key", "ACCESS_KEY"), ("secret-key", "SECRET_KEY"), ("session-token", "SESSION_TOKEN")];
+/// What the cache counts for each block beyond its data.
+const BLOCK_OVERHEAD: u64 = 4096;
+
+fn is_in(list: &str, option: &str) -> bool {
+    list.split_whitespace().any(|known| known == option)
+}
+
+fn honours(field: &str) -> bool {
+    let option = field.strip_prefix("fuse.options.").or_else(|| field.strip_prefix("worker.options."));
+    option.is_some_and(|option| is_in(MOUNT_OPTIONS, option))
+        || Settings::matches(&["replicas", "worker.replicas", "tieredstore.levels[].quota*"], field)
+}
+
+fn check(mounts: &[EngineMount]) -> Result<(), String> {
+    let [mount] = mounts else { return Err(format!("JuiceFS mounts one volume, not {}", mounts.len())) };
+    if mount.scheme() != "juicefs" {
+        return Err("JuiceFS mounts only its own volumes (juicefs:///PATH)".to_owned());
+    }
+    let names = || mount.endpoint.options.keys().chain(mount.endpoint.secrets.keys());
+    if !names().any(|name| name == "metaurl") {
+        return Err("JuiceFS needs the option \"metaurl\", such as redis://HOST:6379/1".to_owned());
+    }
+    let known = format!("metaurl {} {FORMAT_OPTIONS} {MOUNT_OPTIONS}", KEYS.map(|(option, _)| option).join(" "));
+    match names().find(|name| !is_in(&known, name)) {
+        Some(name) => Err(format!("JuiceFS option \"{name}\" is not one of: {}", known.replace(' ', ", "))),
+        None => Ok(()),
+    }
+}
+
+/// The metadata database.
+struct Metadata {
+    /// Without the password.
+    url: String,
+    password: Option<String>,
+    /// The directory of an SQLite database.
+    folder: Option<String>,
+}
+
+impl Metadata {
+    fn parse(url: &str) -> Result<Self, String> {
+        let (scheme, rest) = url.trim().split_once("://").unwrap_or(("redis", url.trim()));
+        let mut metadata = Self { url: format!("{scheme}://{rest}"), password: None, folder: None };
+        match scheme {
+            "sqlite3" => {
+                let file = rest.split('?').next().filter(|file| file.starts_with('/'));
+                let folder = file.and_then(|file| file.rsplit_once('/')).map(|(folder, _)| format!("{folder}/"));
+                metadata.folder = Some(folder.ok_or("\"metaurl\" needs an absolute path: sqlite3:///DIR/FILE")?);
+            }
+            _ if rest.contains("password=") => {
+                return Err("write the password in \"metaurl\" as SCHEME://USER:PASSWORD@HOST".to_owned());
+            }
+            "redis" | "rediss" | "postgres" => {
+                if let Some((login, server)) = rest.rsplit_once('@')
+                    && let Some((user, password)) = login.split_once(':')
+                {
+                    metadata.url = format!("{scheme}://{user}:@{server}");
+                    metadata.password = Some(percent_decode_str(password).decode_utf8_lossy().into_owned());
+                }
+            }
+            _ => return Err("\"metaurl\" must begin with sqlite3://, redis://, rediss:// or postgres://".to_owned()),
+        }
+        Ok(metadata)
+    }
+}
+
+fn flags(options: &BTreeMap<String, String>, list: &str) -> String {
+    command(options.iter().filter(|(name, _)| is_in(list, name)).map(|(name, value)| match value.as_str() {
+        "" => format!("--{name}"),
+        value => format!("--{name}={value}"),
+    }))
+}
+
+fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
+    check(&work.mounts)?;
+    let mount = &work.mounts[0];
+    let mut options = node.options(mount)?;
+    let tuning = work.settings.below("worker.options").chain(work.settings.below("fuse.options"));
+    options.extend(tuning.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let Metadata { url, password, folder } = Metadata::parse(&options["metaurl"])?;
+    if folder.is_some() && !node.runs(Role::Master) {
+        return Err("metadata in SQLite serves one node: use Redis or PostgreSQL for more".to_owned());
+    }
+    let is_local = options.get("storage").is_none_or(|storage| ["file", "sqlite3"].contains(&storage.as_str()));
+    let bucket = options.get("bucket");
+    if is_local && bucket.is_some_and(|bucket| !bucket.starts_with('/')) {
+        return Err("\"bucket\" must be an absolute directory, unless \"storage\" names an object store".to_owned());
+    }
+
+    let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
+    let mut script = Script::inside(node)
+        .env(keys)
+        .env(password.map(|password| ("META_PASSWORD", password)))
+        // A dataset must not borrow the machine's cloud identity.
+        .env([("AWS_EC2_METADATA_DISABLED", "true")]);
+    let juicefs = command([node.program, "--no-agent", "--no-color"]);
+    if bucket.is_some() && node.runs(Role::Master) {
+        let name = if mount.name.is_empty() { &work.runtime } else { &mount.name };
+        let volume = command([&url, name.trim_start_matches('-')]);
+        script = script.line(&format!("{juicefs} format --no-update {} {volume}", flags(&options, FORMAT_OPTIONS)));
+    }
+    let quota = work.settings.quota_bytes("tieredstore");
+    let mut arguments = vec![
+        format!("--cache-dir={}", node.cache(work)),
+        format!("--cache-size={}", quota >> 20),
+        format!("--metrics=127.0.0.1:{}", node.port),
+        format!("--subdir=/{}", mount.mount_point.trim_start_matches("juicefs://").trim_matches('/')),
+    ];
+    arguments.extend((!work.writable || mount.read_only).then(|| "--read-only".to_owned()));
+    arguments.extend([url, node.mount_point()]);
+    let fixed = "--no-usage-report --no-syslog --prefix-internal --hide-internal";
+    let client = format!("{juicefs} mount {fixed} {} {}", flags(&options, MOUNT_OPTIONS), command(arguments));
+    let internal = |name| Probe::File(format!("{}/.jfs.{name}", node.mount_point()));
+    Ok(Plan {
+        components: vec![script.exec(Role::Client, &client, Some(Probe::Mounted(1)))],
+        folders: folder.into_iter().chain(bucket.filter(|_| is_local).cloned()).collect(),
+        usage: vec![internal("stats"), internal("config")],
+        control_file: Some(".jfs.control"),
+        ..Plan::default()
+    })
+}
+
+fn usage(answers: &[String]) -> Option<Usage> {
+    let [stats, config] = answers else { return None };
+    let gauge = |name| stats.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+    let overhead = gauge("juicefs_blockcache_blocks ")?.saturating_mul(BLOCK_OVERHEAD);
+    let config: serde_json::Value = serde_json::from_str(config).ok()?;
+    Some(Usage {
+        version: config["Version"].as_str()?.split('+').next()?.to_owned(),
+        cached_bytes: gauge("juicefs_blockcache_bytes ")?.saturating_sub(overhead),
+        capacity_bytes: config["Chunk"]["CacheSize"].as_u64()?,
+        objects: None,
+    })
+}

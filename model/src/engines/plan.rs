@@ -1,0 +1,134 @@
+//! ⑤ The input and the result of rendering an engine for one node.
+//!
+//! Scripts and files may contain secrets, so these types have no `Debug` and never leave the node.
+
+use std::collections::BTreeMap;
+
+use super::topology::{Role, Template, Topology};
+use super::work::{EngineMount, EngineWork, short_hash};
+use crate::endpoint::Endpoint;
+
+/// The number of consecutive ports that an engine has on each node.
+pub const PORTS: u16 = 8;
+
+/// The node that an engine is rendered for.
+pub struct Node<'a> {
+    pub name: &'a str,
+    /// The address at which the other nodes reach it.
+    pub host: &'a str,
+    /// Whether other machines can join its cluster.
+    pub has_peers: bool,
+    /// The first of its [`PORTS`].
+    pub port: u16,
+    /// The engine's private directory, and the working directory of its components.
+    pub directory: &'a str,
+    /// The program or installation directory that the administrator named.
+    pub program: &'a str,
+    pub template: Option<&'a Template>,
+    pub topology: &'a Topology,
+    /// The values of secret options, by [`Endpoint::secret_id`].
+    pub secrets: &'a BTreeMap<String, String>,
+}
+
+impl Node<'_> {
+    /// Whether this node runs components with this role.
+    #[must_use]
+    pub fn runs(&self, role: Role) -> bool {
+        let rank = self.topology.workers.iter().position(|worker| worker == self.name);
+        match role {
+            Role::Master => rank == Some(0),
+            Role::Worker => rank.is_some(),
+            Role::Client => true,
+        }
+    }
+
+    /// Where the client mounts the dataset.
+    #[must_use]
+    pub fn mount_point(&self) -> String {
+        format!("{}/mount", self.directory)
+    }
+
+    /// The directory for cached data and metadata. It is replaced whenever its content becomes invalid.
+    #[must_use]
+    pub fn cache(&self, work: &EngineWork) -> String {
+        let mounts = work.mounts.iter();
+        let mounts: Vec<_> =
+            mounts.map(|m| (&m.mount_point, m.read_only, &m.endpoint.path, &m.endpoint.options)).collect();
+        let identity = serde_json::json!([work.engine, work.free_request, mounts, self.topology.workers.first()]);
+        format!("{}/cache/{}", self.directory, short_hash(&identity.to_string()))
+    }
+
+    /// `HOST:PORT` of one of this node's ports.
+    pub(super) fn address(&self, offset: u16) -> String {
+        address(self.host, self.port.saturating_add(offset))
+    }
+
+    /// `HOST:PORT` of one of the master's ports.
+    pub(super) fn master_address(&self, offset: u16) -> String {
+        address(&self.topology.master_host, self.topology.master_port.saturating_add(offset))
+    }
+
+    /// A mount's options, including the values of the secret ones.
+    pub(super) fn options(&self, mount: &EngineMount) -> Result<BTreeMap<String, String>, String> {
+        let mut options = mount.endpoint.options.clone();
+        for (option, reference) in &mount.endpoint.secrets {
+            let id = Endpoint::secret_id(reference);
+            let value =
+                self.secrets.get(&id).ok_or_else(|| format!("secret {id} of option \"{option}\" is missing"))?;
+            options.insert(option.clone(), value.clone());
+        }
+        Ok(options)
+    }
+}
+
+fn address(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// What runs on one node.
+#[derive(Default)]
+pub struct Plan {
+    pub components: Vec<Component>,
+    /// Files to write, by their path in the engine's directory. A change restarts all components.
+    pub files: BTreeMap<String, String>,
+    /// Other directories of the machine that the components use.
+    pub folders: Vec<String>,
+    /// The node begins to serve only when each answer contains its text.
+    pub startup: Vec<(Probe, String)>,
+    /// The questions whose answers tell the cache's usage.
+    pub usage: Vec<Probe>,
+    /// The name of a control file in the mount, which applications must not reach.
+    pub control_file: Option<&'static str>,
+}
+
+impl Plan {
+    /// Changes whenever a component must restart. `salt` keeps the hash from revealing a weak secret.
+    #[must_use]
+    pub fn revision(&self, component: &Component, salt: &str) -> String {
+        short_hash(&serde_json::json!([salt, component.script, component.arguments, self.files]).to_string())
+    }
+}
+
+/// A process or pod: `/bin/sh DIRECTORY/ROLE.sh ARGUMENTS…`, which stays in the foreground.
+pub struct Component {
+    pub role: Role,
+    pub script: String,
+    pub arguments: Vec<String>,
+    /// Succeeds while the component serves. Without one, it is ready while it runs.
+    pub readiness: Option<Probe>,
+}
+
+/// A question to a running engine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Probe {
+    /// A file system answers at the mount point, or this many do below it.
+    Mounted(usize),
+    /// `HOST:PORT` accepts connections.
+    Connect(String),
+    /// The body of a GET request.
+    Http(String),
+    /// The content of a file.
+    File(String),
+    /// The reply to the last of these messages on a Unix socket. Each is preceded by its length as a native `u64`.
+    Socket { path: String, messages: Vec<String> },
+}

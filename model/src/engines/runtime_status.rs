@@ -1,0 +1,40 @@
+//! ⑧ The state of an engine's components, in the status fields of Fluid's runtime kinds.
+
+use serde_json::{Map, Value, json};
+
+use crate::kinds::dataset::EngineStatus;
+
+/// The phases and counts of a runtime of this kind, whose engine runs in these clusters.
+#[must_use]
+pub fn runtime_status(kind: &str, engines: &[&EngineStatus]) -> Map<String, Value> {
+    let sum = |count: fn(&EngineStatus) -> u32| engines.iter().copied().map(count).sum::<u32>();
+    let waiting = engines.iter().find(|engine| !engine.ready);
+    let message = waiting.map_or("", |engine| &engine.message);
+    let (masters, clients) = (sum(|engine| engine.ready_masters), sum(|engine| engine.ready_clients));
+    let workers = [sum(|engine| engine.desired_workers), sum(|engine| engine.ready_workers)];
+    let mut status = Map::new();
+    for (part, [desired, ready]) in [("Master", [masters; 2]), ("Worker", workers), ("Fuse", [clients; 2])] {
+        let phase = match ready {
+            0 if waiting.is_some() => "NotReady",
+            _ if ready < desired => "PartialReady",
+            _ => "Ready",
+        };
+        let name = part.to_ascii_lowercase();
+        if kind == "CacheRuntime" {
+            let component = json!({
+                "phase": phase, "message": message,
+                "desiredReplicas": desired, "currentReplicas": ready, "readyReplicas": ready,
+            });
+            status.insert(name.replace("fuse", "client"), component);
+        } else {
+            status.extend([
+                (format!("{name}Phase"), phase.into()),
+                (format!("{name}Reason"), message.into()),
+                (format!("desired{part}NumberScheduled"), desired.into()),
+                (format!("current{part}NumberScheduled"), ready.into()),
+                (format!("{name}NumberReady"), ready.into()),
+            ]);
+        }
+    }
+    status
+}

@@ -1,0 +1,81 @@
+//! ⑦ Reports on an engine.
+
+use serde::{Deserialize, Serialize};
+
+use super::definition::Usage;
+use super::topology::{Role, Topology};
+use super::work::EngineWork;
+
+/// An engine's state on one node or, from the cluster agent, on all that run it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EngineReport {
+    pub engine: String,
+    /// The cluster agent's choice.
+    pub topology: Option<Topology>,
+    pub nodes: Vec<NodeReport>,
+    /// Why the engine cannot run at all.
+    pub problem: Option<String>,
+}
+
+/// An engine's state on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    pub node: String,
+    /// The [`EngineWork::revision`] that it has applied.
+    pub revision: String,
+    pub host: String,
+    /// The first of its ports.
+    pub port: u16,
+    /// The engine's directory on the node.
+    pub directory: String,
+    /// Other directories of the node that the components use.
+    pub folders: Vec<String>,
+    /// What should run here. In Kubernetes, the cluster agent creates a pod for each.
+    pub components: Vec<ComponentReport>,
+    /// Why the node does not serve.
+    pub problem: Option<String>,
+    pub usage: Option<Usage>,
+}
+
+/// One component on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComponentReport {
+    pub role: Role,
+    /// A new value restarts it.
+    pub revision: String,
+    pub ready: bool,
+}
+
+impl EngineReport {
+    /// The number of ready components with this role.
+    #[must_use]
+    pub fn ready(&self, role: Role) -> u32 {
+        let components = self.nodes.iter().flat_map(|node| &node.components);
+        components.map(|component| u32::from(component.role == role && component.ready)).sum()
+    }
+
+    /// The number of workers that serve.
+    #[must_use]
+    pub fn ready_workers(&self) -> u32 {
+        let is_worker = |node: &&NodeReport| self.topology.iter().any(|topology| topology.workers.contains(&node.node));
+        let workers = self.nodes.iter().filter(is_worker);
+        workers.map(|node| u32::from(node.problem.is_none() && !node.components.is_empty())).sum()
+    }
+
+    /// What the engine lacks to serve as `work` asks; `None` if it is ready.
+    #[must_use]
+    pub fn waiting_for(&self, work: &EngineWork) -> Option<String> {
+        if self.problem.is_some() {
+            return self.problem.clone();
+        }
+        let Some(topology) = &self.topology else { return Some("waiting for the cluster's agent".to_owned()) };
+        let revision = work.revision();
+        topology.workers.iter().find_map(|name| match self.nodes.iter().find(|node| node.node == *name) {
+            None => Some(format!("node {name} is not connected")),
+            Some(node) if node.revision != revision => Some(format!("node {name} is applying the configuration")),
+            Some(node) => node.problem.as_ref().map(|problem| format!("node {name}: {problem}")),
+        })
+    }
+}

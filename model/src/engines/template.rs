@@ -1,0 +1,264 @@
+//! Engines that are defined in YAML: a ThinRuntimeProfile (any mount program) or a CacheRuntimeClass (any cache).
+//!
+//! Their programs get the configuration file and the variables that Fluid gives them, so Fluid's add-ons apply.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::definition::{Access, Definition, Sources, Usage};
+use super::plan::{Component, Node, Plan, Probe};
+use super::script::{Script, command, quote};
+use super::settings::{Settings, bytes};
+use super::topology::{Command, Role, Template};
+use super::work::{EngineMount, EngineWork};
+
+pub(super) const THIN: Definition = Definition {
+    name: "thin",
+    kind: "ThinRuntime",
+    template_field: Some("profileName"),
+    program: "",
+    access: Access::Cached,
+    sources: Sources::Own(check),
+    distributed: false,
+    honours: |field| Settings::matches(&["profileName", "fuse.options.*"], field),
+    render,
+    usage,
+};
+
+pub(super) const CACHE: Definition = Definition {
+    name: "cache",
+    kind: "CacheRuntime",
+    template_field: Some("runtimeClassName"),
+    access: Access::Direct,
+    distributed: true,
+    honours: |field| Settings::matches(CACHE_FIELDS, field),
+    ..THIN
+};
+
+const CACHE_FIELDS: &[&str] = &[
+    "runtimeClassName",
+    "replicas",
+    "worker.replicas",
+    "options.*",
+    "properties.*",
+    "master.options.*",
+    "worker.options.*",
+    "client.options.*",
+    "master.disabled",
+    "worker.disabled",
+    "*.quota",
+    "*.quotas[]",
+];
+const CONFIG: &str = "config/config.json";
+
+impl Template {
+    /// Reads a ThinRuntimeProfile or CacheRuntimeClass. Returns it with its engine name, or `None` for other objects.
+    #[must_use]
+    pub fn read(object: &Value) -> Option<(String, Self)> {
+        let mut template = Self::default();
+        let engine = match object["kind"].as_str()? {
+            "ThinRuntimeProfile" => {
+                let fuse = &object["spec"]["fuse"];
+                template.components.insert(Role::Client, read_command(fuse, &fuse["options"]));
+                THIN.name
+            }
+            "CacheRuntimeClass" => {
+                for role in Role::ALL {
+                    let part = &object["topology"][role.as_str()];
+                    let Some(container) = part.pointer("/template/spec/containers/0") else { continue };
+                    template.components.insert(role, read_command(container, &part["options"]));
+                }
+                let entries = &object["topology"]["master"]["executionEntries"];
+                template.mount_sources = strings(&entries["mountUFS"]["command"]);
+                template.report_summary = strings(&entries["reportSummary"]["command"]);
+                CACHE.name
+            }
+            _ => return None,
+        };
+        Some((format!("{engine}/{}", object["metadata"]["name"].as_str()?), template))
+    }
+}
+
+fn strings(list: &Value) -> Vec<String> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+fn read_command(container: &Value, options: &Value) -> Command {
+    let mut arguments = strings(&container["command"]);
+    if !arguments.is_empty() {
+        arguments.extend(strings(&container["args"]));
+    }
+    let variable = |item: &Value| Some((item["name"].as_str()?.to_owned(), item["value"].as_str()?.to_owned()));
+    let env = container["env"].as_array().into_iter().flatten().filter_map(variable).collect();
+    Command { arguments, env, options: Settings::flatten(options).0 }
+}
+
+fn check(mounts: &[EngineMount]) -> Result<(), String> {
+    if mounts.iter().any(|mount| ["file", "local", "pvc"].contains(&mount.scheme())) {
+        return Err("folders and claims need no mount program".to_owned());
+    }
+    Ok(())
+}
+
+fn is_thin(work: &EngineWork) -> bool {
+    work.engine.starts_with(THIN.name)
+}
+
+/// A component's options: the template's, overridden by the runtime's.
+fn options(work: &EngineWork, template: &Template, role: Role) -> BTreeMap<String, String> {
+    let mut options = template.components.get(&role).map(|command| command.options.clone()).unwrap_or_default();
+    for map in ["properties", "options", "fuse.options", &format!("{}.options", role.as_str())] {
+        options.extend(work.settings.below(map).map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+    options
+}
+
+/// The variables that Fluid's contract gives a component whose engine is in `directory`. None is secret.
+#[must_use]
+pub fn contract_env(work: &EngineWork, template: &Template, role: Role, directory: &str) -> Vec<(String, String)> {
+    let (namespace, name, target) =
+        (work.dataset.namespace.clone(), work.runtime.clone(), format!("{directory}/mount"));
+    let variables = if is_thin(work) {
+        let options = options(work, template, role).into_iter();
+        let options = options.map(|(name, value)| if value.is_empty() { name } else { format!("{name}={value}") });
+        let options: Vec<_> = (!work.writable).then(|| "ro".to_owned()).into_iter().chain(options).collect();
+        [
+            ("FLUID_RUNTIME_TYPE", THIN.name.to_owned()),
+            ("FLUID_RUNTIME_NS", namespace),
+            ("FLUID_RUNTIME_NAME", name),
+            ("MOUNT_POINT", target),
+            ("MOUNT_OPTIONS", options.join(",")),
+        ]
+    } else {
+        [
+            ("FLUID_RUNTIME_COMPONENT_TYPE", role.as_str().to_owned()),
+            ("FLUID_RUNTIME_COMPONENT_SVC_NAME", format!("svc-{name}-{}", role.as_str())),
+            ("FLUID_DATASET_NAMESPACE", namespace),
+            ("FLUID_DATASET_NAME", name),
+            ("FLUID_RUNTIME_MOUNT_PATH", target),
+        ]
+    };
+    let config = ("FLUID_RUNTIME_CONFIG_PATH", format!("{directory}/{CONFIG}"));
+    variables.into_iter().chain([config]).map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn quota_bytes(work: &EngineWork, role: Role) -> u64 {
+    let has_shared_tiers = work.settings.below("tieredstore").next().is_some();
+    work.settings.quota_bytes(if has_shared_tiers { "tieredstore" } else { role.as_str() })
+}
+
+fn is_enabled(work: &EngineWork, role: Role) -> bool {
+    work.settings.get(&format!("{}.disabled", role.as_str())) != Some("true")
+}
+
+/// The configuration file, and a file for each secret option.
+fn files(work: &EngineWork, node: &Node<'_>, template: &Template) -> Result<BTreeMap<String, String>, String> {
+    let (mut files, mut mounts) = (BTreeMap::new(), Vec::new());
+    for mount in &work.mounts {
+        let (values, mut secrets) = (node.options(mount)?, BTreeMap::new());
+        for (option, reference) in &mount.endpoint.secrets {
+            let file = format!("secrets/{}/{}", reference.name, reference.key);
+            secrets.insert(option.clone(), format!("{}/{file}", node.directory));
+            files.insert(file, values[option].clone());
+        }
+        let mut entry = json!({
+            "mountPoint": mount.mount_point, "name": mount.name, "path": format!("/{}", mount.endpoint.path),
+            "options": mount.endpoint.options, "readOnly": mount.read_only,
+        });
+        for (option, file) in secrets {
+            entry[if is_thin(work) { "options" } else { "encryptOptions" }][option] = file.into();
+        }
+        mounts.push(entry);
+    }
+    let mode = if work.writable { "ReadWriteMany" } else { "ReadOnlyMany" };
+    let mut config = json!({ "mounts": mounts, "targetPath": node.mount_point(), "accessModes": [mode] });
+    for &role in template.components.keys() {
+        let (name, options) = (format!("{}-{}", work.runtime, role.as_str()), options(work, template, role));
+        if is_thin(work) {
+            config["runtimeOptions"] = json!(options);
+            continue;
+        }
+        let quota = format!("{}Mi", quota_bytes(work, role) >> 20);
+        config[role.as_str()] = json!({
+            "enabled": is_enabled(work, role), "name": name, "service": { "name": format!("svc-{name}") },
+            "options": options, "replicas": if role == Role::Worker { work.replicas() } else { 1 },
+            "tieredStoreLevels": [{ "mediumType": "SSD", "mountPaths": [node.cache(work)], "quotas": [quota] }],
+        });
+    }
+    files.insert(CONFIG.to_owned(), config.to_string());
+    Ok(files)
+}
+
+/// Replaces `$(NAME)` as Kubernetes does in a container's command and environment.
+fn expand(text: &str, env: &[(String, String)]) -> String {
+    let (mut expanded, mut rest) = (String::new(), text);
+    while let Some((before, after)) = rest.split_once('$') {
+        let reference = after.strip_prefix('(').and_then(|inside| inside.split_once(')'));
+        let found =
+            reference.and_then(|(name, after)| Some((env.iter().rfind(|(known, _)| known == name)?.1.as_str(), after)));
+        let (value, after) = found.unwrap_or(("$", after.strip_prefix('$').unwrap_or(after)));
+        expanded.extend([before, value]);
+        rest = after;
+    }
+    expanded + rest
+}
+
+fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role) -> Result<Component, String> {
+    let mut env = contract_env(work, template, role, node.directory);
+    for (name, value) in &template.components[&role].env {
+        env.push((name.clone(), expand(value, &env)));
+    }
+    let arguments = template.components[&role].arguments.iter().map(|word| expand(word, &env)).collect();
+    let mut script = Script::new().env(env).env([
+        ("ENGINE_ADDRESS", node.address(role as u16)),
+        ("ENGINE_MASTER_ADDRESS", node.master_address(Role::Master as u16)),
+        ("ENGINE_CACHE_DIR", node.cache(work)),
+        ("ENGINE_CACHE_BYTES", quota_bytes(work, role).to_string()),
+        ("MOUNT_READ_ONLY", (!work.writable).to_string()),
+    ]);
+    // With one mount, a command needs no JSON parser.
+    if let [mount] = &work.mounts[..] {
+        let options = node.options(mount)?.into_iter();
+        let options = options.map(|(name, value)| (format!("MOUNT_OPTION_{}", name.to_ascii_uppercase()), value));
+        script = script.env([("MOUNT_SOURCE", &mount.mount_point)]).env(options);
+    }
+    if role == Role::Master && !template.mount_sources.is_empty() {
+        let (mount, done) = (command(&template.mount_sources), quote(&format!("{}/mounted", node.cache(work))));
+        script = script.line(&format!("( until {mount}; do sleep 2; done; : >{done} ) &"));
+    }
+    if role == Role::Master && !template.report_summary.is_empty() {
+        let (report, file) = (command(&template.report_summary), quote(&format!("{}/summary", node.cache(work))));
+        script = script.line(&format!("while sleep 3; do {report} >{file}.new && mv {file}.new {file} || :; done &"));
+    }
+    let readiness = (role == Role::Client).then_some(Probe::Mounted(work.mounts.len()));
+    Ok(Component { arguments, ..script.exec(role, "\"$@\"", readiness) })
+}
+
+fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
+    check(&work.mounts)?;
+    let template = node.template.filter(|template| template.components.contains_key(&Role::Client));
+    let template = template.ok_or_else(|| format!("engine {} defines no client", work.engine))?;
+    let is_here = |role: &Role| node.runs(*role) && is_enabled(work, *role);
+    let roles = template.components.keys().copied().filter(is_here);
+    let output = |entry: &[String], file: &str| {
+        (is_here(&Role::Master) && !entry.is_empty()).then(|| Probe::File(format!("{}/{file}", node.cache(work))))
+    };
+    Ok(Plan {
+        components: roles.map(|role| component(work, node, template, role)).collect::<Result<_, _>>()?,
+        files: files(work, node, template)?,
+        startup: output(&template.mount_sources, "mounted").into_iter().map(|probe| (probe, String::new())).collect(),
+        usage: output(&template.report_summary, "summary").into_iter().collect(),
+        ..Plan::default()
+    })
+}
+
+fn usage(answers: &[String]) -> Option<Usage> {
+    let summary = Settings::flatten(&serde_json::from_str(answers.first()?).ok()?);
+    Some(Usage {
+        version: summary.get("version").unwrap_or_default().to_owned(),
+        cached_bytes: bytes(summary.get("cached")?)?,
+        capacity_bytes: summary.get("cacheCapacity").and_then(bytes).unwrap_or(0),
+        objects: None,
+    })
+}

@@ -1,0 +1,76 @@
+//! ⑤ Which nodes run an engine's components.
+//!
+//! Invariant: a worker stays one while it is eligible, because moving it loses its cache.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A component of an engine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// Runs on the first worker.
+    Master,
+    /// Runs on every worker.
+    Worker,
+    /// Runs on every worker, and on any other node that reads the dataset.
+    Client,
+}
+
+impl Role {
+    pub const ALL: [Self; 3] = [Self::Master, Self::Worker, Self::Client];
+
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Master => "master",
+            Self::Worker => "worker",
+            Self::Client => "client",
+        }
+    }
+}
+
+/// What the nodes of a cluster must agree on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Topology {
+    /// Node names. The first one runs the master.
+    pub workers: Vec<String>,
+    pub master_host: String,
+    /// The first port of the master's node.
+    pub master_port: u16,
+    /// In Kubernetes, the profile or class, which only the cluster agent can read.
+    pub template: Option<Template>,
+}
+
+impl Topology {
+    /// The next workers. `eligible` is in order of preference; `may_return` holds for nodes that went away just now.
+    #[must_use]
+    pub fn next_workers(&self, eligible: &[String], may_return: impl Fn(&str) -> bool, replicas: usize) -> Vec<String> {
+        let kept = self.workers.iter().filter(|node| eligible.contains(node) || may_return(node));
+        let new = eligible.iter().filter(|node| !self.workers.contains(node));
+        kept.chain(new).take(replicas).cloned().collect()
+    }
+}
+
+/// A ThinRuntimeProfile or CacheRuntimeClass, without what only a pod needs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Template {
+    pub components: BTreeMap<Role, Command>,
+    /// Mounts the sources; repeated beside the master until it succeeds.
+    pub mount_sources: Vec<String>,
+    /// Prints the cache's usage; run beside the master.
+    pub report_summary: Vec<String>,
+}
+
+/// How a template runs one component.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Command {
+    /// The program and its arguments; empty for an image's entry point.
+    pub arguments: Vec<String>,
+    pub env: Vec<(String, String)>,
+    pub options: BTreeMap<String, String>,
+}

@@ -1,0 +1,115 @@
+//! Vineyard: objects in shared memory. etcd holds names and metadata, and each node runs a `vineyardd`.
+
+use serde_json::{Value, json};
+
+use super::definition::{Access, Definition, Sources, Usage};
+use super::plan::{Component, Node, Plan, Probe};
+use super::script::{Script, command};
+use super::settings::{Settings, bytes};
+use super::topology::Role;
+use super::work::EngineWork;
+
+pub(super) const ENGINE: Definition = Definition {
+    name: "vineyard",
+    kind: "VineyardRuntime",
+    template_field: None,
+    program: "vineyardd",
+    access: Access::Socket,
+    sources: Sources::Nothing,
+    distributed: true,
+    honours: |field| Settings::matches(FIELDS, field),
+    render,
+    usage,
+};
+
+/// The name of the socket in a mount.
+pub const SOCKET: &str = "vineyard.sock";
+
+const FIELDS: &[&str] = &[
+    "replicas",
+    "worker.replicas",
+    "master.endpoint.uri",
+    "fuse.options.size",
+    "tieredstore.levels[].mediumtype",
+    "tieredstore.levels[].quota",
+];
+const ETCD_CLIENT: u16 = 0;
+const ETCD_PEER: u16 = 1;
+const RPC: u16 = 2;
+/// The most names that are counted.
+const MAX_NAMES: u32 = 100_000;
+
+fn etcd(work: &EngineWork, node: &Node<'_>) -> Component {
+    let client = format!("http://{}", node.address(ETCD_CLIENT));
+    let peer = format!("http://127.0.0.1:{}", node.port.saturating_add(ETCD_PEER));
+    let arguments = command([
+        format!("--data-dir={}/etcd", node.cache(work)),
+        format!("--listen-client-urls={client}"),
+        format!("--advertise-client-urls={client}"),
+        format!("--listen-peer-urls={peer}"),
+        format!("--initial-advertise-peer-urls={peer}"),
+        format!("--initial-cluster=default={peer}"),
+    ]);
+    // The metadata of a large object is written in one transaction.
+    let code = format!("etcd --log-level=warn --max-txn-ops=102400 --auto-compaction-retention=1h {arguments}");
+    Script::inside(node).exec(Role::Master, &code, Some(Probe::Connect(node.address(ETCD_CLIENT))))
+}
+
+fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
+    ENGINE.check(&work.mounts)?;
+    let settings = &work.settings;
+    let levels = || settings.0.iter().filter_map(|(field, medium)| Some((field.strip_suffix(".mediumtype")?, medium)));
+    let memory = levels().find(|(_, medium)| *medium == "MEM").map_or("", |(level, _)| level);
+    // A node that is not a worker holds nothing, unless the runtime gives it memory.
+    let (role, size) = match node.runs(Role::Worker) {
+        true => (Role::Worker, settings.quota_bytes(memory)),
+        false => (Role::Client, settings.get("fuse.options.size").and_then(bytes).unwrap_or(0)),
+    };
+    let external = settings.get("master.endpoint.uri");
+    let endpoint = external.map_or_else(|| node.master_address(ETCD_CLIENT), str::to_owned);
+    let cache = node.cache(work);
+    let mut arguments = vec![
+        node.program.to_owned(),
+        // Relative, because a socket's path is limited to 107 bytes.
+        format!("--socket=mount/{SOCKET}"),
+        format!("--size={size}"),
+        format!("--etcd_endpoint={}{endpoint}", if endpoint.contains("://") { "" } else { "http://" }),
+        format!("--etcd_prefix=fluvial/{}/{}", work.dataset.uid, cache.rsplit('/').next().unwrap_or_default()),
+        // The RPC port listens on every address, so it stays closed on a machine that has no peers.
+        format!("--rpc={}", node.has_peers),
+        format!("--rpc_socket_port={}", node.port.saturating_add(RPC)),
+    ];
+    let mut script = Script::inside(node).env([("MY_HOST_NAME", node.host), ("MY_NODE_NAME", node.name)]);
+    if role == Role::Worker && levels().any(|(_, medium)| medium != "MEM") {
+        let spill = format!("{cache}/spill");
+        script = script.line(&command(["rm", "-rf", &spill])).line(&command(["mkdir", &spill]));
+        arguments.push(format!("--spill_path={spill}"));
+    }
+    let ask = |question: Option<Value>| {
+        let register =
+            json!({ "type": "register_request", "version": "0.24.0", "store_type": "Normal", "session_id": 0 });
+        let messages = [register].iter().chain(&question).map(Value::to_string).collect();
+        Probe::Socket { path: format!("{}/{SOCKET}", node.mount_point()), messages }
+    };
+    let status = json!({ "type": "instance_status_request" });
+    let names = json!({ "type": "list_name_request", "pattern": "*", "regex": false, "limit": MAX_NAMES });
+    // Whoever can enter a mount of the dataset may connect.
+    let server = script.line("umask 0").exec(role, &command(arguments), Some(ask(None)));
+    let master = (external.is_none() && node.runs(Role::Master)).then(|| etcd(work, node));
+    Ok(Plan {
+        components: master.into_iter().chain([server]).collect(),
+        usage: vec![ask(None), ask(Some(status)), ask(Some(names))],
+        ..Plan::default()
+    })
+}
+
+fn usage(answers: &[String]) -> Option<Usage> {
+    let answers: Vec<Value> = answers.iter().filter_map(|answer| serde_json::from_str(answer).ok()).collect();
+    let [registered, status, names] = &answers[..] else { return None };
+    Some(Usage {
+        version: registered["version"].as_str()?.to_owned(),
+        cached_bytes: status["meta"]["memory_usage"].as_u64()?,
+        capacity_bytes: status["meta"]["memory_limit"].as_u64()?,
+        objects: Some(names["size"].as_u64().unwrap_or(0)),
+    })
+}

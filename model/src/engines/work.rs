@@ -1,0 +1,88 @@
+//! ④ The assignment that runs an engine for one dataset in one cluster.
+
+use serde::{Deserialize, Serialize};
+
+use super::settings::Settings;
+use super::topology::Topology;
+use crate::endpoint::{DatasetKey, Endpoint, WorkerNodes};
+use crate::kinds::{Dataset, Mount, SecretKeySelector};
+use crate::manifest::BlockHash;
+use crate::uri::Uri;
+
+/// Run an external engine.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EngineWork {
+    pub dataset: DatasetKey,
+    /// Such as `juicefs` or `thin/s3fs`.
+    pub engine: String,
+    /// The runtime's name, which is also the Dataset's name in the cluster that registered it.
+    pub runtime: String,
+    /// The runtime's fields that have an effect.
+    pub settings: Settings,
+    pub mounts: Vec<EngineMount>,
+    pub writable: bool,
+    /// The nodes that may be workers; any if unset.
+    pub worker_nodes: Option<WorkerNodes>,
+    /// A new value empties the cache.
+    pub free_request: String,
+    /// The cluster agent's last choice. It passes through the hub so that it is durable and reaches every node.
+    pub topology: Option<Topology>,
+}
+
+impl EngineWork {
+    /// The number of workers. There is always one, so that the dataset can be scanned.
+    #[must_use]
+    pub fn replicas(&self) -> u32 {
+        let fields = ["replicas", "worker.replicas"].into_iter();
+        fields.filter_map(|field| self.settings.get(field)?.parse().ok()).fold(1, u32::max)
+    }
+
+    /// Identifies this configuration, so that a report on an earlier one is not taken for readiness.
+    #[must_use]
+    pub fn revision(&self) -> String {
+        short_hash(&serde_json::json!(self).to_string())
+    }
+}
+
+pub(super) fn short_hash(text: &str) -> String {
+    BlockHash::of(text.as_bytes()).to_string()[..16].to_owned()
+}
+
+/// A source as an engine mounts it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct EngineMount {
+    pub mount_point: String,
+    pub name: String,
+    pub read_only: bool,
+    /// The path, options and secrets. Its URI is [`Uri::engine`] unless Fluvial reads the location too.
+    pub endpoint: Endpoint,
+}
+
+impl EngineMount {
+    /// A dataset's mounts as written, with the shared options filled in.
+    #[must_use]
+    pub fn of(dataset: &Dataset) -> Vec<Self> {
+        let convert = |mount: Mount| {
+            let secrets = mount.encrypt_options.iter().map(|option| {
+                let namespace = dataset.metadata.namespace.clone();
+                (option.name.clone(), SecretKeySelector { namespace, ..option.value_from.secret_key_ref.clone() })
+            });
+            let (path, secrets) = (mount.tree_path().to_owned(), secrets.collect());
+            let endpoint = Endpoint { path, uri: Uri::engine(), options: mount.options, secrets };
+            Self { mount_point: mount.mount_point, name: mount.name, read_only: mount.read_only, endpoint }
+        };
+        dataset.spec.mounts.iter().map(|mount| convert(dataset.spec.with_shared_options(mount))).collect()
+    }
+
+    /// A location that Fluvial reads too.
+    #[must_use]
+    pub fn native(endpoint: &Endpoint, read_only: bool) -> Self {
+        Self { mount_point: endpoint.uri.to_string(), name: String::new(), read_only, endpoint: endpoint.clone() }
+    }
+
+    /// The scheme of the mount point; empty if it has none.
+    pub(super) fn scheme(&self) -> &str {
+        self.mount_point.split_once("://").map_or("", |(scheme, _)| scheme)
+    }
+}
