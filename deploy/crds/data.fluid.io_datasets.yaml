@@ -252,6 +252,14 @@ spec:
                     adopted:
                       description: Fluid serves it, and not the cluster's agent.
                       type: boolean
+                    engine:
+                      description: The external engine that serves it, such as `juicefs`.
+                      type: string
+                    settings:
+                      description: The runtime's fields that this engine honours.
+                      type: object
+                      additionalProperties:
+                        type: string
             description: The desired state. Fields that only Kubernetes members act on are stored unchanged.
           status:
             type: object
@@ -338,6 +346,60 @@ spec:
                       description: The uid of the operation that made it.
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
+              engines:
+                type: array
+                items:
+                  description: An external engine that serves a dataset in one cluster.
+                  type: object
+                  properties:
+                    cluster:
+                      type: string
+                    name:
+                      description: Such as `alluxio`, or `thin/PROFILE`.
+                      type: string
+                    version:
+                      description: As the running engine reports it.
+                      type: string
+                    ready:
+                      type: boolean
+                    message:
+                      description: Why it is not ready.
+                      type: string
+                    source:
+                      description: Scans, migrations and backups read the dataset through it.
+                      type: boolean
+                    desiredWorkers:
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
+                    readyWorkers:
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
+                    readyMasters:
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
+                    readyClients:
+                      type: integer
+                      format: int64
+                      maximum: 4294967295
+                    objects:
+                      description: The number of named objects, if it holds objects instead of files.
+                      type: integer
+                      format: int64
+                    settings:
+                      description: The runtime's fields that have an effect.
+                      type: object
+                      additionalProperties:
+                        type: string
+                    ignoredFields:
+                      description: The runtime's fields that have none.
+                      type: array
+                      items:
+                        type: string
+                  x-kubernetes-preserve-unknown-fields: true
+                description: The external engines. In all other clusters the native cache serves.
               operationRef:
                 type: object
                 description: Running operations by kind, names joined by commas.
@@ -455,6 +517,14 @@ spec:
                     adopted:
                       description: Fluid serves it, and not the cluster's agent.
                       type: boolean
+                    engine:
+                      description: The external engine that serves it, such as `juicefs`.
+                      type: string
+                    settings:
+                      description: The runtime's fields that this engine honours.
+                      type: object
+                      additionalProperties:
+                        type: string
                   x-kubernetes-preserve-unknown-fields: true
               datasetRef:
                 type: array
