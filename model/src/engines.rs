@@ -24,7 +24,7 @@ mod work;
 use serde_json::Value;
 
 pub use self::definition::{Access, Definition, Sources, Usage};
-pub use self::plan::{Component, Node, PORTS, Plan, Probe};
+pub use self::plan::{Component, MASTER_READY, Node, PORTS, Plan, Probe};
 pub use self::runtime_status::runtime_status;
 pub use self::settings::Settings;
 pub use self::status::{ComponentReport, EngineReport, NodeReport};

@@ -14,7 +14,7 @@ use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _};
 use std::path::{Component, Path, PathBuf};
 
 use fluvial_certs::files;
-use fluvial_model::engines::{PORTS, Plan, Role};
+use fluvial_model::engines::{MASTER_READY, PORTS, Plan, Role};
 use fluvial_mount::device;
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +86,11 @@ impl EngineDirectory {
         }
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         files::write_secret(&path, &text.into()).map_err(io::Error::other)
+    }
+
+    /// Tells the components that wait for the master whether it serves.
+    pub(super) fn set_master_ready(&self, is_ready: bool) -> io::Result<()> {
+        if is_ready { self.write(MASTER_READY, "") } else { unless_missing(fs::remove_file(self.0.join(MASTER_READY))) }
     }
 
     /// The revision of a component that was last installed.

@@ -1,6 +1,6 @@
 //! The state of this node's engines, by dataset uid.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -62,6 +62,8 @@ pub(super) struct Instance {
     pub(super) state: watch::Sender<State>,
     /// The number of attachments.
     pub(super) readers: watch::Sender<usize>,
+    /// Where the directory with its socket is bound.
+    sockets: watch::Sender<BTreeSet<PathBuf>>,
 }
 
 /// Keeps an engine's client running on this node until it is dropped.
@@ -148,6 +150,10 @@ impl Engines {
     /// If `at` is in use, or mounting is not permitted.
     pub fn bind_socket(&self, uid: &str, at: &Path) -> io::Result<()> {
         let from = self.directory(uid).mount_point();
+        self.instance(uid).sockets.send_modify(|bound| {
+            bound.retain(|other| Self::is_socket_at(uid, other));
+            bound.insert(at.to_owned());
+        });
         if Self::is_socket_at(uid, at) && at.metadata()?.ino() == from.metadata()?.ino() {
             return Ok(());
         }
@@ -171,6 +177,9 @@ impl Engines {
     async fn stop(&self, uid: &str) -> io::Result<()> {
         let state = State { serving: Err("the engine has stopped".to_owned()), ..State::default() };
         self.instance(uid).state.send_replace(state);
+        for bound in self.instance(uid).sockets.send_replace(BTreeSet::new()) {
+            Self::unbind_socket(uid, &bound)?;
+        }
         let directory = self.directory(uid);
         directory.unmount()?;
         for role in Role::ALL.into_iter().rev() {

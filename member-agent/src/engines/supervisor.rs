@@ -26,7 +26,7 @@ use crate::reconciler::folders::is_below;
 
 /// Probe interval while the engine serves, and while it does not.
 const STEADY_INTERVAL: Duration = Duration::from_secs(1);
-const STARTING_INTERVAL: Duration = Duration::from_millis(250);
+const STARTING_INTERVAL: Duration = Duration::from_millis(400);
 /// How long a node that is not a worker keeps its client after the last use.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const FIRST_BACKOFF: Duration = Duration::from_millis(500);
@@ -159,7 +159,16 @@ impl<'a> Supervisor<'a> {
             Some(plan) => plan,
             None => self.install(is_needed).await?,
         };
+        let was_serving = self.instance.state.borrow().serving.is_ok();
         let mut problem = (!is_needed).then(|| "the engine's client is starting on this node".to_owned());
+        let mut master = Ok(());
+        if let Some(probe) = plan.master.as_ref().filter(|_| !was_serving) {
+            master = self.prober.ask(probe, &self.directory.mount_point()).await.map(drop);
+            self.directory.set_master_ready(master.is_ok()).map_err(|error| chain(&error))?;
+        }
+        if master.is_err() && plan.components.iter().all(|component| component.role != Role::Master) {
+            problem = Some("waiting for the master".to_owned());
+        }
         for (index, component) in plan.components.iter().enumerate() {
             let checked = self.check(component).await;
             self.report.components[index].ready = checked.is_ok();
@@ -167,7 +176,7 @@ impl<'a> Supervisor<'a> {
         }
         problem.map_or(Ok(()), Err)?;
         let directory = self.directory.mount_point();
-        if self.instance.state.borrow().serving.is_err() {
+        if !was_serving {
             for (probe, expected) in &plan.startup {
                 if !self.prober.ask(probe, &directory).await.is_ok_and(|answer| answer.contains(expected)) {
                     let log = self.quote_log(Role::Master).map(|line| format!("; the master's last log line: {line}"));

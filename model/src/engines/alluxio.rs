@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{Access, Definition, Sources, Usage};
 use super::plan::{Component, Node, Plan, Probe};
-use super::script::{Script, command, quote};
+use super::script::{Script, command, quote, wait_for_master};
 use super::settings::Settings;
 use super::topology::Role;
 use super::work::{EngineMount, EngineWork};
@@ -24,7 +24,7 @@ pub(super) const ENGINE: Definition = Definition {
     usage,
 };
 
-const MASTER_RPC: u16 = 0;
+// Offsets from a node's first port, which is the master's for RPC.
 const MASTER_WEB: u16 = 1;
 const WORKER_RPC: u16 = 2;
 const WORKER_WEB: u16 = 3;
@@ -60,12 +60,13 @@ const JVM_OPTIONS: &[&str] = &[
     "-XX:+Use*GC",
     "-XX:+UnlockExperimentalVMOptions",
 ];
-const DEFAULTS: [(&str, &str); 16] = [
+const DEFAULTS: [(&str, &str); 17] = [
     // The embedded journal would listen on every address.
     ("alluxio.master.journal.type", "UFS"),
     ("alluxio.master.journal.tailer.shutdown.quiet.wait.time", "100ms"),
     ("alluxio.master.journal.tailer.sleep.time", "100ms"),
     ("alluxio.master.worker.connect.wait.time", "500ms"),
+    ("alluxio.user.rpc.retry.max.sleep", "500ms"),
     ("alluxio.master.worker.timeout", "30s"),
     ("alluxio.master.lost.worker.detection.interval", "2s"),
     ("alluxio.master.update.check.enabled", "false"),
@@ -85,6 +86,8 @@ const KEYS: [(&str, &str); 3] = [
     ("secret_access_key", "AWS_SECRET_ACCESS_KEY"),
     ("session_token", "AWS_SESSION_TOKEN"),
 ];
+/// In any other locale, Java leaves out files whose names are not ASCII.
+const LOCALE: (&str, &str) = ("LC_ALL", "C.UTF-8");
 const LOGGING: &str = "log4j.rootLogger=WARN, console\nlog4j.appender.console=org.apache.log4j.ConsoleAppender\n\
     log4j.appender.console.layout=org.apache.log4j.SimpleLayout\n";
 
@@ -194,24 +197,26 @@ impl Renderer<'_> {
         let java = self.java("master", &own)?;
         let mut script = self.script.clone().line(&command(["cd", &cache])).line("mkdir -p root journal");
         script = script.line(&format!("[ -e formatted ] || {{ {java} alluxio.cli.Format MASTER; : >formatted; }}"));
-        let shell = self.java("shell", &[])? + " alluxio.cli.fs.FileSystemShell";
-        let mut mounting = Vec::new();
+        let shell = self.java("shell", &[])? + " -XX:TieredStopAtLevel=1 alluxio.cli.fs.FileSystemShell";
+        let mut mounting = vec![wait_for_master(node)];
         for (index, mount) in self.work.mounts.iter().enumerate().filter(|_| root.is_none()) {
             let path = &mount.endpoint.path;
+            let mut find_parent = String::new();
             if let Some((parent, _)) = path.rsplit_once('/') {
                 script = script.line(&command(["mkdir", "-p", &format!("root/{parent}")]));
-                mounting.push(format!("{shell} {} || :;", command(["ls", &format!("/{parent}")])));
+                find_parent = format!("{shell} {} &&", command(["ls", &format!("/{parent}")]));
             }
             let (store, options) = under_store(mount);
             let options = options.iter().flat_map(|(name, value)| ["--option".to_owned(), format!("{name}={value}")]);
             let flags = options.chain(mount.read_only.then(|| "--readonly".to_owned()));
             let arguments = command(flags.chain([format!("/{path}"), store]));
             mounting.push(format!(
-                "until [ -e mounted-{index} ] || {shell} mount {arguments}; do sleep 5; done; : >mounted-{index};"
+                "until [ -e mounted-{index} ] || {{ {find_parent} {shell} mount {arguments}; }}; do sleep 5; done; \
+                 : >mounted-{index};"
             ));
         }
         let script = script.line(&format!("( {} : ) &", mounting.join(" ")));
-        let readiness = Some(Probe::Connect(node.address(MASTER_RPC)));
+        let readiness = Some(Probe::Connect(node.address(MASTER_WEB)));
         Ok(script.exec(Role::Master, &format!("{java} alluxio.master.AlluxioMaster"), readiness))
     }
 
@@ -230,13 +235,21 @@ impl Renderer<'_> {
             ("alluxio.worker.tieredstore.level0.watermark.low.ratio", watermark("tieredstore.levels[0].low", "0.7")),
         ];
         let code = self.java("worker", &own)? + " alluxio.worker.AlluxioWorker";
-        Ok(self.script.clone().exec(Role::Worker, &code, Some(Probe::Connect(node.address(WORKER_WEB)))))
+        Ok(self.script.clone().line(&wait_for_master(node)).exec(
+            Role::Worker,
+            &code,
+            Some(Probe::Connect(node.address(WORKER_WEB))),
+        ))
     }
 
     fn client(&self) -> Result<Component, String> {
         let arguments = command(["alluxio.fuse.AlluxioFuse", "-m", &self.node.mount_point(), "-a", "/", "-c", "false"]);
         let code = format!("{} {arguments}", self.java("fuse", &[])?);
-        Ok(Script::inside(self.node).exec(Role::Client, &code, Some(Probe::Mounted(1))))
+        Ok(Script::inside(self.node).env([LOCALE]).line(&wait_for_master(self.node)).exec(
+            Role::Client,
+            &code,
+            Some(Probe::Mounted(1)),
+        ))
     }
 }
 
@@ -245,7 +258,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let options = buckets(&work.mounts).next().map(|mount| node.options(mount)).transpose()?.unwrap_or_default();
     let keys = KEYS.iter().filter_map(|(option, variable)| Some((variable, options.get(*option)?.trim())));
     // A dataset must not borrow the machine's cloud identity.
-    let script = Script::inside(node).env(keys).env([("AWS_EC2_METADATA_DISABLED", "true")]);
+    let script = Script::inside(node).env(keys).env([LOCALE, ("AWS_EC2_METADATA_DISABLED", "true")]);
     let renderer = Renderer { work, node, script };
     let mut components = vec![renderer.master()?, renderer.worker()?, renderer.client()?];
     components.retain(|component| node.runs(component.role));
@@ -259,6 +272,7 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
         components,
         files: BTreeMap::from([("config/log4j.properties".to_owned(), LOGGING.to_owned())]),
         folders: folders.map(|mount| mount.endpoint.uri.path().to_owned()).collect(),
+        master: Some(master.clone()),
         startup: mounted.chain([r#""workers":[{"#.to_owned()]).map(|text| (master.clone(), text)).collect(),
         usage: node.runs(Role::Worker).then_some(worker).into_iter().collect(),
         control_file: None,

@@ -11,6 +11,9 @@ use crate::endpoint::Endpoint;
 /// The number of consecutive ports that an engine has on each node.
 pub const PORTS: u16 = 8;
 
+/// The file in the engine's directory that exists while [`Plan::master`] succeeds.
+pub const MASTER_READY: &str = "master.ready";
+
 /// The node that an engine is rendered for.
 pub struct Node<'a> {
     pub name: &'a str,
@@ -93,6 +96,8 @@ pub struct Plan {
     pub files: BTreeMap<String, String>,
     /// Other directories of the machine that the components use.
     pub folders: Vec<String>,
+    /// Succeeds once the master serves, if other components wait for that.
+    pub master: Option<Probe>,
     /// The node begins to serve only when each answer contains its text.
     pub startup: Vec<(Probe, String)>,
     /// The questions whose answers tell the cache's usage.

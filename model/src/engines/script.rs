@@ -2,7 +2,7 @@
 //!
 //! Invariant: every value is quoted, so a user's text is never interpreted by the shell.
 
-use super::plan::{Component, Node, Probe};
+use super::plan::{Component, MASTER_READY, Node, Probe};
 use super::topology::Role;
 
 /// Quotes one word.
@@ -13,6 +13,11 @@ pub(super) fn quote(word: &str) -> String {
 /// Quotes a program and its arguments.
 pub(super) fn command(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     words.into_iter().map(|word| quote(word.as_ref())).collect::<Vec<_>>().join(" ")
+}
+
+/// Shell code that waits for the master. Meanwhile the engine's status says why that is not ready.
+pub(super) fn wait_for_master(node: &Node<'_>) -> String {
+    format!("until [ -e {}/{MASTER_READY} ]; do sleep 0.3; done;", quote(node.directory))
 }
 
 /// A script that stops at the first failure.

@@ -55,6 +55,12 @@ pub(super) fn place(operation: &DataMigrate, dataset: &Dataset) -> Result<Option
         return Ok(Some(storage(operation, outside)));
     }
     let Some(into) = &operation.spec.to.dataset else { return Ok(None) };
+    if let Some(engine) = dataset.status.iter().flat_map(|status| &status.engines).find(|engine| engine.source) {
+        return Err(format!(
+            "a migration cannot write into {}: copy with a DataProcess or through a mount",
+            engine.name
+        ));
+    }
     let path = into.path.trim_matches('/');
     // The deepest mount that contains the path owns it.
     let mounts = dataset.spec.readable_mounts().into_iter();

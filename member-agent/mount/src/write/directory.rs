@@ -28,6 +28,7 @@ const SET_GROUP_ID: u32 = 0o2000;
 #[derive(Debug)]
 pub struct Directory {
     root: OwnedFd,
+    is_engine: bool,
     hidden: Option<String>,
 }
 
@@ -38,12 +39,12 @@ impl Directory {
     /// If it cannot be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_RDONLY | OFlag::O_CLOEXEC;
-        Ok(Self { root: nix::fcntl::open(path, flags, Mode::empty())?, hidden: None })
+        Ok(Self { root: nix::fcntl::open(path, flags, Mode::empty())?, is_engine: false, hidden: None })
     }
 
-    /// Refuses every entry of this name.
-    pub(crate) fn hiding(self, hidden: Option<String>) -> Self {
-        Self { hidden, ..self }
+    /// Marks it as an engine's mount, in which every entry named `hidden` is refused.
+    pub(crate) fn of_engine(self, hidden: Option<String>) -> Self {
+        Self { is_engine: true, hidden, ..self }
     }
 
     /// Opens what is at a path.
@@ -190,7 +191,9 @@ impl Home for Directory {
         let (parent, name) = self.parent(path)?;
         // The creator can write to the file regardless of its mode.
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL;
-        let file = match below(&parent, name, flags, 0o600) {
+        // An engine may pass only the first mode on to its source.
+        let mode = if self.is_engine { maker.mode & 0o777 } else { 0o600 };
+        let file = match below(&parent, name, flags, mode) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) && !how.exclusive => {
                 return Ok(Arc::new(Open::of(&parent, name, how)?));
             }

@@ -116,11 +116,12 @@ pub async fn open(specs: &[HomeSpec], staging: &StagingSpec) -> Result<(Homes, S
 }
 
 fn open_directory(path: &Path, options: &BTreeMap<String, String>) -> io::Result<Directory> {
-    let directory = Directory::open(path)?.hiding(options.get(HIDDEN_NAME).cloned());
+    let directory = Directory::open(path)?;
     match options.get(MOUNTED_DEVICES) {
         // Writes would go to the empty mount point.
         Some(devices) if *devices != device::devices_below(path)? => Err(io::Error::other("its engine has stopped")),
-        _ => Ok(directory),
+        Some(_) => Ok(directory.of_engine(options.get(HIDDEN_NAME).cloned())),
+        None => Ok(directory),
     }
 }
 

@@ -105,7 +105,7 @@ impl WorkContext {
         prefetch.run(Pass::Read, progress).await?;
         // An engine may skip caching when its disk is slower than the source. The second pass reads what is missing.
         let is_cached = |state: &State| state.usage.as_ref().is_none_or(|usage| usage.cached_bytes >= needed);
-        if tokio::time::timeout(SETTLE_TIMEOUT, attachment.state.wait_for(is_cached)).await.is_err() && shares == 1 {
+        if tokio::time::timeout(SETTLE_TIMEOUT, attachment.state.wait_for(is_cached)).await.is_err() {
             prefetch.run(Pass::Read, &watch::Sender::default()).await?;
         }
         Ok(progress.borrow().clone())

@@ -24,29 +24,32 @@ impl WorkContext {
         let for_all = mounts::is_job_mount(&work.directory).await?;
         let read_only = !work.read_only_paths.is_empty();
         let mut attachment = engines.attach(uid);
-        let mut last = None;
+        let (mut shown, mut mount, mut last) = (None, None, None);
         loop {
             let serving = attachment.state.borrow_and_update().serving.clone();
-            let mut mount = None;
-            let report = match serving {
-                Err(why) => MountReport { problem: Some(not_ready(why)), ..MountReport::default() },
-                Ok(serving) if serving.access == Access::Socket => {
+            if let Some(serving) = serving.as_ref().ok().filter(|serving| shown.as_ref() != Some(*serving)) {
+                if serving.access == Access::Socket {
                     let failed = |source| mounts::Error::Directory { directory: work.directory.clone(), source };
                     engines.bind_socket(uid, &directory).map_err(failed)?;
-                    MountReport { mounted: true, writable: true, ..MountReport::default() }
-                }
-                Ok(serving) => {
+                } else {
                     let (homes, staging) = (vec![serving.home(read_only)], self.mounts.staging(&work.mount));
-                    let state = mount.insert(self.mounts.want(&DesiredMount {
+                    mount = Some(self.mounts.want(&DesiredMount {
                         id: work.mount.clone(),
                         uid: uid.clone(),
                         source: mounts::source(&work.dataset, &work.mount),
                         directory: directory.clone(),
                         shows: MountContent::Homes { homes, staging, for_all },
                     }));
+                }
+                shown = Some(serving.clone());
+            }
+            let mut report = match &mut mount {
+                Some(state) => {
                     MountReport { writable: !read_only, ..report::mount(&work.root, &state.borrow_and_update()) }
                 }
+                None => MountReport { mounted: shown.is_some(), writable: true, ..MountReport::default() },
             };
+            report.problem = serving.err().map(not_ready).or(report.problem);
             if last.as_ref() != Some(&report) {
                 self.tell(id, generation, Report::Mount(report.clone())).await?;
                 last = Some(report);
