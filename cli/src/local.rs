@@ -193,6 +193,7 @@ impl Federation {
             node_name: Some(name.to_owned()),
             // Members of one process reach each other, and nobody else reaches them.
             listen: Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
+            reads: Some(fluvial_member_agent::reads::Config { listen: (Ipv4Addr::LOCALHOST, 0).into(), url: None }),
             mounts_end: true,
             engines: self.engines.clone(),
             ..AgentConfig::default()

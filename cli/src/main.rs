@@ -180,7 +180,7 @@ fn main() -> ExitCode {
         QUIET_DEMO
     } else {
         // openraft logs every failed call to a peer; `fluvial_raft` logs once when a peer goes away and once when it is back.
-        "warn,kube_client=off,openraft=error,openraft::replication::snapshot_transmitter=off"
+        "warn,kube_client=off,s3s=off,openraft=error,openraft::replication::snapshot_transmitter=off"
     };
     let filter = tracing_subscriber::EnvFilter::try_from_default_env()
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(default));

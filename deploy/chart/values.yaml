@@ -16,6 +16,9 @@ folder: /var/lib/fluvial
 local: /var/lib/fluvial/local
 # Where Fluid runs: leave its Datasets to it, and tell the hub of them.
 adopt: false
+# Turns on the read-only S3 endpoint: the URL at which clients reach port 7464 of the Service `fluvial-member`, such as
+# http://fluvial-member.fluvial-system.svc:7464.
+s3Url: ""
 # The priority class of all pods. Only this one makes the kubelet shield them, and their mount processes, from the OOM killer.
 priorityClass: system-node-critical
 # What each pod requests.

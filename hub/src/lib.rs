@@ -30,6 +30,7 @@ pub mod path;
 pub mod peers;
 pub mod planner;
 pub mod quota;
+mod reads;
 pub mod recovery;
 pub mod revocations;
 pub mod rights;

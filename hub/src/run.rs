@@ -30,6 +30,7 @@ use fluvial_proto::v1::agent_service_server::AgentServiceServer;
 use fluvial_proto::v1::hub_service_server::HubServiceServer;
 use fluvial_proto::v1::join_service_server::JoinServiceServer;
 use fluvial_proto::v1::node_service_server::NodeServiceServer;
+use fluvial_proto::v1::read_service_server::ReadServiceServer;
 use fluvial_raft::config::{HISTORY, KEEP_LOG, SNAPSHOT_AFTER};
 use fluvial_raft::{Leadership, Store, Timings, peer_service};
 use fluvial_seams::Listener;
@@ -69,6 +70,7 @@ use crate::metrics::RequestMetrics;
 use crate::objects::Objects;
 use crate::peers::{Dialler, MAX_MESSAGE, Membership, Peers};
 use crate::planner::{self, PlannerContext};
+use crate::reads::ReadCalls;
 use crate::recovery;
 use crate::revocations::RevocationWatcher;
 use crate::rights::Rights;
@@ -221,6 +223,7 @@ impl Hub {
                 Saver::new(objects.clone(), blocks.clone(), keys.clone(), record.cluster_id.clone(), clock.clone());
             let sessions = Sessions::new(context.clone());
             let notes = Notes::new(shared.clone());
+            let rights = Rights::default();
             let mut grpc = Routes::builder();
             match &store {
                 HubStore::Raft(store) => grpc.add_service(peer_service(store)),
@@ -235,6 +238,7 @@ impl Hub {
                     record.cluster_id.clone(),
                     notes.clone(),
                 )))
+                .add_service(ReadServiceServer::new(ReadCalls::new(&context, rights.clone())))
                 .add_service(NodeServiceServer::new(NodeCalls::new(issuer.clone())))
                 .add_service(
                     AgentServiceServer::new(sessions.clone())
@@ -269,7 +273,6 @@ impl Hub {
             let (rest, notices) = hooks::router(objects.clone(), clock.clone(), views::router(views, api));
             let services = Services { grpc, rest, requests };
             let guard = Guard { credentials: credentials.clone(), trust_domain, denied, denied_changed };
-            let rights = Rights::default();
             let grace = config.certificate_grace_period;
             let server = server::serve(listener, guard, services, rights.clone(), notes.clone(), clock.clone(), grace)
                 .map_err(|source| RunError::Listen { address: record.listen.to_string(), source })?;

@@ -146,7 +146,7 @@ pub async fn epoch(objects: &Objects) -> Result<u64, StoreError> {
 }
 
 /// The cluster whose agent calls.
-fn caller<T>(request: &Request<T>) -> Result<String, Status> {
+pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
     let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
     match peer.map(|verified| &verified.identity) {
         Some(Identity::Cluster { name }) => Ok(name.clone()),

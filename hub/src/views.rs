@@ -12,9 +12,10 @@
 //! | `GET`, `DELETE /apis/fluvial.io/v1alpha1/hubs/recovery` | the recovery after a restore, and its end ([`snapshot`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and how far their rotations are ([`keys`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/keys/KEY` | a rotation begins, ends or is undone ([`keys`]) |
-//! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=` | a directory of a version ([`tree`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
-//! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=` | a file's bytes ([`mod@file`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=&cluster=` | a file's bytes ([`mod@file`]) |
+//! | `POST …/namespaces/NS/datasets/NAME/access?machine=&cluster=&ttlSeconds=` | agents to read from, with keys ([`direct`]) |
 //! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | its copies in Storages are removed ([`copies`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=` | the clusters that can mount on a machine ([`machine`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
@@ -28,6 +29,7 @@
 mod agents;
 mod copies;
 mod credentials;
+mod direct;
 mod file;
 mod hubs;
 mod keys;
@@ -128,6 +130,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(tree::list)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(tree::diff)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(file::read)),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/access", post(direct::create)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/clusters", get(machine::clusters)),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(storage::check)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies", delete(copies::remove)),

@@ -72,6 +72,11 @@ impl HubLink {
         Self(channel)
     }
 
+    /// The connection, if there is one.
+    pub(crate) fn channel(&self) -> Option<Channel> {
+        self.0.borrow().clone()
+    }
+
     /// Makes one call, if there is a connection.
     ///
     /// # Errors

@@ -28,6 +28,7 @@
 //! | [`volumes`] | datasets that pods of this machine read | 1 for each |
 //! | [`csi`] | answers the kubelet that asks for them | 1 |
 //! | [`reconciler`] | compares the ledger with what runs and starts, stops, cleans up | 1 and one for each work |
+//! | [`reads`] | serves files without a mount: to the hub, over S3 and over a local socket | 1 and one for each connection |
 //! | [`metrics`] | answers Prometheus | 1 and one for each scrape |
 //! | [`platform`] | the machine: node name, cache tiers, room | |
 //! | [`run`] | puts all of it together, for `up` and for `member run` | 1 (what the agent says of itself) |
@@ -55,6 +56,7 @@ pub mod nodes;
 pub mod platform;
 pub mod processes;
 pub mod rates;
+pub mod reads;
 pub mod reconciler;
 pub mod relay;
 pub mod run;

@@ -1,7 +1,7 @@
 //! ⑤ Divides the agent's memory limit among the components that buffer data. Pure arithmetic.
 //!
 //! Invariant: all buffers plus the base footprint fit within the limit. Not counted: backups and restores (their
-//! library has its own bounds) and mount processes (separate processes).
+//! library has its own bounds), the buffers of the optional S3 endpoint, and mount processes (separate processes).
 
 use fluvial_engine::{InFlight, PART_BYTES, PIECE_BYTES, RANGE_BYTES};
 

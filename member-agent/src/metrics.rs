@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fluvial_certs::Reloadable;
-use fluvial_engine::Engine;
+use fluvial_engine::{Engine as _, NodeCache};
 use fluvial_model::metrics::{Scrape, families};
 use fluvial_model::report::Report;
 use jiff::Timestamp;
@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::identity;
 use crate::ledger::Ledger;
+use crate::reads::Files;
 use crate::uplink::UplinkState;
 
 /// What a scrape reads.
@@ -25,7 +26,8 @@ pub(crate) struct Sources {
     pub trust_domain: String,
     pub state: watch::Receiver<UplinkState>,
     pub ledger: Ledger,
-    pub engine: Arc<dyn Engine>,
+    pub engine: Arc<NodeCache>,
+    pub files: Arc<Files>,
 }
 
 impl Sources {
@@ -36,7 +38,19 @@ impl Sources {
         self.connection(&mut scrape);
         self.assignments(&mut scrape);
         self.cache(&mut scrape).await;
+        self.reads(&mut scrape);
         scrape.into_text()
+    }
+
+    fn reads(&self, scrape: &mut Scrape) {
+        scrape.sample(&families::CACHE_OPENS, &["hit"], self.engine.hits());
+        scrape.sample(&families::CACHE_OPENS, &["miss"], self.engine.misses());
+        let (source, peer) = self.engine.fetched_bytes();
+        scrape.sample(&families::CACHE_FETCHED, &["source"], source);
+        scrape.sample(&families::CACHE_FETCHED, &["peer"], peer);
+        for (from, bytes) in self.files.served_bytes() {
+            scrape.sample(&families::SERVED, &[from], bytes);
+        }
     }
 
     fn connection(&self, scrape: &mut Scrape) {

@@ -48,6 +48,7 @@ use crate::platform::host::{self, TierConfig};
 use crate::platform::kubernetes::{self, Kubernetes, Platform};
 use crate::processes::Processes;
 use crate::rates::Rates;
+use crate::reads::{self, Files};
 use crate::reconciler;
 use crate::reconciler::apply::Runner;
 use crate::reconciler::work::{self, WorkContext};
@@ -96,6 +97,8 @@ pub struct AgentConfig {
     pub advertise: Option<String>,
     /// Where to serve metrics; nowhere if not given.
     pub metrics: Option<endpoint::Config>,
+    /// Where to serve S3, which also opens the socket for local readers; nowhere if not given.
+    pub reads: Option<reads::Config>,
     /// The CSI endpoint socket, if any.
     pub csi: Option<PathBuf>,
     /// The kubelet's directory, for registering the CSI driver.
@@ -150,6 +153,8 @@ pub enum StartError {
     Listen(#[source] listener::Error),
     #[error("start agent")]
     Metrics(#[source] endpoint::Error),
+    #[error("start agent")]
+    Reads(#[source] reads::ListenError),
     #[error("start agent: serve other agents")]
     Serve(#[source] std::io::Error),
     #[error("start agent: read identity")]
@@ -218,6 +223,10 @@ impl Agent {
             let host = advertised.map(|(host, _)| host.trim_matches(['[', ']']).to_owned());
             let engines = engines::Config { host: config.engines.host.clone().or(host), ..config.engines.clone() };
             let engines = Engines::new(&data_dir, engines);
+            let read_server = match config.reads.clone() {
+                Some(config) => Some(reads::Server::open(config).await.map_err(StartError::Reads)?),
+                None => None,
+            };
             let sharing = watch::Sender::new(Vec::new());
             let shared = sharing.subscribe();
             let Opened {
@@ -281,7 +290,7 @@ impl Agent {
             let admits = gate.is_some();
             let services = Routes::new(RelayServiceServer::new(relays.clone()))
                 .add_service(AgentServiceServer::new(nodes.clone()))
-                .add_service(ShareServiceServer::new(RangeServer::new(cache, memory.served())));
+                .add_service(ShareServiceServer::new(RangeServer::new(cache.clone(), memory.served())));
             let services = match gate {
                 Some(gate) => services.add_service(JoinServiceServer::new(gate)),
                 None => services,
@@ -328,7 +337,22 @@ impl Agent {
                 None => None,
             };
 
+            let works = Arc::new(WorkContext::new(
+                ledger.clone(),
+                blocks.clone(),
+                journal,
+                engine.clone(),
+                link.clone(),
+                (mounts.clone(), volumes.clone()),
+                peers,
+            ));
+            let read_endpoint = read_server.as_ref().map(|server| server.endpoint.clone());
+            let files = Arc::new(Files::new(works.clone(), link.clone(), blocks, read_endpoint));
+
             let mut tasks = JoinSet::new();
+            if let Some(server) = read_server {
+                tasks.spawn(server.run(files.clone(), link, cancel.clone()));
+            }
             if let Some(config) = metrics {
                 let sources = metrics::Sources {
                     started: jiff::Timestamp::now(),
@@ -336,7 +360,8 @@ impl Agent {
                     trust_domain: agent.trust_domain.clone(),
                     state: state.clone(),
                     ledger: ledger.clone(),
-                    engine: engine.clone(),
+                    engine: cache,
+                    files: files.clone(),
                 };
                 let endpoint = endpoint::Endpoint::open(config, sources).await.map_err(StartError::Metrics)?;
                 tasks.spawn(endpoint.run(cancel.clone()));
@@ -354,18 +379,10 @@ impl Agent {
                 channel,
                 state: follow,
                 profile: said.subscribe(),
+                files: Some(files),
                 logs: Logs { processes: processes.clone(), kubernetes: kubernetes.clone() },
                 cancel: cancel.clone(),
             };
-            let works = WorkContext::new(
-                ledger.clone(),
-                blocks,
-                journal,
-                engine.clone(),
-                link,
-                (mounts.clone(), volumes.clone()),
-                peers,
-            );
             let runner = Runner::new(works);
             tasks.spawn(uplink.run());
             tasks.spawn(profile.keep(said, cancel.clone()));

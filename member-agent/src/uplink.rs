@@ -35,6 +35,7 @@ use crate::identity::{AgentFile, DataDir};
 use crate::join::PodConfig;
 use crate::ledger::{self, Ledger};
 use crate::rates::Rates;
+use crate::reads::Files;
 
 /// Retry interval while another agent holds this cluster's session.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(30);
@@ -120,6 +121,8 @@ pub struct Uplink {
     pub profile: watch::Receiver<AgentReport>,
     /// Job logs, for hub queries.
     pub logs: Logs,
+    /// Files, for hub queries. Simulated agents have none.
+    pub files: Option<Arc<Files>>,
     pub cancel: CancellationToken,
 }
 

@@ -213,6 +213,7 @@ async fn read_query_returns_data_or_a_problem() {
             path: path.to_owned(),
             offset: 3,
             length: 4,
+            version: Default::default(),
         })),
     };
     let asks = vec![ask(1, "/dir/a"), ask(2, "missing"), ask(3, "../a")];

@@ -37,6 +37,7 @@ pub mod offer;
 pub mod placement;
 pub mod prefetch;
 pub mod ranking;
+pub mod reads;
 pub mod report;
 pub mod resource;
 pub mod rotation;

@@ -44,6 +44,7 @@ mod nodes;
 mod notifications;
 mod operation_faults;
 mod processes;
+mod reads;
 mod relay;
 mod release;
 mod rights;

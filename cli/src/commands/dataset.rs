@@ -3,6 +3,7 @@
 mod change;
 mod copy;
 mod mounts;
+mod s3;
 mod share;
 mod tree;
 
@@ -55,6 +56,8 @@ pub(crate) enum Command {
     },
     /// Copy a file or directory of a dataset to this machine.
     Cp(copy::Arguments),
+    /// Print the S3 endpoint and temporary keys with which DuckDB, Polars, Spark or boto3 read a dataset.
+    S3(s3::Arguments),
     /// Let users or groups read a dataset and mount it read-only. Without --with or --with-group, show who may.
     Share(share::Arguments),
     /// Take back what `share` granted.
@@ -141,6 +144,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Diff(arguments) => tree::diff(&client::connect(kubeconfig).await?, arguments).await,
         Command::Free { name, namespace } => free(&client::connect(kubeconfig).await?, &namespace, &name).await,
         Command::Cp(arguments) => copy::run(&client::connect(kubeconfig).await?, arguments).await,
+        Command::S3(arguments) => s3::run(&client::connect(kubeconfig).await?, arguments).await,
         Command::Share(arguments) => share::share(&client::connect(kubeconfig).await?, arguments).await,
         Command::Unshare(arguments) => share::unshare(&client::connect(kubeconfig).await?, arguments).await,
         Command::SetSource(arguments) => change::set_source(&client::connect(kubeconfig).await?, arguments).await,

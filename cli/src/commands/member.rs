@@ -4,6 +4,7 @@ mod image;
 mod install;
 mod manifest;
 pub(super) mod metrics;
+mod s3;
 mod sbom;
 
 use std::net::SocketAddr;
@@ -81,6 +82,8 @@ pub(crate) enum Command {
         volumes: Volumes,
         #[command(flatten)]
         metrics: Box<metrics::MetricsOptions>,
+        #[command(flatten)]
+        s3: Box<s3::S3Options>,
         #[command(flatten)]
         kubernetes: Box<kubernetes::Options>,
     },
@@ -223,6 +226,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             process_user,
             volumes,
             metrics,
+            s3,
             kubernetes,
         } => {
             let (labels, staging_bytes) = (node_labels.into_iter().collect(), Some(staging));
@@ -237,6 +241,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 kubernetes,
                 process_user,
                 metrics: metrics.config(),
+                reads: s3.config(),
                 ..volumes.config()?
             };
             serve(AgentConfig { data_dir, tiers, staging_bytes, node_name, labels, listen, advertise, ..rest }).await

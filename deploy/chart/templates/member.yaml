@@ -24,6 +24,7 @@ spec:
   ports:
     - { name: nodes, port: 7462, targetPort: nodes }
     - { name: webhook, port: 443, targetPort: webhook }
+    - { name: s3, port: 7464, targetPort: s3 }
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -62,6 +63,9 @@ spec:
             - --listen=0.0.0.0:7462
             - --advertise=$(SERVICE):7462
             - --webhook=0.0.0.0:7463
+            - --s3-listen=0.0.0.0:7464
+            - --s3-url
+            - {{ .Values.s3Url | quote }}
             - --sidecar-image
             - {{ .Values.image | quote }}
             - --local
@@ -74,6 +78,7 @@ spec:
           ports:
             - { name: nodes, containerPort: 7462 }
             - { name: webhook, containerPort: 7463 }
+            - { name: s3, containerPort: 7464 }
           readinessProbe:
             tcpSocket: { port: nodes }
             periodSeconds: 2

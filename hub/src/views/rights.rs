@@ -95,7 +95,8 @@ fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarg
         (
             &Method::GET | &Method::HEAD,
             ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "clusters"],
-        ) => Some((
+        )
+        | (&Method::POST, ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "access"]) => Some((
             Verb::Get,
             ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
         )),

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::ViewsState;
 use super::agents::{AgentRequestError, ask};
-use super::file::secrets;
+use crate::reads::secrets;
 use crate::status::{ApiError, Subject};
 
 /// `POST check`. `writable` is null if the agent could not make the check.
@@ -22,7 +22,7 @@ pub(super) async fn check(State(state): State<ViewsState>, Path(name): Path<Stri
     let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
     let endpoint = route::storage_endpoint(&storage, uri);
-    let secrets = secrets(&state, std::slice::from_ref(&endpoint)).await?;
+    let secrets = secrets(&state.objects, std::slice::from_ref(&endpoint)).await?;
     let question = CheckStorage { endpoint: json!(endpoint).to_string().into_bytes().into(), secrets };
     let cluster = &storage.spec.cluster;
     let (writable, message) = match ask(&state, cluster, Question::CheckStorage(question)).await {

@@ -8,7 +8,8 @@ use axum::extract::{Path, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::manifest::{
-    Aspect, Change, Difference, Entry, Item, ReadError, Root, diff as diff_trees, list as list_tree,
+    Aspect, Change, Difference, Entry, Item, ReadError, RelativePath, Root, diff as diff_trees, list as list_tree,
+    lookup,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,6 +32,9 @@ pub(super) struct TreeQuery {
     root: Option<String>,
     limit: Option<usize>,
     after: Option<String>,
+    /// Describe the path itself, whatever its type.
+    #[serde(default)]
+    stat: bool,
 }
 
 #[derive(Deserialize)]
@@ -73,6 +77,13 @@ pub(super) async fn reading<T: Send + 'static>(
     done.await.map_err(stopped)?.map_err(read_error)
 }
 
+/// What a version has at `path`.
+pub(super) async fn look_up(state: &ViewsState, root: Root, path: &RelativePath) -> Result<Item, ApiError> {
+    let (get, owned) = (state.blocks.getter(), path.clone());
+    let found = reading(state, move || lookup(root, &owned, &get)).await?;
+    found.ok_or_else(|| ApiError::NoSuchPath { path: path.as_str().to_owned() })
+}
+
 /// `GET tree`: the entries of one directory, and after which name the next page begins.
 pub(super) async fn list(
     State(state): State<ViewsState>,
@@ -81,6 +92,11 @@ pub(super) async fn list(
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let (root, directory) = (version(&dataset, query.root.as_deref())?, path(query.path.as_deref())?);
+    if query.stat {
+        let items = [named(directory.name().unwrap_or_default(), &look_up(&state, root, &directory).await?)];
+        let answer = json!({ "root": root, "path": directory.as_str(), "items": items, "next": null });
+        return Ok(axum::Json(answer).into_response());
+    }
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
     let (get, place, after) = (state.blocks.getter(), directory.clone(), query.after.filter(|name| !name.is_empty()));
     // One more than asked for tells whether more follow.

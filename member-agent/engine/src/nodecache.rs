@@ -170,6 +170,10 @@ struct Shared {
     replayed: u32,
     /// Cache misses: opens of files whose fetch had not started.
     misses: AtomicU64,
+    hits: AtomicU64,
+    /// Bytes fetched from sources and from peers.
+    source_bytes: AtomicU64,
+    peer_bytes: AtomicU64,
 }
 
 impl NodeCache {
@@ -200,6 +204,9 @@ impl NodeCache {
             replays: Semaphore::new(replayed as usize),
             replayed,
             misses: AtomicU64::new(0),
+            hits: AtomicU64::new(0),
+            source_bytes: AtomicU64::new(0),
+            peer_bytes: AtomicU64::new(0),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -217,6 +224,18 @@ impl NodeCache {
     #[must_use]
     pub fn misses(&self) -> u64 {
         self.shared.misses.load(Ordering::Relaxed)
+    }
+
+    /// Opens since startup that were not [misses](Self::misses).
+    #[must_use]
+    pub fn hits(&self) -> u64 {
+        self.shared.hits.load(Ordering::Relaxed)
+    }
+
+    /// Bytes fetched since startup, from sources and from peers.
+    #[must_use]
+    pub fn fetched_bytes(&self) -> (u64, u64) {
+        (self.shared.source_bytes.load(Ordering::Relaxed), self.shared.peer_bytes.load(Ordering::Relaxed))
     }
 
     /// Runs a call until the engine is stopped.

@@ -45,10 +45,10 @@ pub struct Runner {
 impl Runner {
     /// Creates a runner with the tasks' shared context.
     #[must_use]
-    pub fn new(works: WorkContext) -> Self {
+    pub fn new(works: Arc<WorkContext>) -> Self {
         let (running, assignments, ended) = Default::default();
         let rotation = Arc::new(Rotation::new(works.ledger.clone(), works.peers.kubernetes.clone()));
-        Self { works: Arc::new(works), rotation, tasks: JoinSet::new(), running, assignments, ended }
+        Self { works, rotation, tasks: JoinSet::new(), running, assignments, ended }
     }
 
     /// The tasks that ran to completion.

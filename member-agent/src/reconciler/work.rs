@@ -13,6 +13,7 @@ mod engine_cache;
 mod engine_mount;
 mod migrate;
 mod mount;
+mod reads;
 mod relay;
 
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::reads::CachedAt;
 use super::apply::Outcome;
 use super::report::{self, WorkError};
 use super::{folders, locate, process};

@@ -1,25 +1,21 @@
 //! Hub queries, which are answered immediately and not persisted.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_model::desired::Endpoint;
 use fluvial_model::report::Problem;
 use fluvial_proto::v1::ask::Question;
-use fluvial_proto::v1::{Ask, AskReply, CheckStorage, ReadFile, ReadLog, WhichProcess};
+use fluvial_proto::v1::{Ask, AskReply, ReadFile, ReadLog, WhichProcess};
 
-use crate::ledger::Secrets;
 use crate::platform::kubernetes::Kubernetes;
 use crate::processes::{self, Processes};
-use crate::reconciler::locate;
-use crate::reconciler::report::WorkError;
+use crate::reads::Files;
 
 /// Maximum reply size in bytes.
 pub const LONGEST_READ: u32 = 1 << 20;
 /// How long reading may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Shorter than the hub waits for an answer, so that a silent store is reported as such.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Access to job logs.
 #[derive(Clone)]
@@ -39,18 +35,22 @@ pub(super) fn busy(ask: &Ask) -> AskReply {
 }
 
 /// Answers a query. `process` identifies this agent process.
-pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs) -> AskReply {
-    let answer = match ask.question {
-        Some(Question::ReadFile(question)) => {
-            match tokio::time::timeout(READ_TIMEOUT, Box::pin(read_file(question))).await {
+pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs, files: Option<Arc<Files>>) -> AskReply {
+    let answer = match (ask.question, files) {
+        (Some(Question::ReadFile(question)), Some(files)) => {
+            let question = ReadFile { length: question.length.min(LONGEST_READ), ..question };
+            match tokio::time::timeout(READ_TIMEOUT, Box::pin(files.read_file(question))).await {
                 Ok(answer) => answer,
                 Err(_) => Err(problem("Unreachable", format!("read file: no answer within {READ_TIMEOUT:?}"))),
             }
         }
-        Some(Question::WhichProcess(WhichProcess {})) => Ok(process),
-        Some(Question::ReadLog(question)) => read_log(question, logs).await,
-        Some(Question::CheckStorage(question)) => check_storage(question).await,
-        None => Err(problem("Unsupported", "this agent does not support the request".to_owned())),
+        (Some(Question::CheckStorage(question)), Some(files)) => {
+            files.check_storage(question).await.map(|()| Bytes::new())
+        }
+        (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
+        (Some(Question::WhichProcess(WhichProcess {})), _) => Ok(process),
+        (Some(Question::ReadLog(question)), _) => read_log(question, logs).await,
+        (None, _) | (_, None) => Err(problem("Unsupported", "this agent does not support the request".to_owned())),
     };
     reply(ask.id, answer)
 }
@@ -82,42 +82,4 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
     let read = tokio::task::spawn_blocking(read).await.map_err(|_| failed("the agent is shutting down".to_owned()))?;
     let (begins, text) = read.map_err(|error| failed(error.to_string()))?;
     Ok([&begins.to_be_bytes()[..], &text].concat().into())
-}
-
-async fn read_file(question: ReadFile) -> Result<Bytes, Problem> {
-    let ReadFile { sources, secrets, path, offset, length } = question;
-    let invalid = |message: String| problem("Invalid", message);
-    let sources: Vec<Endpoint> =
-        serde_json::from_slice(&sources).map_err(|e| invalid(format!("read file: sources: {e}")))?;
-    if let Some(claim) = sources.iter().find(|source| source.uri.is_claim()) {
-        let why = format!("read file: {} is a claim, which pods of the cluster read: mount the dataset", claim.uri);
-        return Err(problem("Unsupported", why));
-    }
-    let secrets = Secrets(secrets.into_iter().collect());
-    let path = locate::path(&path).map_err(|error| invalid(format!("read file: {error}")))?;
-    let read = async {
-        let mounts = locate::mounts(&sources, &secrets)?;
-        let length = u64::from(length.min(LONGEST_READ));
-        Ok::<_, WorkError>(fluvial_transfer::read_range(&mounts, &path, offset, length).await?)
-    };
-    read.await.map_err(|trouble| match trouble {
-        WorkError::Problem(problem) => Problem { retrying: false, ..problem },
-        WorkError::Cancelled => problem("Internal", "read file: the agent is shutting down".to_owned()),
-    })
-}
-
-async fn check_storage(CheckStorage { endpoint, secrets }: CheckStorage) -> Result<Bytes, Problem> {
-    let endpoint: Endpoint =
-        serde_json::from_slice(&endpoint).map_err(|error| problem("Invalid", format!("check storage: {error}")))?;
-    let check = async {
-        let location = locate::location(&endpoint, &Secrets(secrets.into_iter().collect()))?;
-        fluvial_transfer::probe(&location, fluvial_transfer::Access::Write).await?;
-        Ok::<_, WorkError>(())
-    };
-    match tokio::time::timeout(CHECK_TIMEOUT, check).await {
-        Ok(Ok(())) => Ok(Bytes::new()),
-        Ok(Err(WorkError::Problem(problem))) => Err(problem),
-        Ok(Err(WorkError::Cancelled)) => Err(problem("Internal", "check storage: the agent is stopping".to_owned())),
-        Err(_) => Err(problem("Unreachable", format!("{} did not answer within {CHECK_TIMEOUT:?}", endpoint.uri))),
-    }
 }

@@ -4,7 +4,7 @@
 //! then streams updates. Each assignment is in the ledger before it is acknowledged. At most one report per assignment
 //! is in flight, so an ack, which carries only id and generation, is unambiguous.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use fluvial_certs::Identity;
@@ -40,6 +40,8 @@ const REPORTS: usize = 32;
 const REPORT_AGAIN: Duration = Duration::from_secs(30);
 /// Maximum concurrent queries: 8 × 1 MiB.
 const ASKS: usize = 8;
+/// Queries that wait for one of those to end: as many as a hub sends ahead.
+const QUEUED_ASKS: usize = 64;
 
 /// The reason given for refusing a change from a recovering hub.
 const KEPT: &str = "it is kept as it is until the restored hub has caught up";
@@ -62,6 +64,7 @@ struct Session<'a> {
     renew_after: Option<Duration>,
     /// In-flight queries, aborted when the session ends.
     asks: JoinSet<fluvial_proto::v1::AskReply>,
+    queued_asks: VecDeque<fluvial_proto::v1::Ask>,
 }
 
 /// Holds a session until it ends.
@@ -103,6 +106,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         heartbeats: 0,
         renew_after: None,
         asks: JoinSet::new(),
+        queued_asks: VecDeque::new(),
     };
     session.run(channel, heard).await
 }
@@ -149,6 +153,7 @@ impl Session<'_> {
                 }
                 () = &mut silence => return Err(SessionError::Silent(SILENCE)),
                 Some(answer) = self.asks.join_next() => {
+                    self.start_ask();
                     if let Ok(answer) = answer {
                         self.say(Outbound::Reply(answer)).await?;
                     }
@@ -246,12 +251,12 @@ impl Session<'_> {
             }
             Some(Inbound::Rates(rates)) => self.uplink.rates.hear(rates),
             Some(Inbound::Synced(synced)) => self.synced(synced.revision).await?,
-            Some(Inbound::Ask(question)) if self.asks.len() >= ASKS => {
+            Some(Inbound::Ask(question)) if self.queued_asks.len() >= QUEUED_ASKS => {
                 self.say(Outbound::Reply(ask::busy(&question))).await?
             }
             Some(Inbound::Ask(question)) => {
-                let process = self.uplink.profile.borrow().process.clone();
-                self.asks.spawn(ask::answer(question, process.into(), self.uplink.logs.clone()));
+                self.queued_asks.push_back(question);
+                self.start_ask();
             }
             Some(Inbound::ReportStored(stored)) => {
                 if let Some((sequence, _)) = self.reports.remove(&stored.id) {
@@ -262,6 +267,16 @@ impl Session<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Starts the oldest queued query, if there is room.
+    fn start_ask(&mut self) {
+        if self.asks.len() < ASKS
+            && let Some(question) = self.queued_asks.pop_front()
+        {
+            let process = self.uplink.profile.borrow().process.clone();
+            self.asks.spawn(ask::answer(question, process.into(), self.uplink.logs.clone(), self.uplink.files.clone()));
+        }
     }
 
     async fn ledger<T: Send + 'static>(

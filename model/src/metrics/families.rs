@@ -77,6 +77,12 @@ families! {
         "Cached bytes on this machine."
     CACHE_CAPACITY: Gauge "fluvial_agent_cache_capacity_bytes" ["medium"]
         "Cache capacity of this machine."
+    CACHE_OPENS: Counter "fluvial_agent_cache_opens_total" ["result"]
+        "Files opened in this machine's cache: hit, or miss if their fetch had not started."
+    CACHE_FETCHED: Counter "fluvial_agent_cache_fetched_bytes_total" ["from"]
+        "Bytes that this machine's cache has fetched: source or peer."
+    SERVED: Counter "fluvial_agent_served_bytes_total" ["from"]
+        "Bytes served over S3, the local socket and the hub: cache, peer or source."
     ASSIGNMENTS: Gauge "fluvial_agent_assignments" ["kind"]
         "Assigned work, such as cache, mount or migrate."
     FAILING: Gauge "fluvial_agent_failing_assignments" ["kind"]

@@ -113,6 +113,7 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
         channel: watch::Sender::default(),
         state: follow,
         profile: said,
+        files: None,
         logs: Logs { processes: Processes::new(dir, "none".into(), None), kubernetes: None },
         cancel: CancellationToken::new(),
     };

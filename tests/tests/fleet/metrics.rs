@@ -14,8 +14,10 @@ use fluvial_tests::wait::wait_for;
 #[test]
 fn the_reference_page_is_generated_from_the_code_and_names_follow_the_conventions() {
     const MARKER: &str = "<!-- Generated from model/src/metrics/families.rs; do not edit below. -->\n";
-    const BOUNDED: &[&str] =
-        &["code", "kind", "medium", "member", "phase", "protocol", "role", "state", "storage", "version"];
+    const BOUNDED: &[&str] = &[
+        "code", "from", "kind", "medium", "member", "phase", "protocol", "result", "role", "state", "storage",
+        "version",
+    ];
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
     let page = fs::read_to_string(&path).unwrap();
     let mut expected = format!("{}{MARKER}", page.split_once(MARKER).unwrap().0);

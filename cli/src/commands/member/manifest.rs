@@ -47,6 +47,10 @@ pub(crate) struct Options {
     /// Kubernetes only: let an existing Fluid keep serving its Datasets, and register them with the hub.
     #[arg(long)]
     pub(super) adopt: bool,
+    /// Kubernetes only: serve datasets as a read-only S3 endpoint, which clients reach at this URL, such as
+    /// `http://fluvial-member.fluvial-system.svc:7464`.
+    #[arg(long, value_name = "URL", value_parser = super::s3::endpoint_url)]
+    s3_url: Option<String>,
     /// Kubernetes only: the priority class of the agent's pods. The default shields them from the OOM killer.
     #[arg(long, value_name = "NAME", default_value = "system-node-critical")]
     priority_class: String,
@@ -93,6 +97,7 @@ impl Options {
             ".Values.kubelet" => self.kubelet.clone(),
             ".Values.folder" => self.folder.clone(),
             ".Values.local" => self.local.clone(),
+            ".Values.s3Url" => self.s3_url.clone().unwrap_or_default(),
             ".Values.adopt" => self.adopt.to_string(),
             ".Values.priorityClass" => self.priority_class.clone(),
             ".Values.cpuRequest" => self.cpu_request.clone(),

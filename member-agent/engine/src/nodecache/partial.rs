@@ -311,6 +311,8 @@ impl Partial {
             if data.len() as u64 != end - start {
                 return Err(self.origin.differs("it is shorter than expected"));
             }
+            let counter = if giver.is_some() { &shared.peer_bytes } else { &shared.source_bytes };
+            counter.fetch_add(end - start, Ordering::Relaxed);
             let written = data.clone();
             let write = move || match claim.partial.file.write_all_at(&written, start) {
                 Ok(()) => Ok((claim, turn)),

@@ -71,9 +71,8 @@ pub(super) fn forget(shared: &Shared, uid: &str) {
 
 /// Starts prefetching after an open; `missing` is true for a cache miss.
 pub(super) fn opened(shared: &Arc<Shared>, uid: &str, path: &str, missing: bool) {
-    if missing {
-        shared.misses.fetch_add(1, Ordering::Relaxed);
-    }
+    let counter = if missing { &shared.misses } else { &shared.hits };
+    counter.fetch_add(1, Ordering::Relaxed);
     let next = shared.orders.all().get_mut(uid).map(|order| order.opened(path, missing, WINDOW)).unwrap_or_default();
     fetch(shared, uid, next);
 }

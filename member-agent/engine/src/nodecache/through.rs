@@ -61,6 +61,7 @@ impl Inner {
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let _turn = self.shared.turn(length).await?;
         let data = self.origin.read(offset, length).await?;
+        self.shared.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
         if data.len() as u64 == length { Ok(data) } else { Err(self.origin.differs("it is shorter than expected")) }
     }
 

@@ -81,6 +81,22 @@ impl LocalBackend {
         Ok(Self { inner: Inner { name, root, visible: Some(visible), calls, skipped: None } })
     }
 
+    /// Opens a regular file for reading, without following links, and describes what was opened.
+    ///
+    /// # Errors
+    /// If there is no such file, or it cannot be opened.
+    pub async fn open_file(&self, path: &RelativePath) -> Result<(FsFile, File), TransferError> {
+        self.run("open", path, |inner, full| {
+            let file = write::open_inside(&inner.root, full)?;
+            let found = Some(file.metadata()?).filter(Metadata::is_file).ok_or(io::ErrorKind::NotFound)?;
+            Ok((
+                file,
+                File { size: found.len(), mtime_ns: mtime_of(&found), mode: found.mode() & 0o7777, digest: None },
+            ))
+        })
+        .await
+    }
+
     /// Runs a blocking call.
     async fn run<T: Send + 'static>(
         &self,

@@ -26,6 +26,8 @@ const LINES: &[(&str, &[Who], Code)] = &[
     ("AgentService/OfferOperation", AGENTS, Code::InvalidArgument),
     ("AgentService/KeepOffers", AGENTS, Code::Ok),
     ("AgentService/AdmitNode", AGENTS, Code::InvalidArgument),
+    ("ReadService/Authorize", AGENTS, Code::InvalidArgument),
+    ("ReadService/ListReadable", AGENTS, Code::InvalidArgument),
     ("NodeService/RenewNode", NODES, Code::InvalidArgument),
     ("NodeService/FindMember", NODES, Code::Ok),
     ("HubService/GetBlock", HUBS, Code::InvalidArgument),

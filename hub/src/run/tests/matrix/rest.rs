@@ -85,6 +85,7 @@ const LINES: &[Line] = &[
     ("GET", "{dataset}/diff?from=x", "{dataset}/diff", Open::Righted, 404),
     ("GET", "{dataset}/clusters?machine=x", "{dataset}/clusters", Open::Righted, 200),
     ("POST", "/apis/fluvial.io/v1alpha1/storages/none/check", "{fleet}/storages/{name}/check", Open::Righted, 404),
+    ("POST", "{dataset}/access", "{dataset}/access", Open::Righted, 404),
     ("GET", "{dataset}/file?path=x", "{dataset}/file", Open::Righted, 404),
     (
         "GET",

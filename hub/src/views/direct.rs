@@ -1,0 +1,97 @@
+//! Tells a reader which agents serve a dataset directly, with an access key for each.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::Extensions;
+use fluvial_model::reads::{Client, ReadEndpoint};
+use fluvial_model::store::Txn;
+use fluvial_proto::v1::DescribeEndpoint;
+use fluvial_proto::v1::ask::Question;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::agents::ask;
+use super::{ViewsState, dataset, version};
+use crate::audit::{AuditAction, Origin};
+use crate::reads::{AccessKey, candidates};
+use crate::status::ApiError;
+
+/// Default and maximum lifetime of a key, in seconds.
+const TTL: u64 = 3600;
+const MAX_TTL: u64 = 7 * 24 * 3600;
+/// How many of the best agents are asked for their endpoint.
+const MAX_AGENTS: usize = 16;
+/// An agent that takes longer to answer is left out.
+const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct AccessQuery {
+    machine: String,
+    cluster: String,
+    ttl_seconds: Option<u64>,
+}
+
+/// `POST access`.
+pub(super) async fn create(
+    State(state): State<ViewsState>,
+    Path((namespace, name)): Path<(String, String)>,
+    Query(AccessQuery { machine, cluster, ttl_seconds }): Query<AccessQuery>,
+    extensions: Extensions,
+) -> Result<Json<Value>, ApiError> {
+    let ttl = ttl_seconds.unwrap_or(TTL);
+    if !(1..=MAX_TTL).contains(&ttl) {
+        return Err(ApiError::BadRequest(format!("ttlSeconds is {ttl}; it must be from 1 to {MAX_TTL}")));
+    }
+    let dataset = dataset(&state.objects, &namespace, &name).await?;
+    let root = version(&dataset, None)?;
+    let mut agents =
+        candidates(&state.objects, &dataset, root, Client { cluster: &cluster, machine: &machine }).await?;
+    let mut seen = BTreeSet::new();
+    agents.retain(|agent| (cluster.is_empty() || agent.cluster == cluster) && seen.insert(agent.cluster.clone()));
+    agents.truncate(MAX_AGENTS);
+    let endpoints = futures::future::join_all(agents.iter().map(|agent| endpoint(&state, &agent.cluster))).await;
+
+    let now = state.issuer.clock.now();
+    let mut expires = now + Duration::from_secs(ttl);
+    let action = AuditAction::of_fleet("create", "accesskeys", &format!("{namespace}/{name}"));
+    let mut entry = Origin::of(&extensions).entry(&action, 200, now);
+    let mut items = Vec::new();
+    for (agent, endpoint) in agents.iter().zip(endpoints) {
+        // A user who names the cluster may have a tunnel to it.
+        let usable = |endpoint: &ReadEndpoint| agent.local || agent.cluster == cluster || !endpoint.is_loopback();
+        let Some(endpoint) = endpoint.filter(usable) else { continue };
+        // Each agent learns the secret of its key, so they must not share one.
+        let key = AccessKey::new(&extensions, now, expires)?;
+        expires = key.expires;
+        entry.add(&format!("cluster/{}", agent.cluster));
+        items.push(json!({
+            "cluster": agent.cluster,
+            "url": endpoint.url,
+            "socket": agent.local.then_some(endpoint.socket),
+            "cached": agent.cached,
+            "accessKeyId": key.seal(&state.objects.vault, &agent.cluster)?,
+            "secretAccessKey": key.secret,
+        }));
+    }
+    if !items.is_empty() {
+        state.objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await?;
+    }
+    Ok(Json(json!({
+        "root": root,
+        "bucket": namespace,
+        "prefix": format!("{name}/"),
+        "region": "us-east-1",
+        "expiresAt": expires,
+        "items": items,
+    })))
+}
+
+/// `None` if the agent serves no reads, is too old to, or does not answer.
+async fn endpoint(state: &ViewsState, cluster: &str) -> Option<ReadEndpoint> {
+    let asked = ask(state, cluster, Question::DescribeEndpoint(DescribeEndpoint {}));
+    serde_json::from_slice(&tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()?.ok()?).ok()
+}

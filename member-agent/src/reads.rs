@@ -1,0 +1,25 @@
+//! Serves the files of datasets without a mount.
+//!
+//! ```text
+//! server → s3, listing ┐
+//! server → socket      ┴→ grants ┐
+//! the hub's queries              ┴→ files → tree, and the cache, the cluster's nodes or the source
+//! ```
+//! Invariants: the hub decides who may read what; a reader gets the bytes of one version, or an error.
+//!
+//! Deliberately absent: creating caches. A dataset that has none in this cluster is read from its source.
+
+mod body;
+mod error;
+mod files;
+mod grants;
+mod listing;
+mod s3;
+mod server;
+mod socket;
+mod source;
+mod tree;
+
+pub use self::files::Files;
+pub(crate) use self::server::Server;
+pub use self::server::{Config, ListenError};

@@ -1,0 +1,63 @@
+//! Why a read failed, in the terms of HTTP and of the hub.
+
+use fluvial_model::manifest::RelativePath;
+use fluvial_model::report::Problem;
+use http::StatusCode;
+
+use crate::reconciler::report::WorkError;
+
+/// Why a read failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("{0}")]
+    Denied(String),
+    #[error("{0}")]
+    NotFound(String),
+    #[error("{0}")]
+    Invalid(String),
+    /// The cache, the source or the hub failed.
+    #[error("{}", .0.message)]
+    Failed(Problem),
+}
+
+impl ReadError {
+    pub(super) fn unavailable(message: String) -> Self {
+        Self::Failed(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
+    }
+
+    pub(super) fn changed(path: &RelativePath) -> Self {
+        let message =
+            format!("{:?} has changed at the source since the last scan: run `fluvial dataset rescan`", path.as_str());
+        Self::Failed(Problem { reason: "SourceChanged".to_owned(), message, retrying: false })
+    }
+
+    /// Clients retry 503, so a failure that needs a person is 409.
+    pub(super) fn status(&self) -> StatusCode {
+        match self {
+            Self::Denied(_) => StatusCode::FORBIDDEN,
+            Self::NotFound(_) => StatusCode::NOT_FOUND,
+            Self::Invalid(_) => StatusCode::BAD_REQUEST,
+            Self::Failed(problem) if problem.retrying => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Failed(_) => StatusCode::CONFLICT,
+        }
+    }
+
+    pub(super) fn into_problem(self) -> Problem {
+        let (reason, message) = match self {
+            Self::Denied(message) => ("AccessDenied", message),
+            Self::NotFound(message) => ("NotFound", message),
+            Self::Invalid(message) => ("Invalid", message),
+            Self::Failed(problem) => return Problem { retrying: false, ..problem },
+        };
+        Problem { reason: reason.to_owned(), message, retrying: false }
+    }
+}
+
+impl<E: Into<WorkError>> From<E> for ReadError {
+    fn from(error: E) -> Self {
+        match error.into() {
+            WorkError::Problem(problem) => Self::Failed(problem),
+            WorkError::Cancelled => Self::unavailable("the agent is shutting down".to_owned()),
+        }
+    }
+}

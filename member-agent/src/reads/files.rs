@@ -1,0 +1,284 @@
+//! Opens files of a version and reads them from the nearest place: this machine's cache, the cluster's nodes, or the source.
+
+use std::collections::HashMap;
+use std::fs;
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_engine::{Contents, EngineError, OpenFile, PART_BYTES, Peers as _, SharedRange};
+use fluvial_model::desired::{DatasetKey, Endpoint};
+use fluvial_model::manifest::{File, RelativePath};
+use fluvial_model::reads::{DatasetVersion, ReadEndpoint};
+use fluvial_model::report::Problem;
+use fluvial_proto::v1::{CheckStorage, ReadFile};
+use fluvial_transfer::BlockStore;
+use quick_cache::sync::Cache;
+use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
+
+use super::error::ReadError;
+use super::source::Sources;
+use super::tree::Trees;
+use crate::blocks::HubLink;
+use crate::ledger::Secrets;
+use crate::reconciler::locate;
+use crate::reconciler::work::{CachedAt, WorkContext};
+use crate::share::Sharing;
+
+/// Datasets whose sources stay open, with their connections.
+const OPEN_DATASETS: usize = 64;
+/// Shorter than the hub waits for an answer, so that a silent store is reported as such.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Access to the files of all datasets. Callers have checked the reader's rights.
+pub struct Files {
+    /// Where this agent serves reads directly, if it does.
+    pub(crate) endpoint: Option<ReadEndpoint>,
+    works: Arc<WorkContext>,
+    trees: Trees,
+    /// By the hash of dataset, endpoints and secrets.
+    sources: Cache<blake3::Hash, Arc<Sources>>,
+    cache_bytes: AtomicU64,
+    peer_bytes: AtomicU64,
+    source_bytes: AtomicU64,
+}
+
+/// One version of a dataset.
+pub(super) struct View {
+    pub version: DatasetVersion,
+    files: Arc<Files>,
+    endpoints: Vec<Endpoint>,
+    secrets: Secrets,
+    /// Opened on first use, so that cached files are readable without them.
+    sources: OnceCell<Arc<Sources>>,
+}
+
+/// An open file.
+pub(super) struct Reader {
+    pub path: RelativePath,
+    pub file: File,
+    view: Arc<View>,
+    cached: Option<OpenFile>,
+    nodes: Option<Arc<Sharing>>,
+}
+
+fn parse<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, ReadError> {
+    serde_json::from_slice(json).map_err(|error| ReadError::Invalid(format!("invalid {what} from the hub: {error}")))
+}
+
+impl Files {
+    pub(crate) fn new(
+        works: Arc<WorkContext>,
+        link: HubLink,
+        blocks: BlockStore,
+        endpoint: Option<ReadEndpoint>,
+    ) -> Self {
+        let (trees, sources) = (Trees::new(link, blocks), Cache::new(OPEN_DATASETS));
+        let (cache_bytes, peer_bytes, source_bytes) = Default::default();
+        Self { endpoint, works, trees, sources, cache_bytes, peer_bytes, source_bytes }
+    }
+
+    /// Bytes served since startup, by where they came from.
+    pub(crate) fn served_bytes(&self) -> [(&'static str, u64); 3] {
+        [("cache", &self.cache_bytes), ("peer", &self.peer_bytes), ("source", &self.source_bytes)]
+            .map(|(from, bytes)| (from, bytes.load(Ordering::Relaxed)))
+    }
+
+    /// A version as the hub describes it.
+    pub(super) fn view(
+        self: &Arc<Self>,
+        version: &[u8],
+        sources: &[u8],
+        secrets: HashMap<String, String>,
+    ) -> Result<Arc<View>, ReadError> {
+        Ok(Arc::new(View {
+            version: parse("version", version)?,
+            files: self.clone(),
+            endpoints: parse("sources", sources)?,
+            secrets: Secrets(secrets.into_iter().collect()),
+            sources: OnceCell::new(),
+        }))
+    }
+
+    async fn open_sources(
+        &self,
+        dataset: &DatasetKey,
+        endpoints: &[Endpoint],
+        mut secrets: Secrets,
+    ) -> Result<Arc<Sources>, ReadError> {
+        Box::pin(self.works.admit_sources(dataset, endpoints, &mut secrets)).await?;
+        let key = blake3::hash(serde_json::json!([dataset, endpoints, secrets]).to_string().as_bytes());
+        let open = async { Ok(Arc::new(Sources::new(self.works.open_admitted(dataset, endpoints, &secrets)?))) };
+        self.sources.get_or_insert_async(&key, open).await
+    }
+
+    /// Answers the hub's request for a range.
+    pub(crate) async fn read_file(self: &Arc<Self>, request: ReadFile) -> Result<Bytes, Problem> {
+        let ReadFile { sources, secrets, path, offset, length, version } = request;
+        let read = async {
+            let path = locate::path(&path)?;
+            if version.is_empty() {
+                let endpoints: Vec<Endpoint> = parse("sources", &sources)?;
+                let secrets = Secrets(secrets.into_iter().collect());
+                let sources = self.open_sources(&DatasetKey::default(), &endpoints, secrets).await?;
+                let (backend, below) = sources.locate(&path)?;
+                return Ok(backend.read(&below, None, offset, length.into()).await?);
+            }
+            let view = self.view(&version, &sources, secrets)?;
+            let (path, file) = view.stat(path.as_str()).await?;
+            let end = offset.saturating_add(length.into()).min(file.size);
+            view.open(path, file).await.read(offset..end).await
+        };
+        read.await.map_err(ReadError::into_problem)
+    }
+
+    /// Answers the hub's question whether a Storage is writable.
+    pub(crate) async fn check_storage(&self, CheckStorage { endpoint, secrets }: CheckStorage) -> Result<(), Problem> {
+        let endpoint: Endpoint = parse("storage", &endpoint).map_err(ReadError::into_problem)?;
+        let check = Box::pin(self.works.check_writable(&endpoint, Secrets(secrets.into_iter().collect())));
+        let checked = match tokio::time::timeout(CHECK_TIMEOUT, check).await {
+            Ok(checked) => checked.map_err(ReadError::from),
+            Err(_) => Err(ReadError::unavailable(format!("{} did not answer within {CHECK_TIMEOUT:?}", endpoint.uri))),
+        };
+        checked.map_err(ReadError::into_problem)
+    }
+}
+
+impl View {
+    /// Finds a regular file in the manifest.
+    pub(super) async fn stat(&self, text: &str) -> Result<(RelativePath, File), ReadError> {
+        let missing = || ReadError::NotFound(format!("dataset \"{}\" has no file {text:?}", self.version.dataset.name));
+        let path = RelativePath::parse(text).map_err(|_| missing())?;
+        let file = self.files.trees.file(self.version.root, &path).await?.ok_or_else(missing)?;
+        Ok((path, file))
+    }
+
+    /// See [`Trees::first_from`].
+    pub(super) async fn first_from(
+        &self,
+        from: &str,
+        fold_beyond: usize,
+    ) -> Result<Option<(String, Option<File>)>, ReadError> {
+        self.files.trees.first_from(self.version.root, from, fold_beyond).await
+    }
+
+    /// Opens what [`Self::stat`] has found.
+    pub(super) async fn open(self: &Arc<Self>, path: RelativePath, file: File) -> Reader {
+        let (cached, nodes) = match self.files.works.cached_at(&self.version) {
+            Some(CachedAt::Here(engine)) => {
+                match engine.open(&self.version.dataset.uid, self.version.root, &path).await {
+                    Ok(open) => (Some(open), None),
+                    Err(error) => {
+                        tracing::debug!(error = &error as &dyn std::error::Error, "a read bypasses the cache");
+                        (None, None)
+                    }
+                }
+            }
+            Some(CachedAt::Nodes(nodes)) => (None, Some(nodes)),
+            None => (None, None),
+        };
+        Reader { path, file, view: self.clone(), cached, nodes }
+    }
+
+    async fn sources(&self) -> Result<&Arc<Sources>, ReadError> {
+        let open = || self.files.open_sources(&self.version.dataset, &self.endpoints, self.secrets.clone());
+        self.sources.get_or_try_init(open).await
+    }
+}
+
+impl Reader {
+    fn contents(&self) -> Option<&Contents> {
+        self.cached.as_ref().map(|open| &open.contents)
+    }
+
+    /// Whether all of the file is in this machine's cache, and so verified.
+    pub(super) fn is_complete(&self) -> bool {
+        matches!(self.contents(), Some(Contents::Complete(_)))
+    }
+
+    /// Reads exactly this range.
+    pub(super) async fn read(&self, range: Range<u64>) -> Result<Bytes, ReadError> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let (view, length) = (&self.view, range.end - range.start);
+        let (data, counter) = if let Some(data) = self.read_cache(range.start, length).await? {
+            (data, &view.files.cache_bytes)
+        } else if let Some(data) = self.read_nodes(&range).await {
+            (data, &view.files.peer_bytes)
+        } else {
+            (view.sources().await?.read(&view.version, &self.path, &self.file, range).await?, &view.files.source_bytes)
+        };
+        if data.len() as u64 != length {
+            return Err(ReadError::changed(&self.path));
+        }
+        counter.fetch_add(length, Ordering::Relaxed);
+        Ok(data)
+    }
+
+    /// `None` if there is no cache, it has no room, or its disk fails.
+    async fn read_cache(&self, offset: u64, length: u64) -> Result<Option<Bytes>, ReadError> {
+        let file = match self.contents() {
+            Some(Contents::Complete(file)) => file.clone(),
+            Some(Contents::Filling(file, filling)) => match filling.fill(offset, length).await {
+                Ok(()) => file.clone(),
+                Err(EngineError::TierFailed { .. }) => return Ok(None),
+                Err(error) => return Err(error.into()),
+            },
+            Some(Contents::Through(_)) | None => return Ok(None),
+        };
+        let read = move || {
+            let mut data = vec![0; usize::try_from(length).ok()?];
+            file.read_exact_at(&mut data, offset)
+                .inspect_err(|error| tracing::warn!(%error, "cannot read a cached file"))
+                .ok()?;
+            Some(Bytes::from(data))
+        };
+        Ok(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+    }
+
+    /// `None` if no node answers.
+    async fn read_nodes(&self, range: &Range<u64>) -> Option<Bytes> {
+        let nodes = self.nodes.as_ref()?;
+        // Nodes serve only whole parts.
+        let offset = range.start / PART_BYTES * PART_BYTES;
+        let length = range.end.next_multiple_of(PART_BYTES).min(self.file.size) - offset;
+        let (uid, root) = (self.view.version.dataset.uid.clone(), self.view.version.root);
+        let parts =
+            SharedRange { uid, root, path: self.path.clone(), digest: self.file.digest, tag: None, offset, length };
+        let data = nodes.read(&parts).await?.data;
+        let wanted = usize::try_from(range.start - offset).ok()?..usize::try_from(range.end - offset).ok()?;
+        (data.len() as u64 == length).then(|| data.slice(wanted))
+    }
+
+    /// A read-only descriptor of the whole file for the local user `uid`, if the file is on this machine. With `fetch`, a
+    /// file that the cache has room for is completed first.
+    pub(super) async fn descriptor(&self, uid: u32, fetch: bool) -> Result<Option<Arc<fs::File>>, ReadError> {
+        let View { version, files, .. } = &*self.view;
+        let mut contents = self.contents().cloned();
+        if let Some(Contents::Filling(_, filling)) = self.contents().filter(|_| fetch)
+            && let Some(CachedAt::Here(engine)) = files.works.cached_at(version)
+        {
+            filling.fill(0, self.file.size).await?;
+            // The descriptor that is being filled is writable.
+            contents =
+                engine.open_complete(&version.dataset.uid, version.root, &self.path).await?.map(|open| open.contents);
+        }
+        let (file, counter) = match contents {
+            Some(Contents::Complete(file)) => (Some(file), &files.cache_bytes),
+            Some(Contents::Filling(..)) => return Ok(None),
+            Some(Contents::Through(_)) | None => {
+                let file = self.view.sources().await?.open_local(version, &self.path, &self.file).await?;
+                (file.map(Arc::new), &files.source_bytes)
+            }
+        };
+        // Through /proc a descriptor can be reopened with the file's own permissions, bypassing those of its directories.
+        let is_safe = |found: fs::Metadata| uid == 0 || uid == found.uid() || found.mode() & 0o022 == 0;
+        let file = file.filter(|file| file.metadata().is_ok_and(is_safe));
+        Ok(file.inspect(|_| _ = counter.fetch_add(self.file.size, Ordering::Relaxed)))
+    }
+}

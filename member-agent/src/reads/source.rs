@@ -1,0 +1,88 @@
+//! Reads files of a version from its sources, and refuses those that have changed since the scan.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use fluvial_engine::PART_BYTES;
+use fluvial_model::manifest::{Entry, File, RelativePath};
+use fluvial_model::reads::DatasetVersion;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::listing::OpenMount;
+use fluvial_transfer::place::{Found, StorageBackend, Tag};
+use quick_cache::sync::Cache;
+
+use super::error::ReadError;
+
+/// Files whose version at the source is remembered.
+const KNOWN_FILES: usize = 256;
+
+/// The open sources of a dataset.
+pub(super) struct Sources {
+    mounts: Vec<OpenMount>,
+    /// Saves a request per range. Reads are conditional on the tag, so a stale entry is noticed.
+    known: Cache<RelativePath, (Entry, Tag)>,
+}
+
+fn failed(path: &RelativePath, error: TransferError) -> ReadError {
+    match error {
+        TransferError::NotFound { .. } | TransferError::Changed { .. } => ReadError::changed(path),
+        error => error.into(),
+    }
+}
+
+impl Sources {
+    pub(super) fn new(mounts: Vec<OpenMount>) -> Self {
+        Self { mounts, known: Cache::new(KNOWN_FILES) }
+    }
+
+    /// The deepest source above a path, and the path in it.
+    pub(super) fn locate(&self, path: &RelativePath) -> Result<(&dyn StorageBackend, RelativePath), ReadError> {
+        let above = self.mounts.iter().filter_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)));
+        let deepest = above.max_by_key(|(mount, _)| mount.path.depth());
+        let (mount, below) =
+            deepest.ok_or_else(|| ReadError::NotFound(format!("no source has {:?}", path.as_str())))?;
+        Ok((mount.place.as_ref(), below))
+    }
+
+    pub(super) async fn read(
+        &self,
+        version: &DatasetVersion,
+        path: &RelativePath,
+        file: &File,
+        range: Range<u64>,
+    ) -> Result<Bytes, ReadError> {
+        let (backend, below) = self.locate(path)?;
+        let matches = |entry: &Entry| matches!(entry, Entry::File(found) if version.matches(file, found));
+        let length = range.end - range.start;
+        if length == file.size && length <= PART_BYTES {
+            let (found, data) = backend.fetch(&below, length).await.map_err(|error| failed(path, error))?;
+            return if matches(&found.entry) { Ok(data) } else { Err(ReadError::changed(path)) };
+        }
+        // The second round has a fresh tag.
+        for _ in 0..2 {
+            let stat = async { backend.stat(&below).await.map(|Found { entry, tag, .. }| (entry, tag)) };
+            let (entry, tag) = self.known.get_or_insert_async(path, stat).await.map_err(|error| failed(path, error))?;
+            if matches(&entry) {
+                match backend.read(&below, Some(&tag), range.start, length).await {
+                    Err(TransferError::Changed { .. }) => {}
+                    read => return read.map_err(|error| failed(path, error)),
+                }
+            }
+            self.known.remove(path);
+        }
+        Err(ReadError::changed(path))
+    }
+
+    /// Opens the file itself if its source is a directory of this machine.
+    pub(super) async fn open_local(
+        &self,
+        version: &DatasetVersion,
+        path: &RelativePath,
+        file: &File,
+    ) -> Result<Option<std::fs::File>, ReadError> {
+        let (backend, below) = self.locate(path)?;
+        let Some(local) = backend.as_local() else { return Ok(None) };
+        let (opened, found) = local.open_file(&below).await.map_err(|error| failed(path, error))?;
+        if version.matches(file, &found) { Ok(Some(opened)) } else { Err(ReadError::changed(path)) }
+    }
+}

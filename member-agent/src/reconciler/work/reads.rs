@@ -1,0 +1,76 @@
+//! Lets requests that are not assignments use locations under the same rules as assignments.
+
+use std::sync::Arc;
+
+use fluvial_engine::Engine;
+use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, RemoveWork, Work};
+use fluvial_model::reads::DatasetVersion;
+use fluvial_transfer::Access;
+use fluvial_transfer::listing::OpenMount;
+
+use super::super::report::WorkError;
+use super::super::{folders, locate};
+use super::WorkContext;
+use crate::ledger::Secrets;
+use crate::share::Sharing;
+
+/// Where a cluster caches a version.
+pub(crate) enum CachedAt {
+    Here(Arc<dyn Engine>),
+    Nodes(Arc<Sharing>),
+}
+
+impl WorkContext {
+    /// Checks that the work's host directories are allowed, and adds the cluster's own Secrets.
+    async fn admit_request(&self, work: &Work, secrets: &mut Secrets) -> Result<(), WorkError> {
+        if let Some(problem) = folders::refused(work, self.peers.folder.as_deref(), self.peers.caches) {
+            return Err(WorkError::Problem(problem));
+        }
+        match &self.peers.kubernetes {
+            Some(kubernetes) => kubernetes.complete(work, secrets).await.map_err(WorkError::Problem),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that sources may be read here, and completes their secrets.
+    pub(crate) async fn admit_sources(
+        &self,
+        dataset: &DatasetKey,
+        sources: &[Endpoint],
+        secrets: &mut Secrets,
+    ) -> Result<(), WorkError> {
+        let work = CacheWork { dataset: dataset.clone(), sources: sources.to_vec(), ..CacheWork::default() };
+        self.admit_request(&Work::Cache(work), secrets).await
+    }
+
+    /// Opens sources that [`Self::admit_sources`] has admitted.
+    pub(crate) fn open_admitted(
+        &self,
+        dataset: &DatasetKey,
+        sources: &[Endpoint],
+        secrets: &Secrets,
+    ) -> Result<Vec<OpenMount>, WorkError> {
+        self.open(dataset, &locate::mounts(sources, secrets)?)
+    }
+
+    /// Writes and deletes a small file at a location.
+    pub(crate) async fn check_writable(&self, target: &Endpoint, mut secrets: Secrets) -> Result<(), WorkError> {
+        let work = Work::Remove(RemoveWork { dataset: DatasetKey::default(), target: target.clone() });
+        self.admit_request(&work, &mut secrets).await?;
+        Ok(fluvial_transfer::probe(&locate::location(target, &secrets)?, Access::Write).await?)
+    }
+
+    /// The native cache that is assigned this version, if any.
+    pub(crate) fn cached_at(&self, version: &DatasetVersion) -> Option<CachedAt> {
+        let assignment = self.ledger.entry(&version.dataset.cache_id())?.assignment;
+        let Work::Cache(work) = &assignment.work else { return None };
+        if assignment.withdrawn || work.adopted || work.external.is_some() || work.root != version.root.to_string() {
+            return None;
+        }
+        Some(if self.peers.caches {
+            CachedAt::Here(self.engine.clone())
+        } else {
+            CachedAt::Nodes(self.peers.share.clone())
+        })
+    }
+}

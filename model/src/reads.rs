@@ -1,0 +1,123 @@
+//! Reading files without a mount: which agent serves a read, and from which source. [`http`] decides what a request gets.
+
+pub mod http;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use url::{Host, Url};
+
+use crate::desired::DatasetKey;
+use crate::kinds::{Cluster, ClusterState, Dataset, Storage};
+use crate::manifest::{File, Root};
+use crate::route::{self, Source};
+
+/// The version of a dataset that a read refers to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatasetVersion {
+    pub dataset: DatasetKey,
+    pub root: Root,
+    /// Whether source files must have the recorded modification time. Copies in Storages may have their own.
+    pub check_mtime: bool,
+}
+
+impl DatasetVersion {
+    /// Version `root` as read from `source`.
+    #[must_use]
+    pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
+        let meta = &dataset.metadata;
+        let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
+        Self { dataset, root, check_mtime: source.root.is_none() }
+    }
+
+    /// Whether the file `found` at the source is still the `recorded` one.
+    #[must_use]
+    pub fn matches(&self, recorded: &File, found: &File) -> bool {
+        recorded.size == found.size && (!self.check_mtime || recorded.mtime_ns == found.mtime_ns)
+    }
+}
+
+/// Where an agent serves reads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadEndpoint {
+    /// The S3 endpoint.
+    pub url: String,
+    /// The abstract Unix socket that passes file descriptors, as `@NAME`.
+    pub socket: String,
+}
+
+impl ReadEndpoint {
+    /// Whether the URL only works on the agent's own machine.
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        Url::parse(&self.url).is_ok_and(|url| match url.host() {
+            Some(Host::Ipv4(address)) => address.is_loopback(),
+            Some(Host::Ipv6(address)) => address.is_loopback(),
+            host => host == Some(Host::Domain("localhost")),
+        })
+    }
+}
+
+/// What a client has said about its location. Both fields may be empty.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Client<'a> {
+    /// The cluster that it prefers.
+    pub cluster: &'a str,
+    /// Boot ID and mount namespace, as agents report them.
+    pub machine: &'a str,
+}
+
+/// An agent that can serve a version, and the source that it would use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    pub cluster: String,
+    pub source: Source,
+    /// The cluster has a cache of the version.
+    pub cached: bool,
+    /// The agent runs on the client's machine.
+    pub local: bool,
+}
+
+/// The sources that hold a version. The mounts hold the current one and what was last scanned, as far as we know.
+#[must_use]
+pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
+    let root = Some(root.to_string());
+    let mut as_of = dataset.clone();
+    let status = as_of.status.get_or_insert_default();
+    let in_mounts = status.root == root || status.scanned_root == root;
+    status.root = root;
+    let mut sources = route::sources(&as_of, storages);
+    sources.retain(|source| in_mounts || source.root.is_some());
+    sources
+}
+
+/// Every agent with every source that it can read, best first: the preferred cluster, Ready ones, the client's machine, the
+/// fullest cache, the earliest source, and that source's own cluster. `caches` has the cached bytes by cluster.
+#[must_use]
+pub fn candidates(
+    sources: &[Source],
+    clusters: &[Cluster],
+    caches: &BTreeMap<String, u64>,
+    client: Client<'_>,
+) -> Vec<Candidate> {
+    // Only the boot ID counts: sandboxed programs have their own mount namespace, but share loopback and sockets.
+    let boot = client.machine.split_whitespace().next();
+    let mut ranked = Vec::new();
+    for cluster in clusters {
+        let name = &cluster.metadata.name;
+        let (preferred, cache) = (name == client.cluster, caches.get(name));
+        let local = boot.is_some()
+            && boot == cluster.status.as_ref().and_then(|status| status.machine.split_whitespace().next());
+        for (index, source) in sources.iter().enumerate() {
+            if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
+                let (ready, own) = (cluster.state() == ClusterState::Ready, source.cluster.as_ref() == Some(name));
+                let candidate =
+                    Candidate { cluster: name.clone(), source: source.clone(), cached: cache.is_some(), local };
+                ranked.push(((preferred, ready, local, cache, Reverse(index), own), candidate));
+            }
+        }
+    }
+    ranked.sort_by_key(|(rank, _)| Reverse(*rank));
+    ranked.into_iter().map(|(_, candidate)| candidate).collect()
+}
