@@ -68,6 +68,8 @@ pub struct Federation {
     made_with: Vec<String>,
     /// Extra arguments for `member run`.
     pub member_arguments: Vec<String>,
+    /// Extra arguments for `node run`.
+    pub node_arguments: Vec<String>,
     /// `https://HOST:PORT` of each hub.
     pub urls: Vec<String>,
     pub api: Api,
@@ -352,6 +354,7 @@ impl Federation {
             hub_arguments: owned(hub_arguments),
             made_with: owned(made_with),
             member_arguments: Vec::new(),
+            node_arguments: Vec::new(),
             hub_environment: BTreeMap::new(),
             agent_environment: Vec::new(),
             urls: Vec::new(),
@@ -589,7 +592,7 @@ impl Federation {
     pub fn run_node(&mut self, name: &str) {
         let mut command = Command::new(fluvial_bin());
         command.args(["node", "run", "--listen", "127.0.0.1:0", "--data-dir"]).arg(self.node_dir(name));
-        command.envs(self.agent_environment.clone());
+        command.args(&self.node_arguments).envs(self.agent_environment.clone());
         let process = Process::start(&mut command, &self.folder.path().join(format!("node-{name}.log")));
         self.nodes.insert(name.to_owned(), process);
     }

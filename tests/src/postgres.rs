@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::bed::free_port;
+use crate::federation::Process;
+use crate::wait::wait_for;
 use anyhow::{Context as _, Result, bail, ensure};
 use fluvial_model::catalog::{ColumnType, TABLES};
-use fluvial_tests::bed::free_port;
-use fluvial_tests::federation::Process;
-use fluvial_tests::wait::wait_for;
 use nix::unistd::{Uid, User, chown};
 use tempfile::TempDir;
 
@@ -17,11 +17,11 @@ use tempfile::TempDir;
 const USER: &str = "postgres";
 
 /// A server that runs. Ended, and its data removed, on drop.
-pub(crate) struct Postgres {
+pub struct Postgres {
     bin: PathBuf,
     port: u16,
     _process: Process,
-    pub(crate) folder: TempDir,
+    pub folder: TempDir,
 }
 
 /// The `bin` directory of the newest Debian PostgreSQL package.
@@ -51,7 +51,7 @@ fn done(what: &str, command: &mut Command) -> Result<String> {
 
 impl Postgres {
     /// Starts a server with default settings.
-    pub(crate) fn start() -> Result<Self> {
+    pub fn start() -> Result<Self> {
         let bin = bin()?;
         let folder = tempfile::Builder::new().prefix("bench-postgres-").tempdir()?;
         fs::set_permissions(folder.path(), Permissions::from_mode(0o755))?;
@@ -84,6 +84,11 @@ impl Postgres {
         Ok(postgres)
     }
 
+    /// The URL of its default database.
+    pub fn url(&self) -> String {
+        format!("postgres://{USER}@127.0.0.1:{}/postgres?sslmode=disable", self.port)
+    }
+
     fn client(&self, program: &str) -> Command {
         let mut command = Command::new(self.bin.join(program));
         command.args(["-h", "127.0.0.1", "-p", &self.port.to_string(), "-U", USER]).stdin(Stdio::null());
@@ -91,12 +96,12 @@ impl Postgres {
     }
 
     /// Runs a statement and returns its output.
-    pub(crate) fn sql(&self, sql: &str) -> Result<String> {
+    pub fn sql(&self, sql: &str) -> Result<String> {
         done("psql", self.client("psql").args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-c", sql]))
     }
 
     /// Makes a table of the catalog, without its indexes.
-    pub(crate) fn create(&self, table: &str) -> Result<()> {
+    pub fn create(&self, table: &str) -> Result<()> {
         let table = TABLES.iter().find(|known| known.name == table).context("a table of the catalog")?;
         let columns = table.columns.iter().map(|column| {
             let kind = match column.kind {
@@ -111,12 +116,12 @@ impl Postgres {
     }
 
     /// Loads a CSV file with a header row.
-    pub(crate) fn load(&self, table: &str, csv: &Path) -> Result<()> {
+    pub fn load(&self, table: &str, csv: &Path) -> Result<()> {
         self.sql(&format!("\\copy {table} from '{}' with (format csv, header true)", csv.display())).map(drop)
     }
 
     /// The indexes that the catalog has, and the statistics that the planner needs.
-    pub(crate) fn index(&self, table: &str) -> Result<()> {
+    pub fn index(&self, table: &str) -> Result<()> {
         let known = TABLES.iter().find(|known| known.name == table).context("a table of the catalog")?;
         for columns in known.indexes {
             self.sql(&format!("create index on {table} ({})", columns.join(", ")))?;
@@ -125,12 +130,12 @@ impl Postgres {
     }
 
     /// The server version.
-    pub(crate) fn version(&self) -> Result<String> {
+    pub fn version(&self) -> Result<String> {
         Ok(self.sql("show server_version")?.trim().to_owned())
     }
 
     /// Runs a `pgbench` script `times` times with one client, and returns the latencies in milliseconds.
-    pub(crate) fn bench(&self, script: &str, times: usize) -> Result<Vec<f64>> {
+    pub fn bench(&self, script: &str, times: usize) -> Result<Vec<f64>> {
         let work = tempfile::tempdir_in(self.folder.path())?;
         let file = work.path().join("script");
         fs::write(&file, script)?;

@@ -10,6 +10,7 @@ mod bed;
 mod crashes;
 mod datasets;
 mod docs;
+mod engines;
 mod etcd_store;
 mod fleet;
 mod flows;

@@ -15,8 +15,8 @@ use crate::figures::{Case, DESIGN, Report, Unit, milliseconds, percentile};
 use crate::fill::name;
 use crate::footprint::resident_kib;
 use crate::hubs::Hubs;
-use crate::postgres::Postgres;
 use crate::{Size, programs};
+use fluvial_tests::postgres::Postgres;
 
 const AREA: &str = "catalog";
 const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";

@@ -14,6 +14,7 @@ mod bind;
 mod catalog;
 mod copy_once;
 mod crowds;
+mod engines;
 mod etcd;
 mod figures;
 mod fill;
@@ -29,7 +30,6 @@ mod mounted;
 mod movers;
 mod outage;
 mod place;
-mod postgres;
 mod programs;
 mod rclone;
 mod side;
@@ -66,6 +66,8 @@ enum Area {
     Transfer,
     /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
     Mount,
+    /// The native cache against Alluxio, JuiceFS and mount programs, all run by Fluvial.
+    Engines,
     /// Backups of files to a disk and to S3 against restic.
     Backup,
     /// Time to bind Datasets in a Kubernetes cluster with thousands of nodes.
@@ -107,6 +109,7 @@ async fn run() -> Result<()> {
             Area::Hub => hub::run(size, &mut report).await,
             Area::Transfer => transfer::run(size, &mut report).await,
             Area::Mount => mount::run(size, &mut report).await,
+            Area::Engines => engines::run(size, &mut report),
             Area::Backup => backup::run(size, &mut report).await,
             Area::Bind => bind::run(size, &mut report).await,
             Area::Place => place::run(size, &mut report).await,

@@ -19,23 +19,23 @@ use crate::mounted::{Kind, Server, World};
 use crate::{Size, programs};
 
 const AREA: &str = "mount";
-const BUCKET: &str = "bench";
-const JUICEFS_BUCKET: &str = "juicefs";
+pub(crate) const BUCKET: &str = "bench";
+pub(crate) const JUICEFS_BUCKET: &str = "juicefs";
 const MIB: f64 = (1 << 20) as f64;
 const SMALL_BYTES: usize = 16 << 10;
 /// Readers of the cases with four of them, and the files that they read.
 const READERS: usize = 4;
 
 /// How much is measured.
-struct Plan {
+pub(crate) struct Plan {
     large_bytes: usize,
     small_files: usize,
-    rounds: usize,
-    fio_seconds: u32,
+    pub(crate) rounds: usize,
+    pub(crate) fio_seconds: u32,
 }
 
 impl Plan {
-    fn of(size: Size) -> Self {
+    pub(crate) fn of(size: Size) -> Self {
         match size {
             Size::Small => Self { large_bytes: 512 << 20, small_files: 2000, rounds: 3, fio_seconds: 3 },
             Size::Full => Self { large_bytes: 2 << 30, small_files: 2000, rounds: 5, fio_seconds: 10 },
@@ -45,10 +45,10 @@ impl Plan {
 
 /// One mount tool's cold results, per round.
 #[derive(Default)]
-struct Cold {
-    sequential: Vec<f64>,
+pub(crate) struct Cold {
+    pub(crate) sequential: Vec<f64>,
     four: Vec<f64>,
-    small: Vec<f64>,
+    pub(crate) small: Vec<f64>,
 }
 
 /// Runs the benchmark.
@@ -62,7 +62,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     minio.create_bucket(BUCKET);
     minio.create_bucket(JUICEFS_BUCKET);
     upload(&minio, &source)?;
-    let server = Server::start(folder.path())?;
+    let server = Server::start(folder.path(), &[])?;
     let world = World { minio: &minio, server: &server, folder: folder.path(), bucket: BUCKET };
     world.fill_juicefs(&source, JUICEFS_BUCKET)?;
 
@@ -97,7 +97,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     world.unmount(Kind::Fluvial, mounted)
 }
 
-fn make(source: &Path, plan: &Plan) -> Result<()> {
+pub(crate) fn make(source: &Path, plan: &Plan) -> Result<()> {
     eprintln!("making the files");
     fs::create_dir_all(source.join("small"))?;
     fs::write(source.join("large"), tree::bytes(1, plan.large_bytes))?;
@@ -111,7 +111,7 @@ fn make(source: &Path, plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-fn upload(minio: &Minio, source: &Path) -> Result<()> {
+pub(crate) fn upload(minio: &Minio, source: &Path) -> Result<()> {
     for name in ["large".to_owned()].into_iter().chain((0..READERS).map(|number| format!("part-{number}"))) {
         minio.put_object(BUCKET, &name, &fs::read(source.join(&name))?);
     }
@@ -142,7 +142,7 @@ fn read_through(path: &Path) -> Result<u64> {
     }
 }
 
-fn read_cold(directory: &Path, plan: &Plan, reached: &mut Cold) -> Result<()> {
+pub(crate) fn read_cold(directory: &Path, plan: &Plan, reached: &mut Cold) -> Result<()> {
     drop_page_cache()?;
     let started = Instant::now();
     let bytes = read_through(&directory.join("large"))?;
@@ -254,7 +254,7 @@ fn warm(report: &mut Report, plan: &Plan, mount: &Path, source: &Path) -> Result
 }
 
 /// MiB/s of one fio job on one file that is in the page cache.
-fn fio(file: &Path, arguments: &[&str], seconds: u32) -> Result<f64> {
+pub(crate) fn fio(file: &Path, arguments: &[&str], seconds: u32) -> Result<f64> {
     let output = Command::new("fio")
         .args(["--name=warm", "--readonly", "--invalidate=0", "--time_based", "--group_reporting", "--minimal"])
         .arg(format!("--runtime={seconds}"))

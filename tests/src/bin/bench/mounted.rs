@@ -47,7 +47,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn start(folder: &Path) -> Result<Self> {
+    pub(crate) fn start(folder: &Path, engines: &[String]) -> Result<Self> {
         let program = programs::fluvial()?;
         let data = folder.join("fluvial");
         let log = File::create(folder.join("fluvial.log"))?;
@@ -55,6 +55,8 @@ impl Server {
             .args(["up", "--hubs", "1", "--members", "a", "--listen", &format!("127.0.0.1:{}", free_port())])
             .arg("--data-dir")
             .arg(&data)
+            .args(engines)
+            .env("PATH", fluvial_tests::engines::search_path())
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
@@ -173,7 +175,7 @@ impl World<'_> {
         self.spawn(command)
     }
 
-    fn meta(&self) -> String {
+    pub(crate) fn meta(&self) -> String {
         format!("sqlite3://{}", self.folder.join("juicefs.db").display())
     }
 

@@ -1,0 +1,110 @@
+//! `bench engines`: the same files through each engine's mount, beside the native cache.
+
+use std::fs;
+
+use anyhow::{Context as _, Result};
+use fluvial_tests::engines::{self, object, tier};
+use fluvial_tests::minio::Minio;
+use serde_json::{Value, json};
+
+use crate::Size;
+use crate::figures::{Case, Report, Unit};
+use crate::mount::{BUCKET, Cold, JUICEFS_BUCKET, Plan, fio, make, read_cold, upload};
+use crate::mounted::{Server, World};
+
+const CASES: [(&str, Unit, &str); 6] = [
+    ("first-read", Unit::MibPerSecond, "one large file, empty cache"),
+    ("first-small", Unit::FilesPerSecond, "small files one after the other, empty cache"),
+    ("warm-read", Unit::MibPerSecond, "one large file from the engine's cache, empty page cache"),
+    ("warm-small", Unit::FilesPerSecond, "small files from the engine's cache, empty page cache"),
+    ("random", Unit::MibPerSecond, "random reads of 4 KiB from the engine's cache"),
+    ("memory", Unit::Mib, "peak resident memory of the mount process and the engine's processes, without the agent"),
+];
+
+struct Contender {
+    name: &'static str,
+    mount: Value,
+    runtime: Value,
+    /// The results of each case, by round.
+    results: [Vec<f64>; CASES.len()],
+}
+
+/// Runs the benchmark.
+pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
+    let plan = Plan::of(size);
+    let folder = tempfile::Builder::new().prefix("bench-engines-").tempdir()?;
+    let source = folder.path().join("source");
+    make(&source, &plan)?;
+    let minio = Minio::start();
+    minio.create_bucket(BUCKET);
+    minio.create_bucket(JUICEFS_BUCKET);
+    minio.put_object(BUCKET, "small/", b"");
+    upload(&minio, &source)?;
+    let server = Server::start(folder.path(), &engines::agent_arguments())?;
+    let world = World { minio: &minio, server: &server, folder: folder.path(), bucket: BUCKET };
+    world.fill_juicefs(&source, JUICEFS_BUCKET)?;
+
+    let bucket = engines::s3_mount(&minio, BUCKET);
+    let volume = engines::mount("juicefs:///", &json!({ "metaurl": world.meta(), "free-space-ratio": "0.01" }), &[]);
+    let cache = json!({ "tieredstore": tier("SSD", "8Gi") });
+    let mut contenders = [
+        ("native", &bucket, "NodeCacheRuntime", &json!({})),
+        ("alluxio", &bucket, "AlluxioRuntime", &cache),
+        ("juicefs", &volume, "JuiceFSRuntime", &cache),
+        ("thin-rclone", &bucket, "ThinRuntime", &json!({ "profileName": "rclone" })),
+        ("thin-s3fs", &bucket, "ThinRuntime", &json!({ "profileName": "s3fs" })),
+    ]
+    .map(|(name, mount, kind, spec)| Contender {
+        name,
+        mount: mount.clone(),
+        runtime: object(kind, name, spec),
+        results: Default::default(),
+    });
+    for round in 1..=plan.rounds {
+        for contender in &mut contenders {
+            eprintln!("{}, round {round}", contender.name);
+            let measured = measure(&world, &plan, contender)?;
+            contender.results.iter_mut().zip(measured).for_each(|(rounds, value)| rounds.push(value));
+        }
+    }
+    let [native, others @ ..] = &contenders;
+    for (index, (case, unit, note)) in CASES.into_iter().enumerate() {
+        for other in others {
+            report.add(Case {
+                area: "engines",
+                case: format!("{case}-{}", other.name),
+                unit,
+                ours: &native.results[index],
+                peer: &other.results[index],
+                peer_name: other.name,
+                bar: None,
+                note: note.into(),
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// One round of [`CASES`] on a new dataset.
+fn measure(world: &World<'_>, plan: &Plan, contender: &Contender) -> Result<[f64; CASES.len()]> {
+    let Contender { name, mount, runtime, .. } = contender;
+    let (manifest, directory) = (world.folder.join("dataset.json"), world.folder.join("mount"));
+    let dataset = object("Dataset", name, &json!({ "mounts": [mount] }));
+    fs::write(&manifest, format!("{}{runtime}{dataset}", engines::secret(world.minio, &[])))?;
+    let mount_point = directory.to_str().context("a UTF-8 path")?;
+    world.server.run(&["apply", "-f", manifest.to_str().context("a UTF-8 path")?])?;
+    world.server.run(&["mount", name, mount_point, "--detach"])?;
+    let mut reads = Cold::default();
+    read_cold(&directory, plan, &mut reads)?;
+    world.server.run(&["load", name, "--wait"])?;
+    read_cold(&directory, plan, &mut reads)?;
+    let random = fio(&directory.join("large"), &["--rw=randread", "--bs=4k", "--ioengine=sync"], plan.fio_seconds)?;
+    let engine_bytes: u64 = engines::processes(world.folder).into_iter().map(fluvial_tests::mount::peak).sum();
+    let memory = world.server.mount_peak_mib()? + (engine_bytes >> 20) as f64;
+    world.server.run(&["unmount", mount_point])?;
+    world.server.run(&["delete", "dataset", name])?;
+    fluvial_tests::wait::wait_for(fluvial_tests::federation::DEADLINE, "the engine to stop", || {
+        engines::processes(world.folder).pop().map_or(Ok(()), Err)
+    });
+    Ok([reads.sequential[0], reads.small[0], reads.sequential[1], reads.small[1], random, memory])
+}

@@ -1,0 +1,68 @@
+//! Manifests and agent options for the external engines of the test bed.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::bed::{bed_bin, repo_root};
+use crate::minio::Minio;
+
+/// The directory that a program of the test bed is installed in.
+pub fn home(program: &str) -> PathBuf {
+    let link = bed_bin(program);
+    let installed = link.with_file_name(fs::read_link(&link).expect("the test bed links its programs"));
+    installed.with_file_name("").canonicalize().expect("the program is installed")
+}
+
+/// The options that enable every engine, and the profiles in `deploy/engines`.
+pub fn agent_arguments() -> Vec<String> {
+    let programs =
+        [("juicefs=", bed_bin("juicefs")), ("vineyard=", bed_bin("vineyardd")), ("alluxio=", home("alluxio"))];
+    let all = programs.into_iter().chain([("", repo_root().join("deploy/engines"))]);
+    all.map(|(name, path)| format!("--engine={name}{}", path.display())).collect()
+}
+
+/// A `$PATH` with the programs that profiles and Vineyard start by name.
+pub fn search_path() -> String {
+    let [bed, _] = ["rclone", "etcd"].map(bed_bin);
+    format!("{}:{}", bed.with_file_name("").display(), std::env::var("PATH").unwrap_or_default())
+}
+
+/// An object of Fluid's API group.
+pub fn object(kind: &str, name: &str, spec: &Value) -> Value {
+    json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": kind, "metadata": { "name": name }, "spec": spec })
+}
+
+/// The Secret `keys`, with the store's keys and any other values.
+pub fn secret(minio: &Minio, others: &[(&str, &str)]) -> Value {
+    let keys = [("id", minio.access_key.as_str()), ("key", &minio.secret_key)];
+    let values: Value = keys.iter().chain(others).copied().collect();
+    json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "keys" }, "stringData": values })
+}
+
+/// A mount at the dataset's root. `secrets` maps options to keys of [`secret`].
+pub fn mount(mount_point: &str, options: &Value, secrets: &[(&str, &str)]) -> Value {
+    let option = |(name, key): &(&str, &str)| json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": "keys", "key": key } } });
+    let secrets: Vec<_> = secrets.iter().map(option).collect();
+    json!({ "mountPoint": mount_point, "path": "/", "options": options, "encryptOptions": secrets })
+}
+
+/// A mount of `BUCKET/PREFIX`.
+pub fn s3_mount(minio: &Minio, location: &str) -> Value {
+    let secrets = [("access_key_id", "id"), ("secret_access_key", "key")];
+    mount(&format!("s3://{location}"), &json!({ "endpoint": minio.endpoint }), &secrets)
+}
+
+/// A runtime's `tieredstore` with one level.
+pub fn tier(medium: &str, quota: &str) -> Value {
+    json!({ "levels": [{ "mediumtype": medium, "quota": quota }] })
+}
+
+/// The processes that work in a directory or below it, as engines do in their agent's data directory.
+pub fn processes(directory: &Path) -> Vec<u32> {
+    let all = fs::read_dir("/proc").expect("processes can be listed").flatten();
+    let inside =
+        all.filter(|entry| fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(directory)));
+    inside.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
