@@ -449,6 +449,9 @@ fn summary(inputs: &Inputs<'_>, status: &mut DatasetStatus, locations: &[CacheLo
     status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
     status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
     status.cache_states = cache_states(locations.iter().filter_map(|location| location.status.as_ref()));
+    if runtimes::holds_objects(status) {
+        status.cache_states.remove("cachedPercentage");
+    }
 }
 
 /// The totals of all caches in Fluid's `cacheStates` format; empty if there are no caches.

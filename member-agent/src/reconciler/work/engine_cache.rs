@@ -17,7 +17,7 @@ use crate::engines::State;
 use crate::engines::prefetch::{Pass, Prefetch};
 
 /// How long an engine may take to write what was read to its cache.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl WorkContext {
     /// Reports this node's part of an engine's cache until cancelled. A placed dataset is loaded first.
@@ -50,12 +50,15 @@ impl WorkContext {
                 let media = vec![MediumUsage { medium: medium.clone(), cached_bytes, capacity_bytes }];
                 fluvial_model::kinds::NodeUsage { media, ..node.clone() }
             });
+            let cached_bytes = usage.as_ref().map_or(0, |usage| usage.cached_bytes);
+            // Engines count blocks, so files are known to be cached only when all are.
+            let cached_files = if cached_bytes >= totals.total_bytes { totals.total_files } else { 0 };
             let report = CacheReport {
                 engine: external.engine.clone(),
                 phase: phase.to_owned(),
                 nodes: nodes.collect(),
-                cached_bytes: usage.as_ref().map_or(0, |usage| usage.cached_bytes),
-                cached_files: usage.and_then(|usage| usage.objects).unwrap_or(0),
+                cached_bytes,
+                cached_files: usage.and_then(|usage| usage.objects).unwrap_or(cached_files),
                 problem: problem.clone(),
                 ..totals.clone()
             };
@@ -102,12 +105,21 @@ impl WorkContext {
             let message = format!("a worker would cache {needed}, but the runtime's tieredstore gives it {capacity}");
             return Ok(Warmed { without_room: Some(message), ..progress.borrow().clone() });
         }
-        prefetch.run(Pass::Read, progress).await?;
-        // An engine may skip caching when its disk is slower than the source. The second pass reads what is missing.
-        let is_cached = |state: &State| state.usage.as_ref().is_none_or(|usage| usage.cached_bytes >= needed);
-        if tokio::time::timeout(SETTLE_TIMEOUT, attachment.state.wait_for(is_cached)).await.is_err() {
-            prefetch.run(Pass::Read, &watch::Sender::default()).await?;
+        let cached = |state: &State| state.usage.as_ref().map_or(needed, |usage| usage.cached_bytes);
+        // An engine may skip caching when its disk is slower than the source, so a second pass reads what is missing.
+        for counted in [progress, &watch::Sender::default()] {
+            prefetch.run(Pass::Read, counted).await?;
+            // With several workers, some of this part may be cached by another.
+            let is_complete = attachment.state.wait_for(|state| shares > 1 || cached(state) >= needed);
+            if tokio::time::timeout(SETTLE_TIMEOUT, is_complete).await.is_ok() {
+                return Ok(progress.borrow().clone());
+            }
         }
-        Ok(progress.borrow().clone())
+        let [cached, needed] = [cached(&attachment.state.borrow()), needed].map(human_bytes);
+        let message = format!(
+            "{} keeps only {cached} of the {needed} that were read: its disk is nearly full, or files are sparse",
+            external.engine
+        );
+        Ok(Warmed { without_room: Some(message), ..progress.borrow().clone() })
     }
 }
