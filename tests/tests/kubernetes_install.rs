@@ -379,6 +379,10 @@ fn reads_a_claim(bed: &Installation) {
     bed.cluster.reader("claimed", "claimed", "file");
     bed.until_read_again("claimed", &format!("{}  /data/file", hex::encode(Sha256::digest("of a disk"))));
     bed.cluster.kubectl(&["delete", "pod", "claimed"]).unwrap();
+    assert_eq!(
+        wait_for(LONG, "a read through the hub", || bed.federation.api.fluvial(&["dataset", "cat", "claimed", "file"])),
+        "of a disk"
+    );
 
     // The agent's service account cannot run anything else.
     let agent = "--as=system:serviceaccount:fluvial-system:fluvial-member";
