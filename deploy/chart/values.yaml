@@ -19,6 +19,12 @@ adopt: false
 # Turns on the read-only S3 endpoint: the URL at which clients reach port 7464 of the Service `fluvial-member`, such as
 # http://fluvial-member.fluvial-system.svc:7464.
 s3Url: ""
+# The external cache engines that runtimes may start. Any entry lets the agent create privileged pods in its namespace.
+#   juicefs: { image: IMAGE }
+#   alluxio: { image: IMAGE }
+#   vineyard: { image: IMAGE, masterImage: ETCD-IMAGE }
+#   profiles: true    # ThinRuntimeProfiles and CacheRuntimeClasses
+engines: {}
 # The priority class of all pods. Only this one makes the kubelet shield them, and their mount processes, from the OOM killer.
 priorityClass: system-node-critical
 # What each pod requests.

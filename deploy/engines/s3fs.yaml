@@ -16,7 +16,8 @@ spec:
         export AWS_ACCESS_KEY_ID="${MOUNT_OPTION_ACCESS_KEY_ID:?}"
         export AWS_SECRET_ACCESS_KEY="${MOUNT_OPTION_SECRET_ACCESS_KEY:?}"
         export AWSACCESSKEYID="$AWS_ACCESS_KEY_ID" AWSSECRETACCESSKEY="$AWS_SECRET_ACCESS_KEY"
-        location=${MOUNT_SOURCE#*://}/
+        location=${MOUNT_SOURCE#*://}
+        location=${location%/}/
         # A comma would let a Dataset add options of its own.
         case $location$MOUNT_OPTION_ENDPOINT$MOUNT_OPTION_REGION in
           -* | *,*) echo "the mount point, endpoint and region must not contain a comma" >&2 && exit 1 ;;

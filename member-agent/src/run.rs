@@ -254,8 +254,9 @@ impl Agent {
             let link = HubLink::new(channel.subscribe());
             let state = follow.subscribe();
             let stores = (ledger.clone(), blocks.clone(), link.clone());
-            let volumes = Volumes::open(&data_dir, stores, (mounts.clone(), engine.clone()), cancel.clone())
-                .map_err(StartError::Volumes)?;
+            let volumes =
+                Volumes::open(&data_dir, stores, (mounts.clone(), engine.clone()), engines.clone(), cancel.clone())
+                    .map_err(StartError::Volumes)?;
             let driver = csi.map(|sockets| Driver::open(&sockets, &node.node, volumes.clone())).transpose();
             let driver = driver.map_err(StartError::Csi)?;
             let kubernetes = match &platform {
@@ -320,7 +321,7 @@ impl Agent {
                 kubernetes: kubernetes.clone(),
             };
             let profile = Profile {
-                platform: if kubernetes.is_some() { "kubernetes" } else { "host" },
+                kubernetes: kubernetes.clone(),
                 agent: agent.clone(),
                 nodes: nodes.clone(),
                 workers: workers.clone(),
@@ -474,7 +475,7 @@ fn open_ledger(dir: &DataDir) -> Result<Ledger, StartError> {
 
 /// Builds the agent report.
 struct Profile {
-    platform: &'static str,
+    kubernetes: Option<Kubernetes>,
     agent: AgentFile,
     process: String,
     address: String,
@@ -506,13 +507,14 @@ impl Profile {
             nodes.clear();
         }
         nodes.extend(self.nodes.usage());
+        let in_pods = self.kubernetes.iter().filter_map(Kubernetes::engine_pods).flat_map(|pods| pods.enabled());
         AgentReport {
-            platform: self.platform.to_owned(),
+            platform: if self.kubernetes.is_some() { "kubernetes" } else { "host" }.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             instance: self.agent.instance.clone(),
             process: self.process.clone(),
             machine: host::machine(),
-            engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).collect(),
+            engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).chain(in_pods).collect(),
             nodes,
             address: self.address.clone(),
             claims: self.claims.clone(),

@@ -7,6 +7,7 @@
 //! ([`Volumes::until_unused`]). Deliberately absent: the hub. Pods start during a hub outage if their dataset is
 //! already assigned to the cluster.
 
+mod backing;
 mod preload;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use fluvial_certs::files;
 use fluvial_engine::Engine;
 use fluvial_model::causes::chain;
 use fluvial_model::desired::{CacheWork, DatasetKey, Work};
+use fluvial_mount::device::MountLine;
 use fluvial_mount::serve::MountContent;
 use fluvial_transfer::BlockStore;
 use serde::{Deserialize, Serialize};
@@ -27,7 +29,9 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use self::backing::Backing;
 use crate::blocks::{self, HubLink};
+use crate::engines::{Attachment, Engines};
 use crate::ledger::{Assignment, Ledger, Secrets};
 use crate::mounts::{self, DesiredMount, MountState, Mounts};
 use crate::reconciler::locate;
@@ -88,6 +92,8 @@ struct Volume {
     /// Mounts the sources read-write, if the dataset is writable.
     #[serde(default)]
     writable: bool,
+    #[serde(default)]
+    backing: Backing,
 }
 
 impl Volume {
@@ -126,6 +132,7 @@ struct Shared {
     blocks: BlockStore,
     mounts: Mounts,
     engine: Arc<dyn Engine>,
+    engines: Engines,
     loads: Mutex<preload::Loads>,
     file: PathBuf,
     /// By directory.
@@ -149,6 +156,7 @@ impl Volumes {
         data_dir: &Path,
         (ledger, blocks, link): (Ledger, BlockStore, HubLink),
         (mounts, engine): (Mounts, Arc<dyn Engine>),
+        engines: Engines,
         cancel: CancellationToken,
     ) -> Result<Self, Error> {
         let file = data_dir.join(FILE);
@@ -160,8 +168,22 @@ impl Volumes {
         };
         let (gone, turn, tasks) = (watch::Sender::new(()), tokio::sync::Mutex::default(), TaskTracker::new());
         let (loads, staged, written) = Default::default();
-        let shared =
-            Shared { ledger, link, blocks, mounts, engine, loads, file, staged, gone, written, turn, tasks, cancel };
+        let shared = Shared {
+            ledger,
+            link,
+            blocks,
+            mounts,
+            engine,
+            engines,
+            loads,
+            file,
+            staged,
+            gone,
+            written,
+            turn,
+            tasks,
+            cancel,
+        };
         let volumes = Self { shared: Arc::new(shared) };
         for volume in known {
             volumes.follow(volume);
@@ -223,7 +245,10 @@ impl Volumes {
                     let wanted = self.shared.ledger.wanted(dataset.0, dataset.1);
                     let dataset = wanted.ok_or_else(|| Error::NotAssigned { dataset: shown.clone() })?;
                     let directory = directory.clone();
-                    let volume = Volume { mount: uuid::Uuid::new_v4().to_string(), dataset, directory, writable };
+                    let work = self.shared.cache_work(&dataset);
+                    let backing = work.map(|(work, _)| Backing::of(&work, writable)).unwrap_or_default();
+                    let volume =
+                        Volume { mount: uuid::Uuid::new_v4().to_string(), dataset, directory, writable, backing };
                     self.note(Some(&volume)).await?;
                     self.follow(volume)
                 }
@@ -275,6 +300,8 @@ impl Volumes {
 
     async fn remove_mount(&self, volume: &Volume) -> Result<(), Error> {
         self.shared.mounts.remove_mount(&volume.mount, &volume.directory, &volume.source()).await?;
+        Engines::unbind_socket(&volume.dataset.uid, &volume.directory)
+            .map_err(|source| mounts::Error::Directory { directory: volume.directory.display().to_string(), source })?;
         self.staged().remove(&volume.directory);
         self.shared.gone.send_replace(());
         Ok(())
@@ -286,11 +313,14 @@ impl Volumes {
         self.shared.written.subscribe()
     }
 
-    /// The status of the volume with this mount source, or `None` if it does not belong to the dataset.
+    /// The status of the volume behind a mount, or `None` if it does not belong to the dataset.
     #[must_use]
-    pub fn standing(&self, dataset: (&str, &str), source: &str) -> Option<VolumeStatus> {
+    pub fn standing(&self, dataset: (&str, &str), mount: &MountLine) -> Option<VolumeStatus> {
         let staged = self.staged();
-        let ours = staged.values().find(|staged| staged.volume.source() == source)?;
+        let ours = staged.values().find(|Staged { volume, .. }| match volume.backing {
+            Backing::Socket => mount.root.ends_with(&format!("/{}/mount", volume.dataset.uid)),
+            _ => volume.source() == mount.source,
+        })?;
         let same = ours.volume.dataset() == format!("{}/{}", dataset.0, dataset.1);
         same.then(|| ours.standing.borrow().clone())
     }
@@ -365,9 +395,11 @@ impl VolumeReconciler {
     async fn run(self) {
         let mut changes = self.shared.ledger.changes();
         let mut shown = None;
+        let Volume { dataset, backing, .. } = &self.volume;
+        let mut engine = (*backing != Backing::Native).then(|| self.shared.engines.attach(&dataset.uid));
         loop {
             changes.borrow_and_update();
-            let again = match self.update(&mut shown).await {
+            let again = match self.update(&mut shown, engine.as_mut()).await {
                 Ok(()) => None,
                 Err(problem) => {
                     tracing::warn!(dataset = self.volume.dataset(), "a volume is waiting: {problem}");
@@ -379,6 +411,7 @@ impl VolumeReconciler {
                 tokio::select! {
                     _ = changes.changed() => break,
                     () = after(again) => break,
+                    Some(Ok(())) = async { Some(engine.as_mut()?.state.changed().await) } => break,
                     now = news(&mut shown) => self.tell(now),
                 }
             }
@@ -386,16 +419,43 @@ impl VolumeReconciler {
     }
 
     /// Mounts the cache's current or most recent version. An unassigned dataset stays mounted while it is in use.
-    async fn update(&self, shown: &mut Shown) -> Result<(), String> {
-        let Volume { dataset, mount, .. } = &self.volume;
+    async fn update(&self, shown: &mut Shown, engine: Option<&mut Attachment>) -> Result<(), String> {
+        let Volume { dataset, mount, directory, writable, backing } = &self.volume;
+        let serving = engine.map(|engine| engine.state.borrow_and_update().serving.clone());
+        match (backing, serving) {
+            (Backing::Forwarded | Backing::Socket, Some(Err(problem))) => {
+                *shown = None;
+                self.standing.send_replace(VolumeStatus { mounted: false, problem });
+                return Ok(());
+            }
+            (Backing::Socket, _) => {
+                self.shared.engines.bind_socket(&dataset.uid, directory).map_err(|error| chain(&error))?;
+                self.standing.send_replace(VolumeStatus { mounted: true, problem: String::new() });
+                return Ok(());
+            }
+            (Backing::Forwarded, Some(Ok(serving))) => {
+                let (homes, staging) = (vec![serving.home(!writable)], self.shared.mounts.staging(mount));
+                return self.apply(shown, MountContent::Homes { homes, staging, for_all: true }).await;
+            }
+            _ => {}
+        }
         let Some((work, secrets)) = self.shared.cache_work(dataset) else { return Ok(()) };
-        let shows = if self.volume.writable && !work.homes.is_empty() {
+        let shows = if *writable && !work.homes.is_empty() {
+            if Backing::of(&work, true) == Backing::Forwarded {
+                // An engine has taken over. Running pods go on writing to the sources.
+                return Ok(());
+            }
             let homes = locate::homes(&work.homes, &work.read_only_paths, &secrets).map_err(|error| chain(&error))?;
             // Write access is controlled by which pods can use the PVC.
             MountContent::Homes { homes, staging: self.shared.mounts.staging(mount), for_all: true }
         } else {
             MountContent::Version(work.root.parse().map_err(|error| chain(&error))?)
         };
+        self.apply(shown, shows).await
+    }
+
+    async fn apply(&self, shown: &mut Shown, shows: MountContent) -> Result<(), String> {
+        let Volume { dataset, mount, .. } = &self.volume;
         if shown.as_ref().is_some_and(|(now, _)| *now == shows) {
             return Ok(());
         }
@@ -416,7 +476,7 @@ impl VolumeReconciler {
 
     fn tell(&self, state: MountState) {
         let written = state.slot.written;
-        if !written.is_empty() {
+        if self.volume.writable && !written.is_empty() {
             self.shared.written.send_if_modified(|all| {
                 all.insert(self.volume.dataset.cache_id(), written.clone()).as_ref() != Some(&written)
             });

@@ -40,3 +40,20 @@ fn helm_template_matches_member_manifest() {
         assert_eq!(&by_helm[name], object, "{name}");
     }
 }
+
+#[test]
+fn engines_and_their_permissions_are_rendered_only_when_enabled() {
+    let manifest = |options: &[&str]| {
+        let common = ["member", "manifest", "--hub=h", "--token=t", NAMESPACE];
+        objects(&run(Command::new(fluvial_bin()).args(common).args(options)))
+    };
+    let values = "hub=h,token=t,engines.profiles=true,engines.vineyard.image=v,engines.vineyard.masterImage=e";
+    let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));
+    let enabled = manifest(&["--engine-image=vineyard.master=e", "--engine-image=vineyard=v", "--engine-profiles"]);
+    for (name, object) in objects(&by_helm) {
+        assert_eq!(object, enabled[&name], "{name}");
+    }
+    let may_create_pods =
+        |all: &BTreeMap<String, Value>| all[r#""Role" "fluvial-member""#].to_string().contains("pods");
+    assert!(may_create_pods(&enabled) && !may_create_pods(&manifest(&[])));
+}

@@ -28,6 +28,7 @@ mod key_rotation;
 mod kubectl;
 mod kubernetes_bed;
 mod kubernetes_chart;
+mod kubernetes_engines;
 mod kubernetes_flow;
 mod kubernetes_install;
 mod kubernetes_member;

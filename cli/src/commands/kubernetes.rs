@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::{ArgAction, Args, ValueEnum};
 use fluvial_member_agent::platform::kubernetes::{ApiServer, Platform};
-use fluvial_operator::{Service, webhook};
+use fluvial_operator::{Service, engines, webhook};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
@@ -37,6 +37,9 @@ pub(crate) struct Options {
     /// The sidecar image for pods on nodes without an agent; its entrypoint must be this program.
     #[arg(long, value_name = "IMAGE", requires = "installed")]
     sidecar_image: Option<String>,
+    /// The cache engines that may run as pods: the chart's value `engines`.
+    #[arg(long, value_name = "JSON", requires = "installed")]
+    engine_pods: Option<engines::Config>,
     /// Let Fluid keep serving the cluster's Datasets, and only report them to the hub.
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, default_value_t = false, default_missing_value = "true")]
     adopt: bool,
@@ -87,6 +90,6 @@ impl Options {
         let api_server = self.cluster_kubeconfig.map_or(ApiServer::InCluster, ApiServer::Kubeconfig);
         let service = if self.adopt { Service::Fluids } else { Service::Ours };
         let (installed, sidecar_image) = (self.installed, self.sidecar_image);
-        Ok(Some(Platform { api_server, webhook, installed, sidecar_image, service }))
+        Ok(Some(Platform { api_server, webhook, installed, sidecar_image, service, engines: self.engine_pods }))
     }
 }

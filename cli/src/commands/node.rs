@@ -1,10 +1,11 @@
 //! `fluvial node`: join and run additional machines of a cluster, besides the one with the cluster's agent.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
+use fluvial_member_agent::engines::Launcher;
 use fluvial_member_agent::join::{Joins, PodConfig, join_as_pod};
 use fluvial_member_agent::platform::host::TierConfig;
 use fluvial_member_agent::relay::Claims;
@@ -71,6 +72,9 @@ pub(crate) enum Command {
         /// The HOST:PORT that others connect to. Default: the --listen address.
         #[arg(long, value_name = "HOST:PORT", requires = "listen")]
         advertise: Option<String>,
+        /// Leave cache engines to pods of the cluster's agent, which listen on this address of the node.
+        #[arg(long, value_name = "IP", requires = "pod_identity")]
+        engine_pods_host: Option<IpAddr>,
         #[command(flatten)]
         volumes: Volumes,
         #[command(flatten)]
@@ -182,6 +186,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             node_labels,
             listen,
             advertise,
+            engine_pods_host,
             volumes,
             metrics,
         } => {
@@ -192,7 +197,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 }
             }
             let labels = node_labels.into_iter().collect();
-            let rest = AgentConfig { metrics: metrics.config(), ..volumes.config()? };
+            let mut rest = AgentConfig { metrics: metrics.config(), ..volumes.config()? };
+            if let Some(host) = engine_pods_host {
+                (rest.engines.launcher, rest.engines.host) = (Launcher::Pods, Some(host.to_string()));
+            }
             serve(AgentConfig { data_dir, tiers, memory, labels, listen, advertise, ..rest }).await
         }
         Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory } => {

@@ -62,6 +62,15 @@ rules:
   - apiGroups: [fluvial.io]
     resources: [nodecacheruntimes/status]
     verbs: [patch]
+{{- if .Values.engines }}
+  # Kinds that matter only to external engines.
+  - apiGroups: [data.fluid.io]
+    resources: [thinruntimeprofiles, cacheruntimeclasses, vineyardruntimes]
+    verbs: [watch]
+  - apiGroups: [data.fluid.io]
+    resources: [vineyardruntimes, vineyardruntimes/status]
+    verbs: [patch]
+{{- end }}
   # Also to see which Secrets migrations use, and, at the end, which kinds nobody uses any more.
   - apiGroups: [data.fluid.io, fluvial.io]
     resources: ["*"]
@@ -150,6 +159,15 @@ rules:
     resources: [secrets, configmaps]
     resourceNames: [fluvial-member]
     verbs: [patch]
+{{- if .Values.engines }}
+  # The pods of external engines, and the Services and ConfigMaps of CacheRuntimeClasses.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [watch, create, delete, deletecollection]
+  - apiGroups: [""]
+    resources: [services, configmaps]
+    verbs: [create, patch, deletecollection]
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -72,6 +72,10 @@ spec:
             - {{ .Values.local | quote }}
             - --adopt
             - {{ .Values.adopt | quote }}
+{{- if .Values.engines }}
+            - --engine-pods
+            - {{ toJson .Values.engines | quote }}
+{{- end }}
           env:
             - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: SERVICE, value: fluvial-member.$(NAMESPACE).svc }

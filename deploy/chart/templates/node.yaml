@@ -47,6 +47,9 @@ spec:
             - --kubelet
             - {{ .Values.kubelet | quote }}
             - --pod-identity=/given
+{{- if .Values.engines }}
+            - --engine-pods-host=$(HOST)
+{{- end }}
             - --node-name=$(NODE)
             - --listen=0.0.0.0:7462
             - --advertise=$(ADDRESS):7462
@@ -55,6 +58,9 @@ spec:
             - {{ .Values.local | quote }}
           env:
             - { name: NODE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
+{{- if .Values.engines }}
+            - { name: HOST, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
+{{- end }}
             - { name: ADDRESS, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
           ports:
             - { name: nodes, containerPort: 7462 }
@@ -68,7 +74,13 @@ spec:
             privileged: true
             readOnlyRootFilesystem: true
           volumeMounts:
-            - { name: folder, mountPath: {{ .Values.folder | quote }} }
+            - name: folder
+              mountPath: {{ .Values.folder | quote }}
+{{- if .Values.engines }}
+              # A private mount would keep copies of the engines' mounts, and a bidirectional one would leak `local` to the node.
+              mountPropagation: HostToContainer
+            - { name: engines, mountPath: {{ print .Values.folder "/engines" | quote }}, mountPropagation: Bidirectional }
+{{- end }}
             - { name: kubelet, mountPath: {{ .Values.kubelet | quote }}, mountPropagation: Bidirectional }
             - { name: groups, mountPath: /groups }
             - { name: given, mountPath: /given, readOnly: true }
@@ -78,6 +90,9 @@ spec:
         - { name: kubelet, hostPath: { path: {{ .Values.kubelet | quote }}, type: Directory } }
         - { name: local, hostPath: { path: {{ .Values.local | quote }}, type: DirectoryOrCreate } }
         - { name: groups, hostPath: { path: /sys/fs/cgroup, type: Directory } }
+{{- if .Values.engines }}
+        - { name: engines, hostPath: { path: {{ print .Values.folder "/engines" | quote }}, type: DirectoryOrCreate } }
+{{- end }}
         - name: given
           projected:
             sources:

@@ -183,7 +183,13 @@ pub fn mounted_at(directory: &Path) -> io::Result<Option<MountLine>> {
 /// When the mount table cannot be read.
 pub fn mounted_below(directory: &Path) -> io::Result<Vec<MountLine>> {
     let table = std::fs::read_to_string("/proc/self/mountinfo")?;
-    Ok(table.lines().filter_map(|line| mount_line(line, directory)).collect())
+    let mut mounts = Vec::new();
+    for mount in table.lines().filter_map(|line| mount_line(line, directory)) {
+        // A container lists a mount once for each of its volumes that contains it.
+        mounts.retain(|earlier| *earlier != mount);
+        mounts.push(mount);
+    }
+    Ok(mounts)
 }
 
 /// The device numbers of [`mounted_below`], which change when a file system that is still open is replaced.
@@ -191,7 +197,10 @@ pub fn mounted_below(directory: &Path) -> io::Result<Vec<MountLine>> {
 /// # Errors
 /// When the mount table cannot be read.
 pub fn devices_below(directory: &Path) -> io::Result<String> {
-    Ok(mounted_below(directory)?.into_iter().map(|line| line.device).collect::<Vec<_>>().join(","))
+    let mut devices: Vec<_> = mounted_below(directory)?.into_iter().map(|line| line.device).collect();
+    // The order differs between mount namespaces.
+    devices.sort();
+    Ok(devices.join(","))
 }
 
 /// `36 35 98:0 /root /directory options - type source options`

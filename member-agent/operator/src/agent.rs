@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use async_trait::async_trait;
-use fluvial_model::desired::CacheWork;
+use fluvial_model::desired::{CacheWork, WorkerNodes};
+use fluvial_model::engines::RUNTIMES;
+use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::offer::Offer;
 use fluvial_model::offer::operation::OperationOffer;
 use fluvial_model::report::{CacheReport, Problem};
+use fluvial_model::resource::KindInfo;
 use futures::stream::BoxStream;
 use serde_json::Value;
 use thiserror::Error;
@@ -40,6 +43,30 @@ pub struct DatasetState {
     pub workers: usize,
     /// Why the sources cannot be listed.
     pub problem: Option<Problem>,
+    /// The external engine that the hub assigned.
+    pub engine: Option<EngineStatus>,
+    /// The nodes that may be its workers.
+    pub engine_nodes: Option<WorkerNodes>,
+}
+
+/// The external engines that may run in the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EnabledEngines {
+    /// The cluster's name on the hub.
+    pub cluster: String,
+    /// Whether the installation has the permissions for engines.
+    pub installed: bool,
+    pub names: BTreeSet<String>,
+    /// Profiles and classes may be missing from `names`, because they are not listed yet.
+    pub incomplete: bool,
+}
+
+impl EnabledEngines {
+    /// The runtime kinds that the operator looks after. The native cache cannot stand in for Vineyard.
+    #[must_use]
+    pub fn runtime_kinds(&self) -> Vec<&'static KindInfo> {
+        RUNTIMES.into_iter().filter(|info| self.installed || info.kind != "VineyardRuntime").collect()
+    }
 }
 
 /// Fluid's status for a Dataset that it serves.
@@ -71,7 +98,10 @@ pub trait Agent: Send + Sync + 'static {
     /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
     fn note_adopted(&self, dataset: Named, said: Option<Adopted>);
 
-    /// Yields whenever [`Agent::standings`] may have changed.
+    /// The external engines that may run in the cluster.
+    fn engines(&self) -> EnabledEngines;
+
+    /// Yields whenever [`Agent::standings`] or [`Agent::engines`] may have changed.
     fn changes(&self) -> BoxStream<'static, ()>;
 
     /// Records which scheduling rules each node fails, named by

@@ -1,8 +1,7 @@
 //! ⑤ The Dataset controller: registers each Dataset with the hub, creates its PV and PVC once the cluster's cache
 //! serves it, and updates its status.
 //!
-//! It gathers from the in-memory [`Context`], plans in [`crate::dataset`] (pure), and applies here. The native engine
-//! serves every runtime kind.
+//! It gathers from the in-memory [`Context`], plans in [`crate::dataset`] (pure), and applies here.
 //!
 //! Invariants: no redundant writes; Datasets are re-registered periodically in case the hub lost them; no finalizers:
 //! owned objects are deleted with their Dataset and [`crate::inventory`] cleans up the rest.
@@ -11,12 +10,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fluvial_model::kinds::{
-    AlluxioRuntime, BoundRuntime, CacheRuntime, Dataset, DatasetStatus, EFCRuntime, GooseFSRuntime, JindoRuntime,
-    JuiceFSRuntime, NodeCacheRuntime, ThinRuntime,
-};
+use fluvial_model::engines;
+use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetStatus};
 use fluvial_model::offer::Offer;
-use fluvial_model::resource::{DecodeError, KindInfo, Resource as _};
+use fluvial_model::resource::{DecodeError, Resource as _};
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -33,22 +30,11 @@ use tokio::time::Instant;
 use crate::Service;
 use crate::agent::{Agent, DatasetState, Named, Refusal};
 use crate::dataset::{self, Binding, FROM_HUB, Inputs, MANAGER, is_from_hub};
+use crate::engine_choice::Choice;
 use crate::follow::{Informer, Touched, reference};
 use crate::operations::Operations;
 use crate::runtime::{self, Runtime};
 use crate::shared::{self, DatasetReference};
-
-/// The runtimes that a Dataset may have: the first one found serves it.
-pub(crate) const RUNTIMES: [&KindInfo; 8] = [
-    &NodeCacheRuntime::INFO,
-    &AlluxioRuntime::INFO,
-    &JuiceFSRuntime::INFO,
-    &JindoRuntime::INFO,
-    &ThinRuntime::INFO,
-    &GooseFSRuntime::INFO,
-    &EFCRuntime::INFO,
-    &CacheRuntime::INFO,
-];
 
 /// Datasets reconciled concurrently.
 pub(crate) const AT_ONCE: u16 = 16;
@@ -285,7 +271,11 @@ impl Context {
             self.adopt(kind, &runtime, &meta.name).await;
         }
         let served_by = self.runtime(&meta.namespace, &meta.name);
-        let bound = served_by.as_ref().map(|(kind, object)| runtime::bound(&kind.kind, object));
+        let Some(choice) = &self.choose_engine(&dataset, served_by.as_ref()) else { return Ok(Action::requeue(RETRY)) };
+        let mut bound = served_by.as_ref().map(|(kind, object)| runtime::bound(&kind.kind, object));
+        if let (Some(bound), Choice::External(engine)) = (&mut bound, choice) {
+            (bound.engine, bound.settings) = (Some(engine.name.clone()), Some(engine.settings.clone()));
+        }
         let runtime = bound.as_ref();
         let known_as = if is_from_hub(&dataset) { Ok(meta.name.clone()) } else { self.offer(&dataset, runtime).await };
         let standings = self.standings();
@@ -294,8 +284,16 @@ impl Context {
         let served = showing.iter().filter(|(_, is_served)| *is_served);
         let shown_by: Vec<String> = served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
         let (known, shown_by) = (known_as.as_deref(), shown_by.as_slice());
-        let inputs =
-            Inputs { dataset: &dataset, runtime, known_as: known, standing, shown_by, binding: &Binding::Pending, now };
+        let inputs = Inputs {
+            dataset: &dataset,
+            runtime,
+            choice,
+            known_as: known,
+            standing,
+            shown_by,
+            binding: &Binding::Pending,
+            now,
+        };
         let mut binding = Binding::Pending;
         let mut again = known_as.as_ref().err().map_or(REREGISTER_INTERVAL, offer_again);
         if let Ok(name) = &known_as
@@ -325,6 +323,15 @@ impl Context {
         }
         gives?;
         Ok(Action::requeue(again))
+    }
+
+    /// Who is to serve a Dataset; `None` while that is unknown, because falling back would stop a running engine.
+    fn choose_engine(&self, dataset: &Dataset, runtime: Option<&(&ApiResource, Arc<DynamicObject>)>) -> Option<Choice> {
+        let Some((kind, object)) = runtime.filter(|_| !is_from_hub(dataset)) else { return Some(Choice::Native) };
+        let runtime = engines::Runtime::new(&kind.kind, &dataset.metadata.name, &object.data["spec"]);
+        let enabled = self.agent.engines();
+        let is_template = runtime.engine.as_ref().is_some_and(|name| name.contains('/'));
+        (!is_template || !enabled.incomplete).then(|| Choice::new(dataset, runtime, &enabled))
     }
 
     /// Writes the status of a runtime whose Dataset has this status.

@@ -14,6 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Value, json};
 
 use crate::agent::{DatasetState, Refusal};
+use crate::engine_choice::Choice;
 
 /// The operator's field manager and managed-by label value.
 pub const MANAGER: &str = "fluvial";
@@ -42,6 +43,7 @@ pub(crate) const SERVED: &str = "Served";
 pub(crate) const LISTING: &str = "Listing";
 pub(crate) const SOURCE_UNREADABLE: &str = "SourceUnreadable";
 pub(crate) const CLAIM_PENDING: &str = "ClaimPending";
+pub(crate) const ENGINE_NOT_READY: &str = "EngineNotReady";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
 
@@ -80,7 +82,7 @@ pub(crate) fn reason(status: &DatasetStatus) -> &str {
 
 /// Whether the cluster's cache serves a version of the dataset, whatever the state of its own claim and of its last scan.
 pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
-    let reasons = [CLAIM_PENDING, CLAIM_TERMINATING, CLAIM_REFUSED, SOURCE_UNREADABLE];
+    let reasons = [CLAIM_PENDING, CLAIM_TERMINATING, CLAIM_REFUSED, SOURCE_UNREADABLE, ENGINE_NOT_READY];
     status.phase == DatasetPhase::Bound || (status.root.is_some() && reasons.contains(&reason(status)))
 }
 
@@ -90,6 +92,7 @@ pub struct Inputs<'a> {
     pub dataset: &'a Dataset,
     /// The runtime with the same name.
     pub runtime: Option<&'a BoundRuntime>,
+    pub choice: &'a Choice,
     /// Its hub name, or why registration failed.
     pub known_as: Result<&'a str, &'a Refusal>,
     pub standing: Option<&'a DatasetState>,
@@ -203,14 +206,18 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
 /// Computes the Dataset's status.
 #[must_use]
 pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
-    let Inputs { dataset, runtime, known_as, standing, shown_by, binding, now } = *inputs;
+    let Inputs { dataset, runtime, choice, known_as, standing, shown_by, binding, now } = *inputs;
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
     let problem = standing.and_then(|standing| standing.problem.as_ref());
     let held = standing.and_then(|standing| standing.held.as_ref());
     let said = |reason: &str, message: String| (reason.to_owned(), message);
+    let engine = choice.engine(standing);
+    let down = engine.as_ref().filter(|engine| engine.ready_workers == 0 && inputs.is_to_be_served());
+    let down = down.map(|engine| format!("{} is not ready: {}", engine.name, engine.message));
     let (phase, (reason, message)) = match known_as {
+        _ if down.is_some() => (DatasetPhase::NotBound, said(ENGINE_NOT_READY, down.unwrap_or_default())),
         _ if inputs.is_served() => binding.obstacle(&meta.name).unwrap_or_else(|| {
             // Another cluster may be able to scan a dataset of the hub.
             match (problem.filter(|_| !inputs.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
@@ -232,7 +239,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         }),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
             let message = format!(
-                "there is no runtime called \"{}\", such as a NodeCacheRuntime (VineyardRuntime is not supported)",
+                "there is no runtime called \"{}\", such as a NodeCacheRuntime (a VineyardRuntime needs its engine enabled)",
                 meta.name
             );
             (DatasetPhase::NotBound, said("NoRuntime", message))
@@ -243,13 +250,12 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         Ok(_) => match problem {
             Some(problem) if !problem.retrying => (DatasetPhase::Failed, said(SOURCE_UNREADABLE, told(problem))),
             Some(problem) => (DatasetPhase::NotBound, said(SOURCE_UNREADABLE, told(problem))),
-            None => match dataset.spec.unsupported_mount() {
+            None => match dataset.spec.unsupported_mount().filter(|_| engine.is_none()) {
                 Some(unsupported) => {
-                    let message =
-                        format!("{unsupported}; for NFS and other file systems, use pvc://CLAIM or local://PATH");
+                    let message = format!("{unsupported}; use an engine that mounts it, pvc://CLAIM or local://PATH");
                     (DatasetPhase::Failed, said("Unsupported", message))
                 }
-                None if dataset.spec.mounts.is_empty() && !inputs.is_from_hub() => (
+                None if dataset.spec.mounts.is_empty() && engine.is_none() && !inputs.is_from_hub() => (
                     DatasetPhase::Failed,
                     said("NoMounts", "spec.mounts is empty: name at least one source".to_owned()),
                 ),
@@ -264,7 +270,11 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         status.root = Some(held.root.clone());
         (status.total_bytes, status.files) = (held.total_bytes, held.total_files);
         status.cache_states = cache_states([&cache_status(held, now)].into_iter());
-        if let Some(quota) = runtime.and_then(|runtime| runtime.quota_bytes) {
+        if let Some(objects) = engine.as_ref().and_then(|engine| engine.objects) {
+            (status.total_bytes, status.files) = (held.cached_bytes, objects);
+        }
+        let is_native = standing.and_then(|standing| standing.cache.as_ref()?.external.as_ref()).is_none();
+        if let Some(quota) = runtime.and_then(|runtime| runtime.quota_bytes).filter(|_| is_native) {
             let nodes = u64::try_from(standing.map_or(0, |standing| standing.workers)).unwrap_or(u64::MAX);
             status.cache_states.insert("cacheCapacity".to_owned(), human_bytes(quota.saturating_mul(nodes)));
         }
@@ -274,7 +284,9 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
     status.mounts.clone_from(&dataset.spec.mounts);
     status.dataset_ref = shown_by.to_vec();
-    status.runtimes = runtime.cloned().into_iter().collect();
+    status.runtimes = runtime.map(|runtime| BoundRuntime { settings: None, ..runtime.clone() }).into_iter().collect();
+    status.engines = engine.into_iter().collect();
+    choice.set_condition(&mut status, now);
     status
 }
 
@@ -320,7 +332,7 @@ pub(crate) mod tests {
 
     fn ready() -> DatasetState {
         let held = CacheReport { root: "r".into(), total_bytes: 2048, total_files: 3, ..CacheReport::default() };
-        DatasetState { cache: Some(cache()), held: Some(held), workers: 1, problem: None }
+        DatasetState { cache: Some(cache()), held: Some(held), workers: 1, ..DatasetState::default() }
     }
 
     /// Phase, and the reason of the one condition.
@@ -331,8 +343,16 @@ pub(crate) mod tests {
         standing: Option<&DatasetState>,
     ) -> (DatasetPhase, String) {
         let now = Timestamp::UNIX_EPOCH;
-        let status =
-            status(&Inputs { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now });
+        let status = status(&Inputs {
+            dataset,
+            runtime,
+            known_as,
+            standing,
+            shown_by: &[],
+            choice: &Choice::Native,
+            binding: &Binding::Bound,
+            now,
+        });
         assert_eq!(status.observed_generation, 3);
         (status.phase, status.conditions[0].reason.clone())
     }
@@ -379,7 +399,16 @@ pub(crate) mod tests {
             let standing = Some(&ready);
             let shown_by = &["a/b".to_owned()];
             let runtime = Some(&BoundRuntime::default());
-            status(&Inputs { dataset, runtime, known_as: Ok("set"), standing, shown_by, binding: &Binding::Bound, now })
+            status(&Inputs {
+                dataset,
+                runtime,
+                known_as: Ok("set"),
+                standing,
+                shown_by,
+                choice: &Choice::Native,
+                binding: &Binding::Bound,
+                now,
+            })
         };
         let said = say(&dataset, 0);
         assert_eq!((said.total_bytes, said.ufs_total.as_str()), (2048, "2.00KiB"));
@@ -394,8 +423,17 @@ pub(crate) mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         dataset.metadata.creation_timestamp = Some(at(100));
         let waits = |dataset: &Dataset, runtime, known_as, standing, now| {
-            Inputs { dataset, runtime, known_as, standing, shown_by: &[], binding: &Binding::Bound, now: at(now) }
-                .may_wait()
+            Inputs {
+                dataset,
+                runtime,
+                known_as,
+                standing,
+                shown_by: &[],
+                choice: &Choice::Native,
+                binding: &Binding::Bound,
+                now: at(now),
+            }
+            .may_wait()
         };
         let (runtime, away) = (Some(&runtime), Refusal::Away("gone".into()));
         assert_eq!(waits(&dataset, runtime, Ok("set"), None, 102), Some(Duration::from_secs(3)));

@@ -55,6 +55,10 @@ where
         self.objects.clone()
     }
 
+    pub(crate) fn is_synced(&self) -> bool {
+        *self.listed.borrow()
+    }
+
     /// Waits for the initial sync. Returns false if the watch was dropped.
     pub(crate) async fn wait_for_sync(&self) -> bool {
         self.listed.clone().wait_for(|listed| *listed).await.is_ok()

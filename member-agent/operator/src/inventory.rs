@@ -38,6 +38,7 @@ const RETRY: Duration = Duration::from_secs(2);
 /// Watches the agent's dataset status and enqueues the Datasets that changed.
 pub(crate) async fn follow(context: Arc<Context>) {
     let mut changes = context.agent.changes();
+    let mut engines = context.agent.engines();
     loop {
         let began = Instant::now();
         let (before, now) = (context.standings(), context.agent.standings().map(Arc::new));
@@ -54,6 +55,11 @@ pub(crate) async fn follow(context: Arc<Context>) {
             let called = context.called();
             for name in changed {
                 context.wake(called.get(name).unwrap_or(name)).await;
+            }
+        }
+        if std::mem::replace(&mut engines, context.agent.engines()) != engines {
+            for dataset in context.datasets.state() {
+                context.wake(&named(&dataset)).await;
             }
         }
         if changes.next().await.is_none() {

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::Service;
 use crate::claims;
-use crate::controller::{Error, RUNTIMES};
+use crate::controller::Error;
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::follow::resource;
 use crate::inventory::delete;
@@ -33,7 +33,11 @@ pub struct Remains {
 ///
 /// # Errors
 /// If an API server request fails.
-pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<Remains, Error>> {
+pub fn leave<'a>(
+    client: &'a Client,
+    service: Service,
+    runtimes: Vec<&'static KindInfo>,
+) -> BoxFuture<'a, Result<Remains, Error>> {
     async move {
         if service == Service::Fluids {
             // Fluid owns the status of the other objects.
@@ -51,8 +55,9 @@ pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<R
                 gone => drop(gone.map_err(Error::api("delete the Job of a DataProcess"))?),
             }
         }
-        for info in
-            [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO].into_iter().chain(RUNTIMES)
+        for info in [&DataLoad::INFO, &DataMigrate::INFO, &DataBackup::INFO, &DataProcess::INFO]
+            .into_iter()
+            .chain(runtimes.clone())
         {
             let kind = resource(info);
             for object in list(client, &kind).await? {
@@ -61,7 +66,7 @@ pub fn leave<'a>(client: &'a Client, service: Service) -> BoxFuture<'a, Result<R
         }
         // Keep their status, or finished processes would run again.
         forget_kind(client, &DataProcess::INFO, false).await?;
-        for info in [&Dataset::INFO].into_iter().chain(RUNTIMES) {
+        for info in [&Dataset::INFO].into_iter().chain(runtimes) {
             forget_kind(client, info, true).await?;
         }
         let all = Api::<PersistentVolumeClaim>::all(client.clone());

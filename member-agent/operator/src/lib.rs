@@ -7,8 +7,9 @@
 //! `processes` looks after its DataProcesses, which are [`jobs`]. All of them ask the API server by a [`client()`] that does not
 //! wait for ever. [`webhook`] has new pods run near their data. [`leave()`] takes it all away. `binding` keeps volumes
 //! and claims bound, `owners` ties runtimes and operations to their Dataset, and `events` records what happens to them.
+//! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods.
 //!
-//! Deliberately absent: engines and mounts. A pod's node reads by the agent's CSI driver.
+//! Deliberately absent: mounts. A pod's node reads by the agent's CSI driver.
 
 pub mod agent;
 mod binding;
@@ -17,6 +18,8 @@ mod client;
 mod controller;
 pub mod crd;
 pub mod dataset;
+pub mod engine_choice;
+pub mod engines;
 mod events;
 mod follow;
 mod inventory;
@@ -35,6 +38,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_model::engines::RUNTIMES;
 use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset, OperationKind};
 use fluvial_model::resource::KindInfo;
 use fluvial_model::resource::Resource as _;
@@ -54,7 +58,7 @@ pub use self::follow::resource;
 pub use self::leave::{Remains, leave};
 
 use self::agent::Agent;
-use self::controller::{Context, RUNTIMES, Triggers};
+use self::controller::{Context, Triggers};
 use self::follow::Informer;
 use self::operations::Operations;
 
@@ -152,7 +156,7 @@ async fn run_controllers(
         (kind, store, touched)
     };
     let (kind, datasets, touched) = watch(&Dataset::INFO);
-    let runtimes = RUNTIMES.into_iter().filter(|info| is_served(info.kind)).map(watch);
+    let runtimes = agent.1.engines().runtime_kinds().into_iter().filter(|info| is_served(info.kind)).map(watch);
     let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
     let ((volumes, of_volumes), (claims, of_claims)) = (follow::volumes(&client), follow::claims(&client));
     let (news, waiting) = mpsc::channel(WAITING);

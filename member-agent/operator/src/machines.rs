@@ -44,7 +44,11 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
             let began = Instant::now();
             let standings = told.borrow_and_update().clone().unwrap_or_default();
             let caches = standings.values().filter_map(|standing| standing.cache.as_ref());
-            let rules = caches.filter_map(|cache| cache.worker_nodes.as_ref()).map(|nodes| (nodes.rule(), nodes));
+            let engines = standings.values().filter_map(|standing| standing.engine_nodes.as_ref());
+            let rules = caches
+                .filter_map(|cache| cache.worker_nodes.as_ref())
+                .chain(engines)
+                .map(|nodes| (nodes.rule(), nodes));
             let rules: BTreeMap<String, &WorkerNodes> = rules.collect();
             context.agent.note_unmet(unmet(&rules, &machines.state()));
             // Debounce: ten thousand nodes each update their status every few minutes.

@@ -2,10 +2,11 @@
 //!
 //! The native engine has no per-dataset pods: nodes hold the cache and mount it for their own readers. "Workers" are
 //! therefore the nodes assigned the dataset, as many as the runtime's replicas or, if that is unset, those that cache
-//! any of it. Master and FUSE pod counts are always zero.
+//! any of it. Master and FUSE pod counts are zero. An external engine has the counts of its pods.
 
 use std::collections::BTreeSet;
 
+use fluvial_model::engines;
 use fluvial_model::kinds::cacheruntime::{CacheComponentStatus, CacheRuntimeStatus, CacheTiers};
 use fluvial_model::kinds::embedded::Quantity;
 use fluvial_model::kinds::runtime::{RuntimePhase, RuntimeStatus, TieredStore};
@@ -100,11 +101,28 @@ pub fn status(
             ..RuntimeStatus::default()
         };
         let next = of_cache_runtime(&before, next(runtime, own, dataset, standing, now));
+        let next = with_engine_counts(next, runtime.kind, dataset)?;
         return (next != before).then(|| serde_json::to_value(next)).transpose();
     }
     let before: RuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
-    let next = next(runtime, before.clone(), dataset, standing, now);
+    let next = with_engine_counts(next(runtime, before.clone(), dataset, standing, now), runtime.kind, dataset)?;
     (next != before).then(|| serde_json::to_value(next)).transpose()
+}
+
+/// Replaces phases and counts with those of the Dataset's external engine, if it has one.
+fn with_engine_counts<T>(status: T, kind: &str, dataset: &DatasetStatus) -> Result<T, serde_json::Error>
+where
+    T: serde::Serialize + serde::de::DeserializeOwned,
+{
+    let Some(engine) = dataset.engines.first() else { return Ok(status) };
+    let (mut status, mut counts) = (serde_json::to_value(status)?, engines::runtime_status(kind, &[engine]));
+    counts.insert("workerNumberAvailable".to_owned(), engine.ready_workers.into());
+    // Behind the native cache, the workers are that cache's.
+    if engines::definition(&engine.name).is_some_and(|engine| engine.access == engines::Access::Cached) {
+        counts.retain(|field, _| !field.to_ascii_lowercase().contains("worker"));
+    }
+    json_patch::merge(&mut status, &counts.into());
+    parsed(&status)
 }
 
 fn parsed<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, serde_json::Error> {
@@ -135,6 +153,12 @@ fn next(
             let own = Condition { kind, observed_generation, last_transition_time, ..condition.clone() };
             set_condition(&mut conditions, own);
         }
+    }
+    match dataset.conditions.iter().find(|condition| condition.kind == engines::CONDITION) {
+        Some(engine) => {
+            set_condition(&mut conditions, Condition { observed_generation: runtime.generation, ..engine.clone() });
+        }
+        None => conditions.retain(|condition| condition.kind != engines::CONDITION),
     }
     let took = || Some(format!("{}s", now.as_second().saturating_sub(runtime.created?.as_second())));
     RuntimeStatus {

@@ -15,7 +15,7 @@ use kube::runtime::controller::Action;
 
 use crate::agent::Named;
 use crate::controller::{Context, Error, check_again, now, read};
-use crate::dataset::{self, Binding, SERVED, SOURCE_UNREADABLE, readiness};
+use crate::dataset::{self, Binding, ENGINE_NOT_READY, SERVED, SOURCE_UNREADABLE, readiness};
 use crate::follow::reference;
 
 const SCHEME: &str = "dataset://";
@@ -103,6 +103,10 @@ fn status(
                         SOURCE_UNREADABLE.to_owned(),
                         "the sources of the Dataset that it shows cannot be listed".to_owned(),
                     ),
+                ),
+                ENGINE_NOT_READY => (
+                    source.phase,
+                    (ENGINE_NOT_READY.to_owned(), "the referenced Dataset's engine is not ready".to_owned()),
                 ),
                 _ => (DatasetPhase::Bound, (SERVED.to_owned(), format!("pods read it by the claim \"{claim}\""))),
             });

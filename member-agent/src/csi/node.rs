@@ -63,9 +63,10 @@ fn mounted(directory: &Path) -> io::Result<Option<MountLine>> {
     }
 }
 
-/// Returns the Fluvial mount at a directory, if any.
+/// Returns the Fluvial mount, or the bound directory of an engine's socket, at a directory.
 fn ours(directory: &Path) -> io::Result<Option<MountLine>> {
-    Ok(mounted(directory)?.filter(|line| line.fs_type == FS_TYPE))
+    let is_socket = |root: &str| root.contains("/engines/") && root.ends_with("/mount");
+    Ok(mounted(directory)?.filter(|line| line.fs_type == FS_TYPE || is_socket(&line.root)))
 }
 
 /// Bind-mounts a staged volume at a pod's target path.
@@ -75,7 +76,7 @@ fn publish(staged: &Path, target: &Path) -> Result<(), Status> {
         return Err(Status::failed_precondition(format!("nothing is staged at {}", staged.display())));
     };
     match mounted(target).map_err(failed)? {
-        Some(there) if there == volume => return Ok(()),
+        Some(there) if (&there.device, &there.root) == (&volume.device, &volume.root) => return Ok(()),
         Some(there) => {
             let message = format!("{} is a mount of {} ({})", target.display(), there.source, there.fs_type);
             return Err(Status::already_exists(message));
@@ -175,8 +176,7 @@ impl node_server::Node for Node {
         let path = PathBuf::from(required("volume_path", &volume_path)?);
         let table = path.clone();
         let line = blocking(move || ours(&table)).await?;
-        let standing =
-            dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.standing(dataset, &line.source));
+        let standing = dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.standing(dataset, &line));
         let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
         let standing = standing.ok_or_else(missing)?;
         // `statvfs` would block while no process serves the mount.

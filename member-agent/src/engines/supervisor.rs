@@ -139,6 +139,7 @@ impl<'a> Supervisor<'a> {
         let usage = if serving.is_ok() { self.usage().await.or(self.report.usage.take()) } else { None };
         self.report.problem = serving.clone().err().filter(|_| is_needed);
         self.report.usage.clone_from(&usage);
+        self.report.in_use = self.engines.config.launcher == Launcher::Pods && *self.readers.borrow() > 0;
         let state = State { serving, usage, workers };
         self.instance.state.send_if_modified(|known| std::mem::replace(known, state.clone()) != state);
         self.report.clone()

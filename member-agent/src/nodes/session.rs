@@ -377,6 +377,9 @@ impl Session {
             }
         }
         for Assignment { id, generation, work, mut secrets, .. } in wanted {
+            if self.nodes.shared.kubernetes.as_ref().is_some_and(|kubernetes| kubernetes.has_foreign_template(&work)) {
+                continue;
+            }
             if self.is_node()
                 && let Some(kubernetes) = &self.nodes.shared.kubernetes
                 && let Err(problem) = kubernetes.complete(&work, &mut secrets).await

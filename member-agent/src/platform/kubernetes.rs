@@ -4,6 +4,7 @@
 //! Invariants: whatever the hub asks for, a cluster Secret is used only for the exact endpoints that a local Dataset or
 //! DataMigrate uses it for; it is read on demand, cached briefly, and not persisted here.
 
+mod engines;
 mod fluid;
 pub mod gate;
 pub mod installation;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use fluvial_model::causes::chain;
 use fluvial_model::desired::{Endpoint, Work};
+use fluvial_model::engines::EngineWork;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
 use fluvial_model::migration::outside;
 use fluvial_model::offer::Offer;
@@ -24,7 +26,8 @@ use fluvial_model::offer::operation::{Offered as _, OperationOffer};
 use fluvial_model::report::{Problem, Report};
 use fluvial_model::resource::Resource;
 use fluvial_model::route::mount_endpoints;
-use fluvial_operator::agent::{Adopted, Agent, DatasetState, Named, Refusal};
+use fluvial_operator::agent::{Adopted, Agent, DatasetState, EnabledEngines, Named, Refusal};
+use fluvial_operator::engines::EnginePods;
 use fluvial_operator::webhook::sidecar::Sidecar;
 use fluvial_operator::{Service, crd, webhook};
 use fluvial_proto::v1::{Offered, OfferedName, Offering, OperationOffering};
@@ -80,6 +83,8 @@ pub struct Platform {
     pub sidecar_image: Option<String>,
     /// Which system serves the cluster's Datasets.
     pub service: Service,
+    /// The external engines that may run as pods.
+    pub engines: Option<fluvial_operator::engines::Config>,
 }
 
 impl Platform {
@@ -137,6 +142,8 @@ enum User {
 struct SecretCache {
     /// By namespace, user and place; a place includes the names of its secrets.
     allowed: HashMap<(String, User, Endpoint), Instant>,
+    /// Engines that mount their own sources, without their topology.
+    engines: HashMap<EngineWork, Instant>,
     /// Whole Secrets, so that the keys of one change together.
     secrets: HashMap<Named, (Instant, BTreeMap<String, ByteString>)>,
 }
@@ -154,6 +161,7 @@ pub struct Kubernetes {
     installation: Option<Installation>,
     sidecar_image: Option<String>,
     service: Service,
+    engine_pods: Option<Arc<EnginePods>>,
     data_dir: PathBuf,
     remembered: Arc<Mutex<SecretCache>>,
     /// The status of the datasets that Fluid serves, by their name on the hub.
@@ -165,7 +173,7 @@ pub struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// Builds the client without contacting the API server.
+    /// Builds the client. The API server need not answer.
     ///
     /// # Errors
     /// If the client cannot be configured.
@@ -188,6 +196,10 @@ impl Kubernetes {
         }
         let (cluster, data_dir) = (cluster.to_owned(), data_dir.to_owned());
         let ((remembered, adopted, clear), service) = (Default::default(), platform.service);
+        let engine_pods = match &platform.engines {
+            Some(config) => Some(Arc::new(EnginePods::start(client.clone(), config.clone()).await)),
+            None => None,
+        };
         Ok(Self {
             client,
             cluster,
@@ -198,6 +210,7 @@ impl Kubernetes {
             installation,
             sidecar_image: platform.sidecar_image.clone(),
             service,
+            engine_pods,
             data_dir,
             remembered,
             adopted,
@@ -229,6 +242,7 @@ impl Kubernetes {
             () = self.leaving.cancelled() => {}
             () = self.run_operator() => {}
             () = keep => {}
+            () = self.sweep_engine_pods() => {}
         }
         self.clear_up().await;
     }
@@ -247,7 +261,7 @@ impl Kubernetes {
 
     async fn clear_up(&self) {
         loop {
-            match fluvial_operator::leave(&self.client, self.service).await {
+            match fluvial_operator::leave(&self.client, self.service, self.engines().runtime_kinds()).await {
                 Ok(remains) if remains.in_use == 0 => break,
                 Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(error) => {
@@ -260,7 +274,7 @@ impl Kubernetes {
         let Some(installation) = &self.installation else { return };
         // The hub gets the report, waits for the caches to be removed, and unassigns the leave work last.
         let let_go = async {
-            while !self.ledger.beginning("leave/").is_empty() {
+            while !self.ledger.beginning("leave/").is_empty() || !self.engine_datasets().is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -301,7 +315,10 @@ impl Kubernetes {
             let own = endpoint.secrets.values().filter(|reference| reference.cluster == self.cluster);
             for reference in own {
                 let namespace = &work.dataset().namespace;
-                self.authorize(namespace, is_for, endpoint, &reference.name).await?;
+                match work {
+                    Work::Engine(work) if endpoint.uri.is_engine() => self.authorize_engine(work).await?,
+                    _ => self.authorize(namespace, is_for, endpoint, &reference.name).await?,
+                }
                 let value = self.secret(namespace, reference).await?;
                 secrets.0.insert(Endpoint::secret_id(reference), value);
             }
@@ -494,7 +511,7 @@ impl Agent for Kubernetes {
         }
         let mut standings: BTreeMap<Named, DatasetState> = BTreeMap::new();
         let (caches, scans) = (self.ledger.beginning("cache/"), self.ledger.beginning("scan/"));
-        for Entry { assignment, said, .. } in caches.into_iter().chain(scans) {
+        for Entry { assignment, said, .. } in caches.into_iter().chain(scans).chain(self.ledger.beginning("engine/")) {
             let dataset = assignment.work.dataset();
             let standing = standings.entry((dataset.namespace.clone(), dataset.name.clone())).or_default();
             match (&assignment.work, said.as_deref().map(|said| &said.report)) {
@@ -506,6 +523,11 @@ impl Agent for Kubernetes {
                         _ => None,
                     };
                 }
+                (Work::Engine(work), report) => {
+                    let report = if let Some(Report::Engine(report)) = report { Some(report) } else { None };
+                    standing.engine = Some(fluvial_model::engines::status(&self.cluster, work, report));
+                    standing.engine_nodes.clone_from(&work.worker_nodes);
+                }
                 (_, Some(Report::Scan(scan))) => standing.problem.clone_from(&scan.problem),
                 _ => {}
             }
@@ -513,10 +535,21 @@ impl Agent for Kubernetes {
         Some(standings)
     }
 
+    fn engines(&self) -> EnabledEngines {
+        let pods = self.engine_pods();
+        EnabledEngines {
+            cluster: self.cluster.clone(),
+            installed: pods.is_some(),
+            incomplete: pods.is_some_and(|pods| !pods.is_synced()),
+            names: pods.map(EnginePods::enabled).unwrap_or_default(),
+        }
+    }
+
     fn changes(&self) -> BoxStream<'static, ()> {
         let (changes, news) = (self.ledger.changes(), self.ledger.news());
         let told = futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(news));
         let nodes = WatchStream::from_changes(self.workers.changed()).map(drop);
-        futures::stream::select(told, nodes).boxed()
+        let engines = self.engine_pods().map(|pods| WatchStream::from_changes(pods.changes()).boxed());
+        futures::stream::select_all([told.boxed(), nodes.boxed()].into_iter().chain(engines)).boxed()
     }
 }

@@ -140,11 +140,14 @@ fn assign(
     mounts: Vec<EngineMount>,
 ) {
     let dataset = inputs.dataset;
+    let platform = inputs.clusters.get(cluster).and_then(|cluster| Some(cluster.status.as_ref()?.platform.as_str()));
+    let in_pods = platform == Some("kubernetes");
+    let honours = |field: &str| if in_pods { definition.honours_in_pods(field) } else { (definition.honours)(field) };
     let mut work = EngineWork {
         dataset: key(dataset),
         engine: runtime.engine.clone().unwrap_or_default(),
         runtime: runtime.name.clone(),
-        settings: runtime.settings.honoured(definition.honours),
+        settings: runtime.settings.honoured(honours),
         writable: is_writable(inputs) && mounts.iter().any(|mount| !mount.read_only),
         mounts,
         worker_nodes: Limits::of(&dataset.spec).worker_nodes.filter(|_| offer::cluster_of(dataset) == Some(cluster)),
@@ -157,7 +160,7 @@ fn assign(
     };
     work.topology = reported.and_then(|report| report.topology.clone());
     let mut status = engines::status(cluster, &work, reported);
-    status.ignored_fields = runtime.settings.ignored(definition.honours);
+    status.ignored_fields = runtime.settings.ignored(honours);
     next.status.engines.push(status);
     next.assignments.insert((cluster.to_owned(), WorkById(Work::Engine(work))));
 }

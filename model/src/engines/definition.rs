@@ -64,6 +64,17 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Whether a field has an effect in Kubernetes, where components also have CPU and memory resources.
+    #[must_use]
+    pub fn honours_in_pods(&self, field: &str) -> bool {
+        match field.split('.').collect::<Vec<_>>()[..] {
+            [part, "resources", "requests" | "limits", "cpu" | "memory"] => {
+                matches!(part, "fuse" | "client") || (self.distributed && matches!(part, "master" | "worker"))
+            }
+            _ => (self.honours)(field),
+        }
+    }
+
     /// Checks that the engine can mount these sources.
     ///
     /// # Errors

@@ -34,6 +34,8 @@ pub struct NodeReport {
     pub folders: Vec<String>,
     /// What should run here. In Kubernetes, the cluster agent creates a pod for each.
     pub components: Vec<ComponentReport>,
+    /// Whether something on the node reads through the engine.
+    pub in_use: bool,
     /// Why the node does not serve.
     pub problem: Option<String>,
     pub usage: Option<Usage>,

@@ -133,7 +133,7 @@ pub fn contract_env(work: &EngineWork, template: &Template, role: Role, director
     } else {
         [
             ("FLUID_RUNTIME_COMPONENT_TYPE", role.as_str().to_owned()),
-            ("FLUID_RUNTIME_COMPONENT_SVC_NAME", format!("svc-{name}-{}", role.as_str())),
+            ("FLUID_RUNTIME_COMPONENT_SVC_NAME", format!("svc-{}", work.component_name(role.as_str()))),
             ("FLUID_DATASET_NAMESPACE", namespace),
             ("FLUID_DATASET_NAME", name),
             ("FLUID_RUNTIME_MOUNT_PATH", target),
@@ -174,7 +174,7 @@ fn files(work: &EngineWork, node: &Node<'_>, template: &Template) -> Result<BTre
     let mode = if work.writable { "ReadWriteMany" } else { "ReadOnlyMany" };
     let mut config = json!({ "mounts": mounts, "targetPath": node.mount_point(), "accessModes": [mode] });
     for &role in template.components.keys() {
-        let (name, options) = (format!("{}-{}", work.runtime, role.as_str()), options(work, template, role));
+        let (name, options) = (work.component_name(role.as_str()), options(work, template, role));
         if is_thin(work) {
             config["runtimeOptions"] = json!(options);
             continue;

@@ -38,6 +38,13 @@ impl EngineWork {
         fields.filter_map(|field| self.settings.get(field)?.parse().ok()).fold(1, u32::max)
     }
 
+    /// The name of one of its parts. All engines of a cluster share a namespace, and a Service's name is a DNS label.
+    #[must_use]
+    pub fn component_name(&self, part: &str) -> String {
+        let runtime: String = self.runtime.replace('.', "-").chars().take(32).collect();
+        format!("{runtime}-{}-{part}", &short_hash(&self.dataset.uid)[..8])
+    }
+
     /// Identifies this configuration, so that a report on an earlier one is not taken for readiness.
     #[must_use]
     pub fn revision(&self) -> String {

@@ -29,12 +29,7 @@ impl Image {
         let root = tempfile::tempdir().expect("a temporary folder can be made");
         let image = Self { root, entrypoint: vec![format!("/bin/{name}")] };
         image.add(program, &format!("bin/{name}"));
-        // `ldd` fails for static binaries, so ignore its status.
-        let libraries = Command::new("ldd").arg(program).output().expect("ldd is installed").stdout;
-        let libraries = String::from_utf8(libraries).expect("it is text");
-        for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
-            image.add(Path::new(library), library.trim_start_matches('/'));
-        }
+        image.add_libraries(program);
         image
     }
 
@@ -71,6 +66,63 @@ impl Image {
         let wait = "trap 'exit 0' TERM; while :; do sleep 1000000 & wait $!; done";
         image.entrypoint = ["/bin/sh", "-c", wait].map(str::to_owned).into();
         image
+    }
+
+    /// Busybox with every cache engine and mount program of the test bed, and Redis.
+    #[track_caller]
+    pub fn engines() -> Self {
+        let image = Self::busybox();
+        let root = image.root.path();
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let installed = |name: &str| real(Path::new(succeed(Command::new("which").arg(name)).trim()));
+        let of_bed = ["juicefs", "rclone", "etcd", "vineyardd"].map(|name| (name, bed_bin(name)));
+        let of_machine = ["s3fs", "fusermount3", "redis-server", "bash", "getent"].map(|name| (name, installed(name)));
+        for (name, program) in of_bed.into_iter().chain(of_machine) {
+            image.add(&program, &format!("bin/{name}"));
+            image.add_libraries(&program);
+        }
+        // Alluxio's client loads these at run time.
+        let libraries = succeed(Command::new("/sbin/ldconfig").arg("-p"));
+        for library in libraries.split_whitespace().filter(|word| word.contains("/libfuse")) {
+            image.add(Path::new(library), library.trim_start_matches('/'));
+        }
+        let java = installed("java");
+        let home = java.ancestors().nth(2).expect("java is in bin");
+        image.add(&java, "opt/java/bin/java");
+        image.add_libraries(&home.join("lib/server/libjvm.so"));
+        symlink("/opt/java/bin/java", root.join("bin/java")).expect("a link can be made");
+        image.add_tree(&home.join("lib"), "opt/java/lib");
+        image.add_tree(&home.join("conf"), "opt/java/conf");
+        image.add_tree(&real(&bed_bin("alluxio")).with_file_name("assembly"), "opt/alluxio/assembly");
+        image.add_tree(Path::new("/usr/lib/locale/C.utf8"), "usr/lib/locale/C.utf8");
+        for folder in ["etc", "tmp"] {
+            std::fs::create_dir_all(root.join(folder)).expect("a folder can be made");
+        }
+        for (file, line) in [("etc/passwd", "root:x:0:0::/tmp:/bin/sh\n"), ("etc/group", "root:x:0:\n")] {
+            std::fs::write(root.join(file), line).expect("a file can be written");
+        }
+        image
+    }
+
+    /// Adds a directory of this machine. Links are followed, and broken ones are skipped.
+    #[track_caller]
+    fn add_tree(&self, path: &Path, at: &str) {
+        if path.is_file() {
+            self.add(path, at);
+        }
+        for entry in path.read_dir().into_iter().flatten().flatten() {
+            self.add_tree(&entry.path(), &format!("{at}/{}", entry.file_name().display()));
+        }
+    }
+
+    #[track_caller]
+    fn add_libraries(&self, program: &Path) {
+        // `ldd` fails for static binaries, so ignore its status.
+        let libraries = Command::new("ldd").arg(program).output().expect("ldd is installed").stdout;
+        let libraries = String::from_utf8(libraries).expect("it is text");
+        for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
+            self.add(Path::new(library), library.trim_start_matches('/'));
+        }
     }
 
     /// Adds a file of this machine.

@@ -32,14 +32,30 @@ impl Installation {
         Self { federation, node, cluster }
     }
 
+    /// Adds another real node that has the image.
+    #[track_caller]
+    pub fn add_node(&mut self, name: &str) -> Node {
+        let node = self.cluster.node(name);
+        node.load(&self.federation.folder().join("image.tar"));
+        node
+    }
+
     /// Joins the cluster under this name.
     ///
     /// # Errors
     /// The command's stderr.
     pub fn join(&self, name: &str) -> Result<String, String> {
+        self.join_with(name, &[])
+    }
+
+    /// Joins the cluster with more options of `member join`.
+    ///
+    /// # Errors
+    /// The command's stderr.
+    pub fn join_with(&self, name: &str, options: &[&str]) -> Result<String, String> {
         let token = self.federation.token(&["--cluster", name]);
         let mut join = Command::new(fluvial_bin());
-        join.args(["member", "join", "--platform=kubernetes", "--image", IMAGE, "--timeout=1m"]);
+        join.args(["member", "join", "--platform=kubernetes", "--image", IMAGE, "--timeout=1m"]).args(options);
         join.args(["--hub", &self.federation.urls[0], "--token", &token, "--kubeconfig"]);
         said(join.arg(&self.cluster.kubeconfig).output().expect("the program can be run"))
     }

@@ -1,6 +1,6 @@
 //! Renders the chart in `deploy/chart`, which makes a Kubernetes cluster a member.
 //!
-//! The templates use only value substitution, so that Helm and this program produce the same output.
+//! The templates use only value substitution and one condition, so that Helm and this program produce the same output.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -15,6 +15,9 @@ const TEMPLATES: [&str; 4] = [
     include_str!("../../../../deploy/chart/templates/member.yaml"),
     include_str!("../../../../deploy/chart/templates/node.yaml"),
 ];
+/// The start and end of what a template has only if engines are enabled.
+const IF_ENGINES: &str = "\n{{- if .Values.engines }}";
+const END: &str = "\n{{- end }}";
 /// The default image name.
 pub(super) const IMAGE: &str = concat!("fluvial:", env!("CARGO_PKG_VERSION"));
 
@@ -51,6 +54,13 @@ pub(crate) struct Options {
     /// `http://fluvial-member.fluvial-system.svc:7464`.
     #[arg(long, value_name = "URL", value_parser = super::s3::endpoint_url)]
     s3_url: Option<String>,
+    /// Kubernetes only: let runtimes start juicefs, alluxio or vineyard from this image. ENGINE.master names another
+    /// image for the master, such as Vineyard's etcd.
+    #[arg(long, value_name = "ENGINE=IMAGE", value_parser = super::label)]
+    engine_image: Vec<(String, String)>,
+    /// Kubernetes only: let runtimes start the cluster's ThinRuntimeProfiles and CacheRuntimeClasses.
+    #[arg(long)]
+    engine_profiles: bool,
     /// Kubernetes only: the priority class of the agent's pods. The default shields them from the OOM killer.
     #[arg(long, value_name = "NAME", default_value = "system-node-critical")]
     priority_class: String,
@@ -76,6 +86,7 @@ impl Options {
                 bail!("{option} {folder} must be an absolute path on the nodes");
             }
         }
+        self.engines().to_string().parse::<fluvial_operator::engines::Config>().map_err(anyhow::Error::msg)?;
         let namespace = json!({
             "apiVersion": "v1", "kind": "Namespace",
             "metadata": { "name": self.namespace, "labels": { "pod-security.kubernetes.io/enforce": "privileged" } },
@@ -83,9 +94,31 @@ impl Options {
         let mut documents = vec![serde_yaml_ng::to_string(&namespace)?];
         documents.extend(fluvial_operator::crd::files()?.into_iter().map(|file| file.yaml));
         for template in TEMPLATES {
-            documents.push(self.fill_in(template)?);
+            documents.push(self.fill_in(&self.select(template))?);
         }
         Ok(documents.join("---\n"))
+    }
+
+    /// The chart's value `engines`, with its keys sorted as Helm does.
+    fn engines(&self) -> serde_json::Value {
+        let mut engines = json!({});
+        for (name, image) in &self.engine_image {
+            let (name, field) = name.strip_suffix(".master").map_or((&**name, "image"), |name| (name, "masterImage"));
+            engines[name][field] = image.as_str().into();
+        }
+        if self.engine_profiles {
+            engines["profiles"] = true.into();
+        }
+        engines.sort_all_objects();
+        engines
+    }
+
+    /// Keeps or drops a template's conditional parts.
+    fn select(&self, template: &str) -> String {
+        if self.engine_profiles || !self.engine_image.is_empty() {
+            return template.replace(IF_ENGINES, "").replace(END, "");
+        }
+        template.split(END).filter_map(|part| part.split(IF_ENGINES).next()).collect()
     }
 
     fn value(&self, name: &str) -> Option<String> {
@@ -96,6 +129,8 @@ impl Options {
             ".Values.image" => self.image.clone(),
             ".Values.kubelet" => self.kubelet.clone(),
             ".Values.folder" => self.folder.clone(),
+            ".Values.engines" | "toJson .Values.engines" => self.engines().to_string(),
+            r#"print .Values.folder "/engines""# => format!("{}/engines", self.folder),
             ".Values.local" => self.local.clone(),
             ".Values.s3Url" => self.s3_url.clone().unwrap_or_default(),
             ".Values.adopt" => self.adopt.to_string(),
@@ -136,6 +171,8 @@ mod tests {
             image: IMAGE.to_owned(),
             namespace: "fluvial-system".to_owned(),
             adopt: false,
+            engine_image: Vec::new(),
+            engine_profiles: false,
             kubelet: "/var/lib/kubelet".to_owned(),
             folder: "/var/lib/fluvial".to_owned(),
             local: "/var/lib/fluvial/local".to_owned(),

@@ -106,6 +106,7 @@ impl WorkContext {
         let unused = async {
             self.volumes.until_unused(&work.dataset().uid).await;
             self.peers.nodes.until_no_readers(&work.dataset().uid).await;
+            self.until_engine_unused(id).await;
         };
         let assigned_again = async {
             let mut changes = self.ledger.changes();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use fluvial_model::engines::{EngineReport, EngineWork, NodeReport, Topology};
 use fluvial_model::report::{Problem, Report};
 use fluvial_model::share::WorkerRequirements;
+use fluvial_operator::engines::{Backoff, EnginePods};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -48,7 +49,8 @@ impl WorkContext {
         };
         let report = async {
             let (mut last, mut last_seen) = (None, HashMap::new());
-            let mut topology = self.last_topology(id, work);
+            let (mut topology, mut backoff) = (self.last_topology(id, work), Backoff::default());
+            let values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
             if self.peers.caches {
                 // Cannot fail: the sender outlives this future.
                 let _ = changes.changed().await;
@@ -58,6 +60,11 @@ impl WorkContext {
                 let mut report = EngineReport { engine: work.engine.clone(), topology, nodes, problem: None };
                 if self.peers.leads {
                     self.coordinate(id, work, &mut report, &mut last_seen);
+                    if let Some(pods) = self.engine_pods() {
+                        pods.reconcile(work, &values, &mut report, &mut backoff).await;
+                    }
+                    let is_worker = |name| report.topology.iter().any(|topology| topology.workers.contains(&name));
+                    report.nodes.retain(|node| !node.components.is_empty() || is_worker(node.node.clone()));
                 }
                 topology = report.topology.clone();
                 if last.as_ref() != Some(&report) {
@@ -73,6 +80,17 @@ impl WorkContext {
         tokio::select! {
             failed = supervise => failed,
             failed = report => failed,
+        }
+    }
+
+    fn engine_pods(&self) -> Option<&EnginePods> {
+        self.peers.kubernetes.as_ref()?.engine_pods()
+    }
+
+    /// Waits until no node reads through the pods of this assignment, if it has any.
+    pub(super) async fn until_engine_unused(&self, id: &str) {
+        while self.peers.nodes.engine_reports(id).iter().any(|node| node.in_use) {
+            tokio::time::sleep(MERGE_INTERVAL).await;
         }
     }
 
@@ -111,7 +129,6 @@ impl WorkContext {
         if let Some(NodeReport { host, port, .. }) = topology.workers.first().and_then(|master| find(master)) {
             (topology.master_host, topology.master_port) = (host.clone(), *port);
         }
-        report.nodes.retain(|node| topology.workers.contains(&node.node) || !node.components.is_empty());
         if topology.workers.is_empty() {
             report.problem = Some("no connected node has the engine enabled and may cache the dataset".to_owned());
         } else {
@@ -129,6 +146,9 @@ impl WorkContext {
     /// Stops an engine and deletes its cache.
     pub(super) async fn remove_engine(&self, work: &EngineWork) -> Result<(), WorkError> {
         self.peers.workers.note_master(&work.dataset.uid, None);
+        if let Some(pods) = self.engine_pods() {
+            pods.remove(&work.dataset.uid).await.map_err(|error| WorkError::new("Unreachable", &error, true))?;
+        }
         let removed = self.peers.engines.remove(&work.dataset.uid).await;
         removed.map_err(|error| WorkError::Problem(not_ready(format!("remove engine {}: {error}", work.engine))))
     }

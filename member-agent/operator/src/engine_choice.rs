@@ -1,0 +1,117 @@
+//! ⑤ Decides whether the engine that a runtime asks for serves its Dataset, and says so in the status. Pure.
+
+use fluvial_model::engines::{self, Access, EngineMount, NATIVE_FIELDS, Runtime, Settings, Sources};
+use fluvial_model::kinds::dataset::EngineStatus;
+use fluvial_model::kinds::{Dataset, DatasetStatus};
+use fluvial_model::meta::{Condition, set_condition};
+use fluvial_model::route::mount_endpoints;
+use jiff::Timestamp;
+
+use crate::agent::{DatasetState, EnabledEngines};
+
+/// Who is to serve a Dataset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Choice {
+    /// No runtime of this cluster asks for an external engine.
+    Native,
+    /// The native cache stands in for an engine, for this reason.
+    Fallback(String),
+    /// An external engine, with the status that it has until the hub assigns it.
+    External(Box<EngineStatus>),
+}
+
+impl Choice {
+    #[must_use]
+    pub fn new(dataset: &Dataset, runtime: Runtime, enabled: &EnabledEngines) -> Self {
+        let runtime = Runtime { cluster: Some(enabled.cluster.clone()), ..runtime };
+        let Some(name) = &runtime.engine else { return Self::Native };
+        let is_native = |field: &str| Settings::matches(NATIVE_FIELDS, field);
+        let fallback = |why: String| Self::Fallback(why + &engines::ignored(&runtime.settings.ignored(is_native)));
+        let Some(definition) = engines::definition(name).filter(|_| enabled.names.contains(name)) else {
+            let needs_template = matches!(runtime.kind.as_str(), "ThinRuntime" | "CacheRuntime");
+            let hint = if needs_template { ", and creates the profile or class" } else { "" };
+            return fallback(runtime.not_enabled() + hint);
+        };
+        let mounts = match definition.sources {
+            Sources::Native(_) if dataset.spec.unsupported_mount().is_none() => {
+                mount_endpoints(dataset).iter().map(|endpoint| EngineMount::native(endpoint, true)).collect()
+            }
+            _ => EngineMount::of(dataset),
+        };
+        if let Err(why) = definition.check(&mounts) {
+            return fallback(why);
+        }
+        let honours = |field: &str| definition.honours_in_pods(field);
+        let is_cached = definition.access == Access::Cached;
+        Self::External(Box::new(EngineStatus {
+            cluster: enabled.cluster.clone(),
+            name: name.clone(),
+            message: "waiting for the hub".to_owned(),
+            settings: runtime.settings.honoured(honours).0,
+            ignored_fields: runtime.settings.ignored(|field| honours(field) || (is_cached && is_native(field))),
+            ..EngineStatus::default()
+        }))
+    }
+
+    /// The status of the external engine that serves, or is about to.
+    pub(crate) fn engine(&self, state: Option<&DatasetState>) -> Option<EngineStatus> {
+        let running = state.and_then(|state| state.engine.clone());
+        let Self::External(desired) = self else { return running };
+        let mut status = running.filter(|running| running.name == desired.name).unwrap_or_else(|| (**desired).clone());
+        if status.settings != desired.settings {
+            (status.ready, status.message) = (false, desired.message.clone());
+        }
+        status.ignored_fields.clone_from(&desired.ignored_fields);
+        Some(status)
+    }
+
+    /// Sets or removes the condition that says who serves, from `status.engines`.
+    pub(crate) fn set_condition(&self, status: &mut DatasetStatus, now: Timestamp) {
+        let fallbacks = match self {
+            Self::Fallback(why) => std::slice::from_ref(why),
+            _ if status.engines.is_empty() => return status.conditions.retain(|it| it.kind != engines::CONDITION),
+            _ => &[],
+        };
+        let summary = engines::summary(&status.engines, fallbacks);
+        let condition = Condition {
+            kind: engines::CONDITION.to_owned(),
+            status: summary.status,
+            observed_generation: status.observed_generation,
+            reason: summary.reason.to_owned(),
+            message: summary.message,
+            last_transition_time: now,
+        };
+        set_condition(&mut status.conditions, condition);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::kinds::{DatasetSpec, Mount};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn condition_names_who_serves_and_the_fields_without_effect() {
+        let names = ["alluxio", "vineyard"].map(str::to_owned).into();
+        let enabled = EnabledEngines { cluster: "k".into(), names, ..EnabledEngines::default() };
+        let spec = json!({ "replicas": 2, "fuse": { "image": "mine", "resources": { "limits": { "cpu": 1 } } } });
+        for (kind, point, reason, text) in [
+            ("AlluxioRuntime", "local:///data", "NotReady", "the hub (fields without effect: fuse.image)"),
+            ("AlluxioRuntime", "https://host/data", "NativeCache", "effect: fuse.image, fuse.resources.limits.cpu)"),
+            ("AlluxioRuntime", "ceph://host/data", "NativeCache", "Alluxio"),
+            ("JuiceFSRuntime", "juicefs:///", "NativeCache", "juicefs is not enabled in cluster k"),
+            ("JindoRuntime", "s3://bucket", "NativeCache", "not publicly available"),
+            ("VineyardRuntime", "s3://bucket", "NativeCache", "no mounts"),
+        ] {
+            let mounts = vec![Mount { mount_point: point.into(), ..Mount::default() }];
+            let dataset = Dataset::new("team", "set", DatasetSpec { mounts, ..DatasetSpec::default() });
+            let choice = Choice::new(&dataset, Runtime::new(kind, "set", &spec), &enabled);
+            let mut status = DatasetStatus { engines: choice.engine(None).into_iter().collect(), ..Default::default() };
+            choice.set_condition(&mut status, Timestamp::UNIX_EPOCH);
+            let condition = &status.conditions[0];
+            assert!(condition.reason == reason && condition.message.contains(text), "{kind} {point}: {condition:?}");
+        }
+    }
+}

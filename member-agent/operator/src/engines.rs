@@ -1,0 +1,231 @@
+//! ⑤ Runs the components of external engines as pods: one for each node and role that a node reports.
+//!
+//! The pods are in the agent's namespace, because a FUSE client is privileged, and whoever may create a Dataset may
+//! usually execute commands in the pods of its namespace.
+//!
+//! Invariants: images come from [`Config`] or from a cluster-scoped profile or class, never from a runtime; a restart of
+//! an agent restarts no pod.
+
+mod config;
+mod plan;
+mod render;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::causes::chain;
+use fluvial_model::engines::{EngineReport, EngineWork, Template};
+use fluvial_model::kinds::{CacheRuntimeClass, ThinRuntimeProfile};
+use fluvial_model::resource::Resource as _;
+use futures::{FutureExt as _, StreamExt as _};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
+use kube::runtime::reflector::ObjectRef;
+use kube::runtime::watcher;
+use kube::{Client, ResourceExt as _};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+pub use self::config::{Config, Images};
+use self::plan::Changes;
+use self::render::{DATASET_UID, Renderer, Source};
+use crate::dataset::MANAGER;
+use crate::follow::{Informer, follow, resource};
+
+/// How long the agent's start waits for the first listings.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a failed write.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long a removal waits for pods to end. Those of an unreachable node never do.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The last failed write for one engine, which delays the next.
+#[derive(Debug, Default)]
+pub struct Backoff(Option<(Instant, String)>);
+
+/// The pods of a cluster's engines, and the profiles and classes that define some of them.
+pub struct EnginePods {
+    client: Client,
+    config: Config,
+    /// The DNS suffix of Services, such as `svc.cluster.local`.
+    service_domain: String,
+    pods: Informer<Pod>,
+    /// With the prefix of their engines' names.
+    templates: Vec<(&'static str, ApiResource, Informer<DynamicObject>)>,
+    templates_changed: watch::Sender<()>,
+    _watches: JoinSet<()>,
+}
+
+impl EnginePods {
+    /// Starts the watches, and waits briefly for their first listings.
+    pub async fn start(client: Client, config: Config) -> Self {
+        let (mut watches, mut templates, templates_changed) = (JoinSet::new(), Vec::new(), watch::Sender::new(()));
+        let labelled = watcher::Config::default().labels(DATASET_UID);
+        let (pods, touched) = follow(Api::<Pod>::default_namespaced(client.clone()), (), labelled);
+        watches.spawn(touched.for_each(|_| std::future::ready(())));
+        if config.profiles {
+            for (prefix, info) in [("thin/", &ThinRuntimeProfile::INFO), ("cache/", &CacheRuntimeClass::INFO)] {
+                let (kind, changed) = (resource(info), templates_changed.clone());
+                let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
+                let (known, touched) = follow(api, kind.clone(), watcher::Config::default());
+                watches.spawn(touched.map(move |_| changed.send_replace(())).collect::<()>());
+                templates.push((prefix, kind, known));
+            }
+        }
+        let resolver = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        let service_domain = resolver.split_whitespace().rfind(|word| word.starts_with("svc."));
+        let service_domain = service_domain.unwrap_or("svc.cluster.local").to_owned();
+        let engines = Self { client, config, service_domain, pods, templates, templates_changed, _watches: watches };
+        let _ = tokio::time::timeout(SYNC_TIMEOUT, engines.wait_for_sync()).await;
+        engines
+    }
+
+    async fn wait_for_sync(&self) {
+        self.pods.wait_for_sync().await;
+        for (_, _, known) in &self.templates {
+            known.wait_for_sync().await;
+        }
+    }
+
+    /// Whether the pods, profiles and classes have been listed.
+    #[must_use]
+    pub fn is_synced(&self) -> bool {
+        self.pods.is_synced() && self.templates.iter().all(|(_, _, known)| known.is_synced())
+    }
+
+    /// The names of the enabled engines, profiles and classes included.
+    #[must_use]
+    pub fn enabled(&self) -> BTreeSet<String> {
+        let mut names: BTreeSet<String> = self.config.images.keys().cloned().collect();
+        for (prefix, _, known) in &self.templates {
+            names.extend(known.state().iter().map(|object| format!("{prefix}{}", object.name_any())));
+        }
+        names
+    }
+
+    /// Notifies when a profile or class changes.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.templates_changed.subscribe()
+    }
+
+    fn source(&self, engine: &str) -> Option<Source> {
+        let template = self.templates.iter().find_map(|(prefix, kind, known)| {
+            let object = known.get(&ObjectRef::new_with(engine.strip_prefix(prefix)?, kind.clone()))?;
+            Some(Source::Template(json!(*object)))
+        });
+        template.or_else(|| self.config.images.get(engine).cloned().map(Source::Images))
+    }
+
+    /// What the nodes need to know of an engine's profile or class.
+    #[must_use]
+    pub fn template(&self, engine: &str) -> Option<Template> {
+        self.source(engine)?.template()
+    }
+
+    /// The uids of the datasets that have pods.
+    #[must_use]
+    pub fn datasets(&self) -> BTreeSet<String> {
+        let live = self.pods.state().into_iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
+        live.filter_map(|pod| pod.labels().get(DATASET_UID).cloned()).collect()
+    }
+
+    fn pods_of(&self, uid: &str) -> Vec<Arc<Pod>> {
+        let mut pods = self.pods.state();
+        pods.retain(|pod| pod.labels().get(DATASET_UID).is_some_and(|label| label == uid));
+        pods
+    }
+
+    /// Creates and deletes pods as the nodes in `report` ask, and adds the pods' problems to it, without the `secrets`.
+    pub async fn reconcile(
+        &self,
+        work: &EngineWork,
+        secrets: &[&str],
+        report: &mut EngineReport,
+        backoff: &mut Backoff,
+    ) {
+        if !self.is_synced() {
+            report.problem = Some("the cluster's pods, profiles and classes are not listed yet".to_owned());
+            return;
+        }
+        let Some(source) = self.source(&work.engine) else {
+            report.problem = Some(format!("engine {} is not enabled: see the chart's value `engines`", work.engine));
+            return;
+        };
+        let renderer = Renderer { work, source: &source, service_domain: &self.service_domain };
+        let changes = plan::plan(&renderer, &self.pods_of(&work.dataset.uid), report, secrets, jiff::Timestamp::now());
+        if backoff.0.as_ref().is_none_or(|(at, _)| at.elapsed() > RETRY_DELAY) {
+            backoff.0 = self.apply(&renderer, changes).boxed().await.err().map(|error| match error {
+                kube::Error::Api(status) => (Instant::now(), status.message),
+                error => (Instant::now(), chain(&error)),
+            });
+        }
+        if let Some((_, message)) = &backoff.0 {
+            report.problem = Some(format!("cannot update the engine's pods: {message}"));
+        }
+    }
+
+    fn api(&self, kind: &ApiResource) -> Api<DynamicObject> {
+        Api::default_namespaced_with(self.client.clone(), kind)
+    }
+
+    async fn apply(&self, renderer: &Renderer<'_>, changes: Changes) -> kube::Result<()> {
+        let pods = self.api(&ApiResource::erase::<Pod>(&()));
+        for pod in changes.delete {
+            // The informer may lag, and a successor has the same name.
+            let only = kube::api::Preconditions { uid: pod.uid(), resource_version: None };
+            unless_stale(pods.delete(&pod.name_any(), &DeleteParams::default().preconditions(only)).await)?;
+        }
+        if changes.create.is_empty() {
+            return Ok(());
+        }
+        for (kind, objects) in companion_kinds().into_iter().zip([renderer.services(), renderer.config_maps()]) {
+            for object in objects {
+                let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+                self.api(&kind)
+                    .patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::<Value>::Apply(object))
+                    .await?;
+            }
+        }
+        for pod in changes.create {
+            let pod = serde_json::from_value(pod).map_err(kube::Error::SerdeError)?;
+            unless_stale(pods.create(&PostParams::default(), &pod).await)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes everything of a dataset's engine, and waits for its pods to end.
+    ///
+    /// # Errors
+    /// If a request to the API server fails.
+    pub async fn remove(&self, uid: &str) -> kube::Result<()> {
+        let labelled = ListParams::default().labels(&format!("{DATASET_UID}={uid}"));
+        // Pods come last, because an interrupted removal is found by them.
+        for kind in companion_kinds().into_iter().chain([ApiResource::erase::<Pod>(&())]) {
+            self.api(&kind).delete_collection(&DeleteParams::default(), &labelled).await?;
+        }
+        let deadline = Instant::now() + REMOVAL_TIMEOUT;
+        while !self.pods_of(uid).is_empty() && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+/// The kinds that a class needs beside its pods.
+fn companion_kinds() -> [ApiResource; 2] {
+    [ApiResource::erase::<Service>(&()), ApiResource::erase::<ConfigMap>(&())]
+}
+
+fn unless_stale<T>(written: kube::Result<T>) -> kube::Result<()> {
+    match written {
+        Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
+        written => written.map(drop),
+    }
+}

@@ -1,0 +1,47 @@
+//! The chart's value `engines`.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use fluvial_model::engines::ENGINES;
+use serde::Deserialize;
+
+/// The engines that may run as pods.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct Config {
+    /// Whether ThinRuntimeProfiles and CacheRuntimeClasses are run.
+    #[serde(default)]
+    pub profiles: bool,
+    /// The built-in engines, by name.
+    #[serde(flatten)]
+    pub images: BTreeMap<String, Images>,
+}
+
+/// The images of a built-in engine.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Images {
+    pub image: String,
+    /// The master's image, if it is another. Vineyard's master is etcd.
+    pub master_image: Option<String>,
+}
+
+impl FromStr for Config {
+    type Err = String;
+
+    /// Parses and validates JSON.
+    fn from_str(json: &str) -> Result<Self, String> {
+        let config: Self = serde_json::from_str(json).map_err(|error| format!("invalid engines {json}: {error}"))?;
+        let built_in = ENGINES.iter().filter(|engine| engine.template_field.is_none());
+        let built_in: Vec<&str> = built_in.map(|engine| engine.name).collect();
+        for (name, images) in &config.images {
+            if !built_in.contains(&name.as_str()) {
+                return Err(format!("unknown engine \"{name}\": use one of {}", built_in.join(", ")));
+            }
+            if images.master_image.iter().chain([&images.image]).any(String::is_empty) {
+                return Err(format!("an image of engine {name} is empty"));
+            }
+        }
+        Ok(config)
+    }
+}

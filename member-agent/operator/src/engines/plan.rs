@@ -1,0 +1,144 @@
+//! Compares an engine's pods with what its nodes ask for. Pure.
+//!
+//! Invariants: a node never has two pods of one role, which would share ports and a mount point; a node that has not
+//! reported on the current configuration keeps its pods.
+
+use std::sync::Arc;
+
+use fluvial_model::engines::{EngineReport, Role};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use kube::ResourceExt as _;
+use serde_json::Value;
+
+use super::render::{REVISION, ROLE, Renderer};
+
+/// The age at which a pod is replaced that the kubelet rejected or evicted.
+const FAILED_POD_SECONDS: i64 = 30;
+/// The length of a pod's problem in a report.
+const MAX_PROBLEM_CHARS: usize = 600;
+/// The most that the kubelet keeps of a failed container's log.
+const LOG_TAIL_BYTES: usize = 2048;
+
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    pub create: Vec<Value>,
+    pub delete: Vec<Arc<Pod>>,
+}
+
+fn node_of(pod: &Pod) -> &str {
+    pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+}
+
+fn has_role(pod: &Pod, role: Role) -> bool {
+    pod.labels().get(ROLE).is_some_and(|label| label == role.as_str())
+}
+
+fn has_ended(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Failed" | "Succeeded"))
+}
+
+/// Decides which pods to create and delete, and completes the report with the template and the pods' problems.
+pub(super) fn plan(
+    renderer: &Renderer<'_>,
+    pods: &[Arc<Pod>],
+    report: &mut EngineReport,
+    secrets: &[&str],
+    now: Timestamp,
+) -> Changes {
+    let mut changes = Changes::default();
+    let Some(topology) = &mut report.topology else { return changes };
+    topology.template = renderer.source.template();
+    if renderer.work.topology.as_ref().is_none_or(|assigned| assigned.template != topology.template) {
+        report.problem.get_or_insert_with(|| "the nodes are being configured".to_owned());
+        return changes;
+    }
+    let revision = renderer.work.revision();
+    let is_unwanted = |pod: &&Arc<Pod>| match report.nodes.iter().find(|node| node.node == node_of(pod)) {
+        Some(node) => node.revision == revision && !node.components.iter().any(|it| has_role(pod, it.role)),
+        // Applications on a disconnected node may still read through its client.
+        None => !has_role(pod, Role::Client) && !topology.workers.iter().any(|worker| worker == node_of(pod)),
+    };
+    changes.delete.extend(pods.iter().filter(is_unwanted).cloned());
+    for node in report.nodes.iter_mut().filter(|node| node.revision == revision) {
+        let mut problems = Vec::new();
+        for index in 0..node.components.len() {
+            let component = &node.components[index];
+            let existing = pods.iter().find(|pod| node_of(pod) == node.node && has_role(pod, component.role));
+            let problem = match renderer.pod(node, component) {
+                Ok(desired) => changes.converge(desired, existing, pods, now),
+                Err(problem) => Some(problem),
+            };
+            node.components[index].ready &= problem.is_none();
+            problems.extend(problem);
+        }
+        if let Some(problem) = problems.into_iter().next() {
+            let secrets = secrets.iter().flat_map(|secret| secret.lines()).map(str::trim).filter(|it| !it.is_empty());
+            let redacted = secrets.fold(problem, |text, secret| text.replace(secret, "[secret]"));
+            node.problem = Some(redacted.chars().take(MAX_PROBLEM_CHARS).collect());
+        }
+    }
+    changes.delete.retain(|pod| pod.metadata.deletion_timestamp.is_none());
+    changes
+}
+
+impl Changes {
+    /// Takes the next step towards the desired pod. Returns why it does not serve yet.
+    fn converge(
+        &mut self,
+        desired: Value,
+        existing: Option<&Arc<Pod>>,
+        all: &[Arc<Pod>],
+        now: Timestamp,
+    ) -> Option<String> {
+        let name = desired["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+        let revision = desired["metadata"]["annotations"][REVISION].as_str();
+        let is_current = |pod: &Pod| pod.annotations().get(REVISION).map(String::as_str) == revision;
+        let state = match existing.or_else(|| all.iter().find(|pod| pod.name_any() == name)) {
+            None => {
+                self.create.push(desired);
+                "is starting".to_owned()
+            }
+            Some(pod) if !is_current(pod) || pod.metadata.deletion_timestamp.is_some() => {
+                self.delete.push(pod.clone());
+                "is being replaced".to_owned()
+            }
+            Some(pod) => {
+                let is_due =
+                    pod.creation_timestamp().is_none_or(|at| now.as_second() - at.0.as_second() > FAILED_POD_SECONDS);
+                self.delete.extend((has_ended(pod) && is_due).then(|| pod.clone()));
+                pod_problem(pod)?
+            }
+        };
+        Some(format!("pod {name} {state}"))
+    }
+}
+
+fn pod_problem(pod: &Pod) -> Option<String> {
+    let status = pod.status.clone().unwrap_or_default();
+    if has_ended(pod) {
+        return Some(format!(
+            "has ended: {} {}",
+            status.reason.unwrap_or_default(),
+            status.message.unwrap_or_default()
+        ));
+    }
+    let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    let unready: Vec<_> = containers.filter(|container| !container.ready).collect();
+    let is_ready = unready.is_empty() && status.container_statuses.is_some();
+    (!is_ready).then(|| unready.into_iter().find_map(container_problem).unwrap_or_else(|| "is starting".to_owned()))
+}
+
+fn container_problem(container: &ContainerStatus) -> Option<String> {
+    let states = || container.state.iter().chain(&container.last_state);
+    if let Some(exit) = states().find_map(|state| state.terminated.as_ref()) {
+        let log = exit.message.as_deref().unwrap_or_default();
+        // A line that was cut may begin in the middle of a secret. Indented lines belong to stack traces.
+        let lines = log.lines().skip((log.len() >= LOG_TAIL_BYTES).into());
+        let line = lines.filter(|line| line.starts_with(|c: char| !c.is_whitespace())).last().unwrap_or("none");
+        let reason = exit.reason.as_deref().unwrap_or("Error");
+        return Some(format!("exited with code {} ({reason}); its last log line: {line}", exit.exit_code));
+    }
+    let waiting = container.state.as_ref()?.waiting.as_ref()?;
+    Some(format!("cannot start: {}: {}", waiting.reason.as_ref()?, waiting.message.as_ref()?))
+}

@@ -1,0 +1,279 @@
+//! Renders an engine's pods, and the Services and ConfigMaps of a CacheRuntimeClass. Pure.
+
+use fluvial_model::engines::{
+    self, Access, ComponentReport, EngineWork, NodeReport, Role, Sources, Template, contract_env,
+};
+use fluvial_model::manifest::BlockHash;
+use serde_json::{Value, json};
+
+use super::config::Images;
+use crate::dataset::{MANAGED_BY, MANAGER};
+
+/// Labels: the dataset's uid on the hub, and the component's role.
+pub(super) const DATASET_UID: &str = "fluvial.io/dataset-uid";
+pub(super) const ROLE: &str = "fluvial.io/role";
+/// The annotation that changes whenever a pod must be replaced.
+pub(super) const REVISION: &str = "fluvial.io/revision";
+const GRACE_SECONDS: u32 = 10;
+/// The fields of a profile's `fuse` that are those of a container.
+const CONTAINER_FIELDS: [&str; 9] = [
+    "command",
+    "args",
+    "env",
+    "imagePullPolicy",
+    "resources",
+    "volumeMounts",
+    "livenessProbe",
+    "readinessProbe",
+    "lifecycle",
+];
+
+/// What an administrator supplied for an engine.
+pub(super) enum Source {
+    Images(Images),
+    /// A ThinRuntimeProfile or CacheRuntimeClass.
+    Template(Value),
+}
+
+impl Source {
+    /// The template without its commands and variables, which go into the pod and may hold secrets.
+    pub(super) fn template(&self) -> Option<Template> {
+        let (_, mut template) = Template::read(self.object())?;
+        for command in template.components.values_mut() {
+            command.env.clear();
+            command.arguments.clear();
+        }
+        Some(template)
+    }
+
+    fn object(&self) -> &Value {
+        match self {
+            Self::Images(_) => &Value::Null,
+            Self::Template(object) => object,
+        }
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn items_mut<'a>(object: &'a mut Value, list: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    object.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+fn prepend(list: &mut Value, first: impl IntoIterator<Item = Value>) {
+    *list = first.into_iter().chain(items(list).cloned()).collect();
+}
+
+fn hash(text: &str, length: usize) -> String {
+    BlockHash::of(text.as_bytes()).to_string().chars().take(length).collect()
+}
+
+/// Adds a volume, and mounts it in every container.
+fn add_volume(spec: &mut Value, name: &str, mut volume: Value, mut mount: Value) {
+    (volume["name"], mount["name"]) = (name.into(), name.into());
+    prepend(&mut spec["volumes"], [volume]);
+    for list in ["initContainers", "containers"] {
+        items_mut(spec, list).for_each(|container| prepend(&mut container["volumeMounts"], [mount.clone()]));
+    }
+}
+
+fn host_path(path: &str, kind: &str) -> Value {
+    json!({ "hostPath": { "path": path, "type": kind } })
+}
+
+/// Renders the objects of one dataset's engine.
+pub(super) struct Renderer<'a> {
+    pub work: &'a EngineWork,
+    pub source: &'a Source,
+    pub service_domain: &'a str,
+}
+
+impl Renderer<'_> {
+    /// A class's definition of a component; null for other engines.
+    fn class_component(&self, role: Role) -> &Value {
+        &self.source.object()["topology"][role.as_str()]
+    }
+
+    fn service_name(&self, role: Role) -> Option<String> {
+        let is_headless = self.class_component(role)["service"]["headless"].is_object();
+        is_headless.then(|| format!("svc-{}", self.work.component_name(role.as_str())))
+    }
+
+    fn metadata(&self, name: &str) -> Value {
+        let dataset: String = self.work.runtime.chars().take(63).collect();
+        json!({ "name": name, "labels": {
+            MANAGED_BY: MANAGER, "app.kubernetes.io/name": "fluvial-engine", DATASET_UID: self.work.dataset.uid,
+            "fluvial.io/dataset": dataset.trim_end_matches(['-', '.']),
+            "fluvial.io/dataset-namespace": self.work.dataset.namespace,
+        } })
+    }
+
+    pub(super) fn services(&self) -> Vec<Value> {
+        let service = |role: Role| {
+            let selector = json!({ DATASET_UID: self.work.dataset.uid, ROLE: role });
+            Some(json!({
+                "apiVersion": "v1", "kind": "Service", "metadata": self.metadata(&self.service_name(role)?),
+                "spec": { "clusterIP": "None", "publishNotReadyAddresses": true, "selector": selector },
+            }))
+        };
+        Role::ALL.into_iter().filter_map(service).collect()
+    }
+
+    fn class_config_maps(&self) -> impl Iterator<Item = (&str, &Value)> {
+        let maps = items(&self.source.object()["extraResources"]["configMaps"]);
+        maps.filter_map(|map| Some((map["name"].as_str()?, &map["data"])))
+    }
+
+    pub(super) fn config_maps(&self) -> Vec<Value> {
+        let copy = |(name, data): (&str, &Value)| {
+            let metadata = self.metadata(&self.work.component_name(name));
+            json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data })
+        };
+        self.class_config_maps().map(copy).collect()
+    }
+
+    /// The masters and workers of a class are numbered like the pods of a StatefulSet, because they address each other so.
+    fn pod_name(&self, node: &str, role: Role) -> String {
+        let rank = self.work.topology.iter().flat_map(|topology| &topology.workers).position(|worker| worker == node);
+        let rank = rank.filter(|_| role != Role::Client && self.class_component(role).is_object());
+        let suffix = rank.map_or_else(|| hash(node, 10), |rank| rank.to_string());
+        format!("{}-{suffix}", self.work.component_name(role.as_str()))
+    }
+
+    /// The pod's spec as the administrator gave it.
+    fn base_spec(&self, role: Role) -> Value {
+        let profile = match self.source {
+            Source::Images(Images { image, master_image }) => {
+                let image = master_image.as_ref().filter(|_| role == Role::Master).unwrap_or(image);
+                return json!({ "containers": [{ "name": role, "image": image }] });
+            }
+            Source::Template(object) if object["kind"] == "ThinRuntimeProfile" => &object["spec"],
+            Source::Template(_) => return self.class_component(role)["template"]["spec"].clone(),
+        };
+        let fuse = &profile["fuse"];
+        let mut container: Value =
+            CONTAINER_FIELDS.into_iter().filter_map(|field| Some((field, fuse.get(field)?.clone()))).collect();
+        container["name"] = role.as_str().into();
+        container["image"] = match (fuse["image"].as_str(), fuse["imageTag"].as_str()) {
+            (Some(image), Some(tag)) if !tag.is_empty() => format!("{image}:{tag}").into(),
+            (image, _) => image.into(),
+        };
+        let secrets: Value =
+            items(&profile["imagePullSecrets"]).chain(items(&fuse["imagePullSecrets"])).cloned().collect();
+        json!({ "containers": [container], "volumes": profile["volumes"], "imagePullSecrets": secrets })
+    }
+
+    /// Adds the variables and files that Fluid gives the containers of a profile or class.
+    fn add_contract(&self, spec: &mut Value, template: &Template, role: Role, directory: &str) {
+        // The kubelet must not expand references in a runtime's options.
+        let variable = |(name, value): (String, String)| json!({ "name": name, "value": value.replace('$', "$$") });
+        let env: Vec<Value> = contract_env(self.work, template, role, directory).into_iter().map(variable).collect();
+        for list in ["initContainers", "containers"] {
+            items_mut(spec, list).for_each(|container| prepend(&mut container["env"], env.clone()));
+        }
+        for (name, path, kind, at) in [
+            ("fluvial-config", "config", "Directory", "/etc/fluid/config"),
+            ("fluvial-config-file", "config/config.json", "File", "/etc/fluid/config.json"),
+            ("fluvial-secrets", "secrets", "Directory", "/etc/fluid/secrets"),
+        ] {
+            let mount = json!({ "mountPath": at, "readOnly": true });
+            add_volume(spec, name, host_path(&format!("{directory}/{path}"), kind), mount);
+        }
+        let maps = items(&self.class_component(role)["dependencies"]["extraResources"]["configMaps"]);
+        for (index, map) in maps.enumerate() {
+            let volume = json!({ "configMap": { "name": map["name"] } });
+            add_volume(spec, &format!("fluvial-extra-{index}"), volume, json!({ "mountPath": map["mountPath"] }));
+        }
+        for name in items_mut(spec, "volumes").filter_map(|volume| volume.pointer_mut("/configMap/name")) {
+            if let Some((own, _)) = self.class_config_maps().find(|(own, _)| name == own) {
+                *name = self.work.component_name(own).into();
+            }
+        }
+    }
+
+    /// Completes the component's own container, whose first mount is the engine's directory.
+    fn complete_container(&self, container: &mut Value, role: Role, directory: &str) {
+        if matches!(self.source, Source::Images(_)) || items(&container["command"]).next().is_some() {
+            let script = format!("{directory}/{}.sh", role.as_str());
+            prepend(&mut container["command"], ["/bin/sh".into(), script.into()]);
+        }
+        let has_files = engines::definition(&self.work.engine).is_some_and(|engine| engine.access != Access::Socket);
+        if role == Role::Client && has_files {
+            container["securityContext"]["privileged"] = true.into();
+            container["volumeMounts"][0]["mountPropagation"] = "Bidirectional".into();
+        } else if container["securityContext"].is_null() {
+            // Raw sockets would see the node's traffic.
+            container["securityContext"] =
+                json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["NET_RAW", "MKNOD"] } });
+        }
+        for (field, quantity) in &self.work.settings.0 {
+            if let [part, "resources", bound, resource] = field.split('.').collect::<Vec<_>>()[..]
+                && (part == role.as_str() || (part, role) == ("fuse", Role::Client))
+            {
+                container["resources"][bound][resource] = quantity.as_str().into();
+            }
+        }
+    }
+
+    /// The pod of a component, or why the profile or class cannot run it.
+    pub(super) fn pod(&self, node: &NodeReport, component: &ComponentReport) -> Result<Value, String> {
+        let (role, directory, engine) = (component.role, &node.directory, &self.work.engine);
+        let (mut spec, name) = (self.base_spec(role), self.pod_name(&node.node, role));
+        if spec["containers"][0]["image"].as_str().is_none_or(str::is_empty) {
+            return Err(format!(
+                "{engine} names no image for its {}, and a runtime's image is not used",
+                role.as_str()
+            ));
+        }
+        if let Some(template) = self.source.template() {
+            let has_command = items(&spec["containers"][0]["command"]).next().is_some();
+            if role == Role::Master && !has_command && !template.mount_sources.is_empty() {
+                return Err(format!("the master of {engine} needs a `command`, because `mountUFS` runs beside it"));
+            }
+            self.add_contract(&mut spec, &template, role, directory);
+        }
+        let mount = json!({ "mountPath": directory, "mountPropagation": "HostToContainer" });
+        add_volume(&mut spec, "fluvial-engine", host_path(directory, "Directory"), mount);
+        self.complete_container(&mut spec["containers"][0], role, directory);
+        for list in ["initContainers", "containers"] {
+            items_mut(&mut spec, list).for_each(|it| it["terminationMessagePolicy"] = "FallbackToLogsOnError".into());
+        }
+        self.place(&mut spec, &node.node);
+        if let Some(service) = self.service_name(role) {
+            (spec["hostname"], spec["subdomain"]) = (name.as_str().into(), service.into());
+        }
+        let mut metadata = self.metadata(&name);
+        metadata["labels"][ROLE] = role.as_str().into();
+        // The component's revision covers the folders, which a node that has just restarted may not report yet.
+        let revision = json!([component.revision, name, spec, self.config_maps()]).to_string();
+        metadata["annotations"] = json!({ REVISION: hash(&revision, 16) });
+        let is_source = engines::definition(engine).is_some_and(|engine| matches!(engine.sources, Sources::Native(_)));
+        let folders: std::collections::BTreeSet<_> = node.folders.iter().map(|it| it.trim_end_matches('/')).collect();
+        for (index, folder) in folders.into_iter().enumerate() {
+            let volume = host_path(folder, if is_source { "Directory" } else { "DirectoryOrCreate" });
+            let mount = json!({ "mountPath": folder, "readOnly": is_source });
+            add_volume(&mut spec, &format!("fluvial-folder-{index}"), volume, mount);
+        }
+        Ok(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))
+    }
+
+    /// Binds a pod to its node and the node's network.
+    fn place(&self, spec: &mut Value, node: &str) {
+        let fixed = json!({
+            "nodeName": node, "nodeSelector": null, "affinity": null, "tolerations": [{ "operator": "Exists" }],
+            "hostNetwork": true, "dnsPolicy": "ClusterFirstWithHostNet", "restartPolicy": "Always",
+            "automountServiceAccountToken": false, "enableServiceLinks": false,
+            // Only root can read the engine's directory.
+            "securityContext": { "runAsUser": 0 },
+        });
+        json_patch::merge(spec, &fixed);
+        if spec["terminationGracePeriodSeconds"].is_null() {
+            spec["terminationGracePeriodSeconds"] = GRACE_SECONDS.into();
+        }
+        // A Dataset names the Services of its own namespace by their short names.
+        let search = format!("{}.{}", self.work.dataset.namespace, self.service_domain);
+        prepend(&mut spec["dnsConfig"]["searches"], [search.into()]);
+    }
+}
