@@ -135,7 +135,13 @@ impl Files {
         let path = path.text();
         match &self.at {
             At::Directory(root) => fs::read(root.join(&path)).map(Bytes::from).map_err(self.failed("read", &path)),
-            At::Store { root, handle, .. } => Ok(handle.block_on(root.fetch(&relative(&path)?, 1 << 20))?.1),
+            At::Store { root, handle, .. } => handle.block_on(async {
+                let Found { path, entry, tag } = root.stat(&relative(&path)?).await?;
+                match size_of(&entry) {
+                    0 => Ok(Bytes::new()),
+                    size => root.read(&path, Some(&tag), 0, size).await,
+                }
+            }),
         }
     }
 
@@ -274,6 +280,16 @@ fn write_file(file: &Path, parts: &[Bytes]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_file_of_a_store_is_read_whole() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(CONFIG), vec![7; 3 << 20]).unwrap();
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let root = Location::new(format!("file://{}", directory.path().display())).open().unwrap();
+        let at = At::Store { root, folders: Vec::new(), handle: runtime.handle().clone() };
+        assert_eq!(Files { place: String::new(), at }.read(RepositoryPath::Config).unwrap().len(), 3 << 20);
+    }
 
     #[test]
     fn files_are_written_atomically_without_leftovers() {
