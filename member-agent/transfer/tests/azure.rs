@@ -27,6 +27,16 @@ async fn tree_round_trips_through_azure() {
     let bench = Bench::new();
     make_source(&bench);
     assert_round_trip(&bench, azurite.location("first"), azurite.location("deep/second")).await;
+
+    // Directories as a hierarchical namespace shows them.
+    for (name, is_folder) in [("full", "true"), ("full/file", "false"), ("empty", "true")] {
+        let token = account_token(ACCOUNT, KEY);
+        let url = format!("http://127.0.0.1:{}/{ACCOUNT}/container/lake/{name}?{token}", azurite.port);
+        let put = reqwest::Client::new().put(url).header("x-ms-blob-type", "BlockBlob").header("content-length", 0);
+        put.header("x-ms-meta-hdi_isfolder", is_folder).send().await.unwrap().error_for_status().unwrap();
+    }
+    copy(job("lake", azurite.location("lake"), local(&bench.path("lake"))), bench.context()).await.unwrap();
+    assert!(bench.path("lake/empty").is_dir() && bench.path("lake/full/file").is_file());
 }
 
 #[tokio::test(flavor = "multi_thread")]

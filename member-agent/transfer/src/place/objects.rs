@@ -145,7 +145,8 @@ impl Objects {
             return Ok(Some(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) }));
         }
         let (tag, size) = (self.tag_of(entry.metadata()), entry.metadata().content_length());
-        if detail == Detail::Tags {
+        let may_be_directory = size == 0 && self.manner.directory.is_some();
+        if detail == Detail::Tags && !may_be_directory {
             let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };
             return Ok(Some(Found { path, entry: Entry::File(file), tag }));
         }
@@ -298,6 +299,9 @@ impl StorageBackend for Objects {
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let metadata = self.head("look at", &self.key(path)?, path).await?;
+        if self.manner.directory.and_then(|key| user_metadata(&metadata, key)) == Some("true") {
+            return Ok(Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) });
+        }
         let tag = self.tag_of(&metadata);
         if user_metadata(&metadata, self.manner.kind) != Some("symlink") {
             return Ok(Found { path: path.clone(), entry: Entry::File(self.file_of(&metadata)), tag });

@@ -120,8 +120,14 @@ fn get(key: &str, object: &Object, request: &Request) -> Answer {
     if request.parameter("alt") != Some("media") {
         return Answer::new("200 OK", resource(key, object).to_string());
     }
+    // Every object is treated as if it had been uploaded with `Content-Encoding: gzip`.
+    if request.header("accept-encoding") != "gzip" {
+        return Answer::new("200 OK", "the whole object, decompressed");
+    }
     match request.range(object.data.len()) {
-        Ok(range) => Answer::bytes(&object.data, range).with("x-goog-generation", object.generation.to_string()),
+        Ok(range) => Answer::bytes(&object.data, range)
+            .with("content-encoding", "gzip")
+            .with("x-goog-generation", object.generation.to_string()),
         Err(()) => json_error("416 Requested range not satisfiable", "requestedRangeNotSatisfiable", "beyond the end"),
     }
 }

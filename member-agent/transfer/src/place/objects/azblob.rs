@@ -18,6 +18,7 @@ const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::ETag,
     mode: "fluvial_mode",
     kind: "fluvial_kind",
+    directory: Some("hdi_isfolder"),
     parts: PartLimits { smallest: 1 << 20, most: 50_000, in_order: true },
     page: 5000,
     refuses,

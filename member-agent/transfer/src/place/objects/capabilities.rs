@@ -11,6 +11,8 @@ pub(super) struct StoreCapabilities {
     pub(super) mode: &'static str,
     /// Metadata: `symlink` on an object that holds the target of a link.
     pub(super) kind: &'static str,
+    /// Metadata: `true` on an empty object that stands for a directory, as in Azure's hierarchical namespace.
+    pub(super) directory: Option<&'static str>,
     pub(super) parts: PartLimits,
     /// Maximum listing page size.
     pub(super) page: usize,

@@ -5,7 +5,9 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use opendal::{Operator, services};
+use http::header::ACCEPT_ENCODING;
+use http::{HeaderValue, Request, Response};
+use opendal::{Buffer, HttpBody, HttpTransport, HttpTransporter, Operator, services};
 use reqwest::redirect::Policy;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -17,7 +19,7 @@ use super::open::{Opened, endpoint_of, known_options, refuses, split};
 use crate::TransferError;
 use crate::location::Location;
 use crate::place::PartLimits;
-use crate::place::dal::Dal;
+use crate::place::dal::{Dal, transport};
 
 /// The options that are known.
 const OPTIONS: [&str; 3] = ["endpoint", "credential", "token"];
@@ -27,10 +29,24 @@ const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::Generation,
     mode: "fluvial-mode",
     kind: "fluvial-kind",
+    directory: None,
     parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: true },
     page: 1000,
     refuses,
 };
+
+/// Downloads objects as they are stored. GCS would otherwise decompress those with `Content-Encoding: gzip`, ignoring both
+/// the range and the listed size.
+struct StoredBytes(HttpTransporter);
+
+impl HttpTransport for StoredBytes {
+    async fn fetch(&self, mut request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
+        if request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "alt=media")) {
+            request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+        }
+        self.0.fetch(request).await
+    }
+}
 
 impl Objects {
     /// A prefix of a bucket of Google Cloud Storage: `gs://BUCKET/PREFIX`. Options are OpenDAL's: `endpoint` and, among the
@@ -54,7 +70,8 @@ impl Objects {
             (None, None) => builder.skip_signature(),
         };
         let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
-        let dal = Dal::new(operator, Policy::none(), location.shown()).map_err(bad)?;
+        let transport = StoredBytes(transport(Policy::none(), &location.shown()).map_err(bad)?);
+        let dal = Dal::over(operator, HttpTransporter::new(transport), location.shown());
         Ok(Self::new(dal, prefix, CAPABILITIES, None))
     }
 }

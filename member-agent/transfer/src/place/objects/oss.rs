@@ -30,6 +30,7 @@ const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     version: Version::ETag,
     mode: "fluvial-mode",
     kind: "fluvial-kind",
+    directory: None,
     parts: PartLimits { smallest: 1 << 20, most: 10_000, in_order: true },
     page: 1000,
     refuses,
