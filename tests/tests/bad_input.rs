@@ -212,6 +212,13 @@ fn unwritable_storage_fails_the_migration_with_the_reason() {
     let left = fs::read_dir(&small.0).unwrap().flatten().map(|entry| entry.path()).collect::<Vec<_>>();
     let left: Vec<_> = left.iter().filter(|path| files(path) > 0).collect();
     assert!(left.is_empty(), "what did not fit is removed: {left:?}");
+
+    api.begin_migration("patient", "tree", "small");
+    api.wait_until("datamigrate", "patient", "/status/message", |text| {
+        text.to_string().contains("when there is space")
+    });
+    assert!(Command::new("mount").args(["-o", "remount,size=128m"]).arg(&small.0).status().unwrap().success());
+    api.complete("patient");
 }
 
 #[test]

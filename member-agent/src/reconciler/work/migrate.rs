@@ -71,6 +71,7 @@ impl WorkContext {
 
     /// Losing access in mid-copy is retried: failing would throw away what was copied, and could not even remove it.
     /// Credentials that never worked, and single files of the source that cannot be read, still fail at once.
+    /// A full target is retried too.
     pub(super) fn copy_trouble(&self, work: &MigrateWork, error: TransferError) -> WorkError {
         let lost_access = match &error {
             TransferError::CredentialsRefused { .. } => true,
@@ -79,7 +80,15 @@ impl WorkContext {
             }
             _ => false,
         };
+        let is_full = matches!(error, TransferError::NoSpace { .. });
         match WorkError::from(error) {
+            WorkError::Problem(mut problem) if is_full => {
+                problem.retrying = true;
+                problem
+                    .message
+                    .push_str("; it continues when there is space, and cancelling it removes what was copied");
+                WorkError::Problem(problem)
+            }
             WorkError::Problem(mut problem)
                 if lost_access && self.journal.has_progress(&work.operation).unwrap_or(true) =>
             {
