@@ -312,6 +312,11 @@ spec:
               writesNoticed:
                 type: string
                 description: The write state reported by writable mounts when it was last counted in `sourceChanges`.
+              topMode:
+                type: integer
+                format: int64
+                maximum: 4294967295
+                description: The permission bits of the top directory at the last scan, unless they are 0755.
               homes:
                 type: array
                 items:

@@ -449,7 +449,7 @@ impl VolumeReconciler {
             // Write access is controlled by which pods can use the PVC.
             MountContent::Homes { homes, staging: self.shared.mounts.staging(mount), for_all: true }
         } else {
-            MountContent::Version(work.root.parse().map_err(|error| chain(&error))?)
+            MountContent::Version(work.root.parse().map_err(|error| chain(&error))?, None)
         };
         self.apply(shown, shows).await
     }
@@ -459,7 +459,7 @@ impl VolumeReconciler {
         if shown.as_ref().is_some_and(|(now, _)| *now == shows) {
             return Ok(());
         }
-        if let MountContent::Version(root) = shows {
+        if let MountContent::Version(root, _) = shows {
             blocks::pull(&self.shared.link, &self.shared.blocks, root).await.map_err(|error| chain(&error))?;
         }
         let mut state = self.shared.mounts.want(&DesiredMount {

@@ -154,7 +154,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
             _ => None,
         };
         match current {
-            Some(ScanReport { found: Some(version), skipped, .. }) => {
+            Some(ScanReport { found: Some(version), skipped, top_mode, .. }) => {
                 let status = &mut next.status;
                 // If the sources are unchanged, keep the version and everything learned about it since.
                 let same = known && status.scanned_root.as_ref() == Some(&version.root);
@@ -167,6 +167,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 }
                 status.observed_generation = generation;
                 status.scanned_root = Some(version.root.clone());
+                status.top_mode = *top_mode;
                 status.rescan_handled = rescan::requested(dataset);
                 rescan::end(status);
                 status.source_cluster = Some(cluster.clone());

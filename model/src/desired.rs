@@ -175,6 +175,9 @@ pub struct MountWork {
     /// Paths that stay read-only in a writable mount.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub read_only_paths: Vec<String>,
+    /// The mode of a read-only mount's top directory, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
 }
 
 /// Write a snapshot of a dataset into a repository.

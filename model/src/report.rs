@@ -90,6 +90,9 @@ pub struct ScanReport {
     /// What the sources have and the version does not, for people; empty if nothing was left out.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub skipped: String,
+    /// The mode of the top directory, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
     pub problem: Option<Problem>,
 }
 
@@ -164,8 +167,12 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
         }
         merged.nodes.extend(other.nodes.iter().cloned());
-        // A node that holds another version contributes only its space usage.
+        // A node that holds another version contributes only its space usage, and why it does not get this one.
         if other.root != merged.root {
+            if other.phase == "Failed" {
+                merged.phase.clone_from(&other.phase);
+            }
+            merged.problem = merged.problem.or_else(|| other.problem.clone());
             merged.phase = if merged.phase == "Ready" { "Filling".to_owned() } else { merged.phase };
             continue;
         }
@@ -417,6 +424,10 @@ mod tests {
         let older = says("b", "Ready", "before", 300);
         let merged = merge(ready.clone(), [&older].into_iter());
         assert_eq!((merged.phase.as_str(), merged.cached_bytes), ("Filling", 100), "it holds another version");
+        let problem = Some(Problem { reason: "AccessDenied".into(), message: "no".into(), retrying: false });
+        let stuck = CacheReport { problem: problem.clone(), ..says("b", "Failed", "before", 300) };
+        let merged = merge(ready.clone(), [&stuck].into_iter());
+        assert_eq!((merged.phase.as_str(), merged.cached_bytes, merged.problem), ("Failed", 100, problem));
         assert_eq!(merge(ready.clone(), std::iter::empty()), ready);
     }
 

@@ -382,6 +382,7 @@ fn done(work: &Work) -> Option<Report> {
             found: Some(Version { root: "ab".repeat(32), totals, digested: false }),
             problem: None,
             skipped: String::new(),
+            top_mode: None,
         })),
         Work::Cache(cache) => Some(Report::Cache(CacheReport {
             phase: "Ready".to_owned(),

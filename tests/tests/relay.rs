@@ -1,10 +1,13 @@
 //! Migrations between two machines that share nothing: one agent reads through the other.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
+use fluvial_tests::mount::Mounted;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -141,9 +144,21 @@ fn members_of_one_process_move_data_between_their_disks() {
     let up = Up::start(1, &["a", "b"]);
     let source = up.folder().join("source");
     tree::make(&source, 29, 200, 20_000);
+    fs::set_permissions(&source, fs::Permissions::from_mode(0o700)).unwrap();
     up.api.path_storage("here", "a", &source);
     up.api.path_storage("there", "b", &up.folder().join("there"));
     up.api.path_dataset("tree", &source);
     up.api.fluvial(&["migrate", "tree", "--to", "there", "--mode", "move", "--wait", "--timeout", "60s"]).unwrap();
-    assert_eq!(tree::difference(&source, &folder(&up.api.home("tree", "there"))), "");
+    let home = folder(&up.api.home("tree", "there"));
+    assert_eq!(tree::difference(&source, &home), "");
+
+    // A private top directory stays private, except to the dataset's own jobs.
+    let mount = Mounted { directory: up.folder().join("mount") };
+    up.api.fluvial(&["mount", "tree", mount.directory.to_str().unwrap(), "--cluster", "b", "--detach"]).unwrap();
+    for top in [&home, &mount.directory] {
+        assert!(!Command::new("ls").arg(top).uid(65534).gid(65534).output().unwrap().status.success());
+        assert_eq!(top.metadata().unwrap().permissions().mode() & 0o7777, 0o700, "{}", top.display());
+    }
+    mount.end(&up.api);
+    up.api.fluvial(&["process", "tree", "--mount-path", "/mnt", "--wait", "--", "ls", "/mnt"]).unwrap();
 }

@@ -25,19 +25,27 @@ pub(crate) struct SnapshotBackend {
     inner: Arc<Inner>,
 }
 
+/// The directory of a snapshot that is restored.
+#[derive(Clone, Copy)]
+pub(crate) struct Top {
+    pub(crate) tree: TreeId,
+    /// A snapshot's own root has none.
+    pub(crate) mode: Option<u32>,
+}
+
 struct Inner {
     name: String,
     repository: Arc<Indexed>,
-    tree: TreeId,
+    top: Top,
     selection: Selection,
     stop: Stop,
     directories: Mutex<HashMap<TreeId, Arc<HashMap<String, Node>>>>,
 }
 
 impl SnapshotBackend {
-    pub(crate) fn new(name: String, repository: Arc<Indexed>, tree: TreeId, selection: Selection, stop: Stop) -> Self {
+    pub(crate) fn new(name: String, repository: Arc<Indexed>, top: Top, selection: Selection, stop: Stop) -> Self {
         let directories = Mutex::default();
-        Self { inner: Arc::new(Inner { name, repository, tree, selection, stop, directories }) }
+        Self { inner: Arc::new(Inner { name, repository, top, selection, stop, directories }) }
     }
 
     async fn run<T: Send + 'static>(
@@ -88,7 +96,7 @@ impl Inner {
     }
 
     fn node(&self, op: &'static str, path: &RelativePath) -> Result<Node, TransferError> {
-        let mut tree = Some(self.tree);
+        let mut tree = Some(self.top.tree);
         let mut found = None;
         for name in path.components() {
             let at = tree.ok_or_else(|| self.missing(op, path))?;
@@ -156,7 +164,7 @@ impl StorageBackend for SnapshotBackend {
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         self.run(move |inner| {
-            let walk = Walk::new(inner.repository.clone(), inner.tree, inner.selection.clone(), &inner.name);
+            let walk = Walk::new(inner.repository.clone(), inner.top.tree, inner.selection.clone(), &inner.name);
             for step in walk.map_err(|error| inner.failed("list", "", error))? {
                 let (path, node) = step.map_err(|error| inner.failed("list", "", error))?;
                 if found.blocking_send(inner.found(&path, &node)?).is_err() {
@@ -166,6 +174,11 @@ impl StorageBackend for SnapshotBackend {
             Ok(())
         })
         .await
+    }
+
+    /// The listing has the modes of all other directories.
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        Ok(self.inner.top.mode.filter(|_| path.is_root()))
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {

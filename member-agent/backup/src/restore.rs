@@ -20,10 +20,10 @@ use tokio_util::sync::CancellationToken;
 use crate::BackupError;
 use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
-use crate::place::SnapshotBackend;
+use crate::place::{SnapshotBackend, Top};
 use crate::repository::{Repository, Snapshot, Target, entry, tell};
 use crate::save::SavedDigests;
-use crate::tree::{Selection, Walk, entry_of};
+use crate::tree::{Selection, Walk, entry_of, mode_from_restic};
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
@@ -111,7 +111,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         Some(owner) if entry.is_some() => Some(SavedDigests::open(&indexed, &snapshot, owner, at)?),
         _ => None,
     };
-    let root = repository.stop.settle(manifest(&indexed, top, digests, &selection, blocks, &place))?;
+    let root = repository.stop.settle(manifest(&indexed, top.tree, digests, &selection, blocks, &place))?;
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
     {
@@ -128,30 +128,34 @@ fn top(
     indexed: &crate::tree::Indexed,
     snapshot: &SnapshotFile,
     owner: Option<&Dataset>,
-) -> Result<TreeId, BackupError> {
+) -> Result<Top, BackupError> {
     let paths: Vec<PathBuf> = snapshot.paths.iter().map(PathBuf::from).collect();
     let path = match (owner, paths.as_slice()) {
         (Some(owner), _) => owner.files(),
         (None, [one]) => return foreign_top(indexed, snapshot.tree, one, repository.files.place()),
-        (None, _) => return Ok(snapshot.tree),
+        (None, _) => return Ok(Top { tree: snapshot.tree, mode: None }),
     };
     let node = indexed.node_from_path(snapshot.tree, &path);
     let damaged = |what: String| BackupError::Damaged { place: repository.files.place().to_owned(), what };
     let node = node.map_err(|error| damaged(format!("snapshot {}: {}", snapshot.id, error.display_log())))?;
-    node.subtree.ok_or_else(|| damaged(format!("snapshot {} has no directory", snapshot.id)))
+    let tree = node.subtree.ok_or_else(|| damaged(format!("snapshot {} has no directory", snapshot.id)))?;
+    Ok(Top { tree, mode: node.meta.mode.map(mode_from_restic) })
 }
 
 /// The tree of the one `path` that restic backed up; for a file, the tree that holds it.
 ///
 /// A snapshot records the absolute path, but its tree has only the components that were typed: a suffix, or none for `.`.
-fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, place: &str) -> Result<TreeId, BackupError> {
-    let (mut top, mut tree, mut typed) = (root, root, PathBuf::new());
+fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, place: &str) -> Result<Top, BackupError> {
+    let (mut top, mut tree, mut typed) = (Top { tree: root, mode: None }, root, PathBuf::new());
     for _ in path.components() {
         let nodes = indexed.get_tree(&tree).map_err(|error| BackupError::library("read tree", place, &error))?.nodes;
         let [only] = nodes.as_slice() else { break };
         typed.push(only.name());
         if path.ends_with(&typed) {
-            top = only.subtree.unwrap_or(tree);
+            top = Top {
+                tree: only.subtree.unwrap_or(tree),
+                mode: only.subtree.and(only.meta.mode).map(mode_from_restic),
+            };
         }
         let Some(below) = only.subtree else { break };
         tree = below;

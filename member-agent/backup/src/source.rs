@@ -158,7 +158,8 @@ impl Entries {
     /// Fetches ahead until the window is full or everything is in it.
     fn fill(&mut self) -> Result<(), BackupError> {
         if self.state == State::Top {
-            self.window.push_back((0, directory(self.dataset.files(), DIRECTORY_MODE)));
+            let mode = self.shared.handle.block_on(fluvial_transfer::listing::top_mode(&self.shared.mounts))?;
+            self.window.push_back((0, directory(self.dataset.files(), mode.unwrap_or(DIRECTORY_MODE))));
             self.state = State::Files;
         }
         while self.state == State::Files && self.window.len() < WINDOW_FILES && self.ahead < WINDOW_BYTES {

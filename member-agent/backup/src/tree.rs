@@ -21,7 +21,7 @@ pub(crate) fn mode_to_restic(mode: u32) -> u32 {
     SPECIAL.iter().fold(mode & 0o777, |all, (unix, go)| if mode & unix == 0 { all } else { all | go })
 }
 
-fn mode_from_restic(mode: u32) -> u32 {
+pub(crate) fn mode_from_restic(mode: u32) -> u32 {
     SPECIAL.iter().fold(mode & 0o777, |all, (unix, go)| if mode & go == 0 { all } else { all | unix })
 }
 

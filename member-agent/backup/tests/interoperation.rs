@@ -39,7 +39,9 @@ async fn restic_lists_checks_and_restores_our_backup() {
 async fn backup_is_restored_fully_or_partially() {
     let bench = Bench::new().await;
     make_tree(&bench.path("source"));
-    fs::set_permissions(bench.path("source/deep"), fs::Permissions::from_mode(0o700)).unwrap();
+    for private in ["source", "source/deep"] {
+        fs::set_permissions(bench.path(private), fs::Permissions::from_mode(0o700)).unwrap();
+    }
     // As an interrupted upload leaves it.
     fs::create_dir_all(bench.path("repository/locks")).unwrap();
     fs::write(bench.path("repository/locks").join("0".repeat(64)), "").unwrap();
@@ -57,7 +59,7 @@ async fn backup_is_restored_fully_or_partially() {
     let names: Vec<_> = files_below(&bench.path("part"));
     let expected = [bench.path("part/Grüße/日本語/ütf"), bench.path("part/deep/a/b/c/d/large.bin")];
     assert_eq!(names, expected);
-    for private in ["whole/deep", "part/deep"] {
+    for private in ["whole", "whole/deep", "part", "part/deep"] {
         assert_eq!(bench.path(private).metadata().unwrap().permissions().mode() & 0o7777, 0o700, "{private}");
     }
     assert_eq!(fs::read(&names[1]).unwrap(), noise(2, 9 << 20));

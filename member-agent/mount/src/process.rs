@@ -164,7 +164,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         let nodes = Nodes::new(BlockStore::open(blocks).map_err(ProcessError::Blocks)?);
         let versions = Arc::new(Versions::default());
         for version in &numbered {
-            versions.add(version.number, Arc::new(Tree::new(version.root, nodes.clone())));
+            versions.add(version.number, Arc::new(Tree::new(version.root, version.top_mode, nodes.clone())));
         }
         let runtime = tokio::runtime::Handle::current();
         let client = Arc::new(Client::new(runtime.clone()));
@@ -427,7 +427,7 @@ impl Process {
         }
         let before = self.versions.current();
         self.numbered.push(version);
-        self.versions.add(version.number, Arc::new(Tree::new(version.root, self.nodes.clone())));
+        self.versions.add(version.number, Arc::new(Tree::new(version.root, version.top_mode, self.nodes.clone())));
         let notifier = self.notifier.clone();
         // Invalidation can block on FUSE requests to this process, so use another thread.
         tokio::task::spawn_blocking(move || {

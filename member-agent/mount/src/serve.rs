@@ -45,8 +45,8 @@ const AHEAD_AT_ONCE: usize = 32;
 /// What a mount exposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MountContent {
-    /// A version of the dataset, read-only.
-    Version(Root),
+    /// A version of the dataset, read-only, and the mode of its top directory unless that is the default.
+    Version(Root, Option<u32>),
     /// The dataset's homes (replicas of record), writable.
     Homes {
         /// The homes.
@@ -120,7 +120,9 @@ impl Slot {
         shows: MountContent,
     ) -> Self {
         let (versions, homes, writes) = match shows {
-            MountContent::Version(root) => (vec![NumberedVersion { number: 1, root }], Vec::new(), None),
+            MountContent::Version(root, top_mode) => {
+                (vec![NumberedVersion { number: 1, root, top_mode }], Vec::new(), None)
+            }
             MountContent::Homes { homes, staging, for_all } => (Vec::new(), homes, Some((staging, for_all))),
         };
         Self {
@@ -147,7 +149,7 @@ impl Slot {
     /// Switches the mount's content. Returns false if that would change its access mode.
     pub fn show(&self, shows: &MountContent) -> bool {
         match (&self.writes, shows) {
-            (None, MountContent::Version(root)) => self.show_version(*root),
+            (None, MountContent::Version(root, top_mode)) => self.show_version(*root, *top_mode),
             (Some((_, for_whom)), MountContent::Homes { homes, for_all, .. }) if for_whom == for_all => {
                 self.homes.send_if_modified(|known| {
                     let changed = known != homes;
@@ -160,12 +162,12 @@ impl Slot {
         true
     }
 
-    fn show_version(&self, root: Root) {
+    fn show_version(&self, root: Root, top_mode: Option<u32>) {
         self.versions.send_if_modified(|versions| {
             let last = versions.last().copied();
-            let new = last.is_none_or(|last| last.root != root);
+            let new = last.is_none_or(|last| (last.root, last.top_mode) != (root, top_mode));
             if new {
-                versions.push(NumberedVersion { number: last.map_or(1, |last| last.number + 1), root });
+                versions.push(NumberedVersion { number: last.map_or(1, |last| last.number + 1), root, top_mode });
             }
             new
         });
@@ -533,9 +535,9 @@ fn adopt(versions: &mut Vec<NumberedVersion>, known: &[NumberedVersion]) -> bool
     let mut adopted = known.to_vec();
     adopted.sort_by_key(|version| version.number);
     if let (Some(current), Some(last)) = (current, adopted.last().copied())
-        && last.root != current.root
+        && (last.root, last.top_mode) != (current.root, current.top_mode)
     {
-        adopted.push(NumberedVersion { number: last.number + 1, root: current.root });
+        adopted.push(NumberedVersion { number: last.number + 1, ..current });
     }
     *versions = adopted;
     true
@@ -582,7 +584,7 @@ mod tests {
     use super::*;
 
     fn version(number: u32, text: &str) -> NumberedVersion {
-        NumberedVersion { number, root: Root::of(text.as_bytes()) }
+        NumberedVersion { number, root: Root::of(text.as_bytes()), top_mode: None }
     }
 
     #[test]

@@ -90,6 +90,7 @@ impl Versions {
 pub struct Tree {
     /// The root hash that identifies the version.
     pub root: Root,
+    top_mode: Option<u32>,
     nodes: Nodes,
     places: Cache<u64, Arc<Ranked>>,
 }
@@ -97,8 +98,8 @@ pub struct Tree {
 impl Tree {
     /// The tree of `root`, of which no block is read yet.
     #[must_use]
-    pub fn new(root: Root, nodes: Nodes) -> Self {
-        Self { root, nodes, places: Cache::new(PLACES) }
+    pub fn new(root: Root, top_mode: Option<u32>, nodes: Nodes) -> Self {
+        Self { root, top_mode, nodes, places: Cache::new(PLACES) }
     }
 
     /// Looks up an entry by pre-order index.
@@ -109,7 +110,13 @@ impl Tree {
         if let Some(place) = self.places.get(&rank) {
             return Ok(Some(place));
         }
-        let found = rank::by_rank(self.root, rank, &|hash| self.nodes.get(hash))?.map(Arc::new);
+        let mut found = rank::by_rank(self.root, rank, &|hash| self.nodes.get(hash))?;
+        if let (0, Some(top_mode), Some(Ranked { item: Item::Directory { mode, .. }, .. })) =
+            (rank, self.top_mode, &mut found)
+        {
+            *mode = top_mode;
+        }
+        let found = found.map(Arc::new);
         if let Some(place) = &found {
             self.places.insert(rank, place.clone());
         }

@@ -31,6 +31,9 @@ pub struct NumberedVersion {
     pub number: u32,
     /// The version.
     pub root: Root,
+    /// The mode of its top directory, unless it is the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
 }
 
 /// Messages from the mount process.

@@ -39,6 +39,7 @@ fn said(text: &str) -> Report {
         found: None,
         problem: Some(problem),
         skipped: String::new(),
+        top_mode: None,
     })
 }
 

@@ -102,7 +102,7 @@ pub struct Peers {
 /// The context shared by all tasks.
 pub struct WorkContext {
     pub(super) ledger: Ledger,
-    blocks: BlockStore,
+    pub(super) blocks: BlockStore,
     journal: Journal,
     pub(super) engine: Arc<dyn Engine>,
     link: HubLink,
@@ -307,6 +307,7 @@ impl WorkContext {
                     found: None,
                     problem: Some(problem),
                     skipped: String::new(),
+                    top_mode: None,
                 })
             }
             Work::Cache(cache) => {
@@ -373,6 +374,9 @@ impl WorkContext {
             found: Some(version),
             problem: None,
             skipped: found.skipped.summary(),
+            top_mode: fluvial_transfer::listing::top_mode(&mounts)
+                .await?
+                .filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
         }))
     }
 

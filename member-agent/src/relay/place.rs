@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use fluvial_model::manifest::RelativePath;
+use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_client::RelayServiceClient;
 use fluvial_transfer::TransferError;
@@ -146,6 +146,15 @@ impl Source for RelayBackend {
         let mut client = self.client.clone();
         let entry = self.call(OP, path, client.stat(request)).await?;
         from_wire(entry).ok_or_else(|| self.strange(OP, path))
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        match self.stat(path).await {
+            Ok(Found { entry: Entry::Directory { mode }, .. }) => Ok(Some(mode)),
+            Err(error) if error.is_transient() => Err(error),
+            // Not every source has directories. One that cannot be read at all fails its listing.
+            _ => Ok(None),
+        }
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::causes::chain;
-use fluvial_model::manifest::RelativePath;
+use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::place::local::LocalBackend;
 use fluvial_transfer::place::readonly::ReadOnly;
-use fluvial_transfer::place::{Detail, LISTING_QUEUE, StorageBackend, Tag};
+use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use futures::Stream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -271,7 +271,11 @@ impl RelayService for Relays {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
         let path = path(&asked.path)?;
-        let found = source.during(source.place.stat(&path)).await?;
+        let top_mode = if path.is_root() { source.during(source.place.directory_mode(&path)).await? } else { None };
+        let found = match top_mode {
+            Some(mode) => Found { path, entry: Entry::Directory { mode }, tag: Tag(String::new()) },
+            None => source.during(source.place.stat(&path)).await?,
+        };
         Ok(Response::new(to_wire(found)))
     }
 

@@ -24,7 +24,7 @@ pub enum TransferError {
         why: String,
     },
     /// The directory, prefix or object does not exist.
-    #[error("{op} {place}: {path:?} does not exist")]
+    #[error("{op} {place}: {} does not exist", subject(path))]
     NotFound {
         /// What was being done.
         op: &'static str,
@@ -275,6 +275,11 @@ pub enum TransferError {
         /// The cause.
         why: String,
     },
+}
+
+/// A path in quotes; the empty one is the location itself.
+fn subject(path: &str) -> String {
+    if path.is_empty() { "it".to_owned() } else { format!("{path:?}") }
 }
 
 /// The first few paths of a list.

@@ -36,6 +36,15 @@ impl std::fmt::Debug for OpenMount {
     }
 }
 
+/// The mode of the dataset's top directory, which no manifest describes, if a source is mounted there and records one.
+///
+/// # Errors
+/// Backend errors.
+pub async fn top_mode(mounts: &[OpenMount]) -> Result<Option<u32>, TransferError> {
+    let Some(top) = mounts.iter().find(|mount| mount.path.is_root()) else { return Ok(None) };
+    top.place.directory_mode(&top.path).await
+}
+
 /// One entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {

@@ -67,6 +67,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                         node: mount.spec.node.clone(),
                         homes: homes.endpoints,
                         read_only_paths: homes.read_only_paths,
+                        top_mode: None,
                     });
                     tell(inputs, next, mount, work, &mut status)
                 }
@@ -82,6 +83,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                     node: mount.spec.node.clone(),
                     homes: Vec::new(),
                     read_only_paths: Vec::new(),
+                    top_mode: next.status.top_mode,
                 });
                 tell(inputs, next, mount, work, &mut status)
             }

@@ -103,6 +103,7 @@ impl World {
                 found: Some(version),
                 problem: None,
                 skipped: String::new(),
+                top_mode: None,
             }),
         );
         self.dataset.status = Some(self.plan().status);
@@ -169,6 +170,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
             found: None,
             problem: Some(problem),
             skipped: String::new(),
+            top_mode: None,
         }),
     );
     assert_eq!(work_by_cluster(&world.plan()).len(), 2);
@@ -183,6 +185,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
             found: Some(version),
             problem: None,
             skipped: String::new(),
+            top_mode: None,
         }),
     );
     let next = world.plan();
@@ -206,6 +209,7 @@ fn unreadable_source_fails_with_each_agents_error() {
             found: None,
             problem: Some(problem),
             skipped: String::new(),
+            top_mode: None,
         }),
     );
     let status = world.plan().status;
@@ -230,6 +234,7 @@ fn only_the_owning_cluster_scans_files_in_a_storage() {
             found: None,
             problem: Some(problem),
             skipped: String::new(),
+            top_mode: None,
         }),
     );
     assert_eq!(work_by_cluster(&world.plan()), [scan], "nobody else is asked");
@@ -283,6 +288,7 @@ fn scan_finds(world: &mut World, root: &str, files: u64) -> Plan {
             found: Some(version),
             problem: None,
             skipped: String::new(),
+            top_mode: None,
         }),
     );
     let next = world.plan();
@@ -377,7 +383,14 @@ fn failed_rescan_keeps_the_version() {
     world.say(
         "a",
         "scan",
-        Report::Scan(ScanReport { generation: 1, request, found: None, problem, skipped: String::new() }),
+        Report::Scan(ScanReport {
+            generation: 1,
+            request,
+            found: None,
+            problem,
+            skipped: String::new(),
+            top_mode: None,
+        }),
     );
     let status = world.plan().status;
     assert_eq!((status.phase, status.root.as_deref()), (DatasetPhase::Bound, Some("r")));

@@ -250,6 +250,9 @@ pub struct DatasetStatus {
     /// The write state reported by writable mounts when it was last counted in `sourceChanges`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub writes_noticed: String,
+    /// The permission bits of the top directory at the last scan, unless they are 0755.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Home>,
     /// The external engines. In all other clusters the native cache serves.

@@ -25,7 +25,9 @@ impl WorkContext {
         let shows = if work.homes.is_empty() {
             let root = work.root.parse()?;
             blocks::pull(&self.link, &self.blocks, root).await?;
-            MountContent::Version(root)
+            // Only the job reaches its mount, and its unprivileged user must be able to enter.
+            let for_job = work.top_mode.is_some() && mounts::is_job_mount(&work.directory).await?;
+            MountContent::Version(root, work.top_mode.filter(|_| !for_job))
         } else {
             let homes = locate::homes(&work.homes, &work.read_only_paths, secrets)?;
             // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.

@@ -9,7 +9,7 @@ use fluvial_model::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;
-use crate::listing::{Listed, Listing, OpenMount};
+use crate::listing::{Listed, Listing, OpenMount, top_mode};
 use crate::place::local::blocking;
 use crate::place::{Detail, StorageBackend};
 
@@ -31,8 +31,7 @@ pub(super) async fn create(
 
 /// Gives the top directory, which no manifest describes, the mode of the source's.
 pub(super) async fn create_top(sources: &[OpenMount], target: &Arc<dyn StorageBackend>) -> Result<(), TransferError> {
-    let Some(top) = sources.iter().find(|mount| mount.path.is_root()) else { return Ok(()) };
-    let Some(mode) = top.place.directory_mode(&top.path).await? else { return Ok(()) };
+    let Some(mode) = top_mode(sources).await? else { return Ok(()) };
     create(target.clone(), RelativePath::root(), mode, false).await
 }
 

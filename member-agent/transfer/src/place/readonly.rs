@@ -20,6 +20,10 @@ pub trait Source: Send + Sync + 'static {
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
     /// [`StorageBackend::stat`].
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
+    /// [`StorageBackend::directory_mode`].
+    async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        Ok(None)
+    }
     /// [`StorageBackend::fetch`].
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         let found = self.stat(path).await?;
@@ -65,6 +69,10 @@ impl<S: Source> StorageBackend for ReadOnly<S> {
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
         self.0.stat(path).await
+    }
+
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        self.0.directory_mode(path).await
     }
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {

@@ -161,6 +161,7 @@ impl Filler {
             found: Some(version.clone()),
             problem: None,
             skipped: String::new(),
+            top_mode: None,
         };
         let mut status = DatasetStatus {
             root: Some(version.root.clone()),
