@@ -71,6 +71,10 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
         "kind": "DataLoad", "dataset": "set", "phase": "Complete", "to_cluster": "a", "bytes_done": (20 << 20) + 1, "files_done": 2
     });
     assert_eq!(rows[0], expected);
+    let typo =
+        api.fluvial(&["load", "set", "--path", "modle", "--name", "typo", "--wait", "--timeout", "60s"]).unwrap_err();
+    assert!(typo.contains("TargetNotFound") && typo.contains("/modle"), "{typo}");
+    api.fluvial(&["op", "delete", "typo"]).unwrap();
 
     // A page cache load restores evicted pages. The kernel may reclaim them at any time, so on a busy machine the load
     // may need repeating before the result is observed.

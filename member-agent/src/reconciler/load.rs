@@ -5,6 +5,7 @@ use std::time::Duration;
 use fluvial_engine::{EngineError, WarmRequest, Warmed};
 use fluvial_model::desired::{CacheWork, DatasetKey, LoadWork, Work};
 use fluvial_model::kinds;
+use fluvial_model::manifest::lookup;
 use fluvial_model::report::{LoadPhase, LoadReport, Problem, Report};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -90,7 +91,20 @@ impl WorkContext {
             last.phase = LoadPhase::Failed;
             last.problem = Some(Problem { reason: "NoSpace".to_owned(), message, retrying: false });
         }
+        if let Some(problem) = self.missing_target(&request).await {
+            (last.phase, last.problem) = (LoadPhase::Failed, Some(problem));
+        }
         Ok(Report::Load(last))
+    }
+
+    /// The problem of a load that names a path which its version does not have.
+    async fn missing_target(&self, request: &WarmRequest) -> Option<Problem> {
+        let (blocks, root, paths) = (self.blocks.clone(), request.root, request.paths.clone());
+        let find = move || paths.into_iter().find(|path| lookup(root, path, &blocks.getter()) == Ok(None));
+        let path = tokio::task::spawn_blocking(find).await.ok()??;
+        let message =
+            format!("the dataset has no \"/{path}\": correct the path, or set loadMetadata if it is new at the source");
+        Some(Problem { reason: "TargetNotFound".to_owned(), message, retrying: false })
     }
 
     /// Returns the load's cache work from the ledger. It may not have started, since both are assigned together.
