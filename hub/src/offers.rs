@@ -248,7 +248,7 @@ fn valid<R: Resource>(object: &R, old: Option<&R>) -> Result<(), ApiError> {
     let errors = (Kind::of::<R>().validate)(&json, old.as_ref());
     let mut errors = errors.map_err(|error| ApiError::BadRequest(error.to_string()))?;
     let namespace = &object.meta().namespace;
-    if let Some(problem) = NameRule::Dns1035Label.problem(namespace) {
+    if let Some(problem) = NameRule::Dns1123Label.problem(namespace) {
         errors.invalid(&Path::root("metadata").key("namespace"), namespace, problem);
     }
     if errors.is_empty() {

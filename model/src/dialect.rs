@@ -38,6 +38,7 @@ const NAMES: [Name; 8] = [
         own: "secret_access_key",
         others: &[
             "aws.secretKey",
+            "s3a.secretKey",
             "fs.s3.accessKeySecret",
             "fs.s3a.secret.key",
             "secret-key",
@@ -60,6 +61,7 @@ const NAMES: [Name; 8] = [
         own: "access_key_id",
         others: &[
             "aws.accessKeyId",
+            "s3a.accessKeyId",
             "fs.s3.accessKeyId",
             "fs.s3a.access.key",
             "fs.oss.accessKeyId",
@@ -136,6 +138,7 @@ mod tests {
                 ("aws.accessKeyId", "a"),
                 ("aws.secretKey", "b"),
             ][..],
+            &[("endpoint", "http://m:9000"), ("s3a.accessKeyId", "a"), ("s3a.secretKey", "b")],
             &[("minio-url", "http://m:9000"), ("minio-access-key", "a"), ("minio-access-secret", "b")],
             &[("endpoint_url", "http://m:9000"), ("access", "a"), ("secret", "b")],
             &[("fs.s3.endpoint", "x"), ("endpoint", "http://m:9000"), ("access-key", "a"), ("secret-key", "b")],

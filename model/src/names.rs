@@ -14,6 +14,8 @@ pub const MAX_SUBDOMAIN: usize = 253;
 pub enum NameRule {
     /// A DNS-1035 label: starts with a letter, at most 63 characters.
     Dns1035Label,
+    /// A DNS-1123 label: like a DNS-1035 label, but it may start with a digit. Used for namespaces.
+    Dns1123Label,
     /// A DNS-1123 subdomain: labels that may start with a digit, joined by dots, at most 253 characters.
     Dns1123Subdomain,
     /// A URL path segment of at most 253 bytes. Used for roles and bindings.
@@ -29,6 +31,7 @@ impl NameRule {
         }
         match self {
             Self::Dns1035Label => dns1035_problem(name),
+            Self::Dns1123Label => dns1123_problem(name),
             Self::Dns1123Subdomain => subdomain_problem(name),
             Self::PathSegment => segment_problem(name),
         }
@@ -38,7 +41,7 @@ impl NameRule {
     #[must_use]
     pub const fn longest(self) -> usize {
         match self {
-            Self::Dns1035Label => MAX_LABEL,
+            Self::Dns1035Label | Self::Dns1123Label => MAX_LABEL,
             Self::Dns1123Subdomain | Self::PathSegment => MAX_SUBDOMAIN,
         }
     }
@@ -54,6 +57,12 @@ fn dns1035_problem(name: &str) -> Option<String> {
     let starts = name.bytes().next().is_some_and(|b| b.is_ascii_lowercase());
     let ends = !name.ends_with('-');
     (name.len() > MAX_LABEL || !starts || !ends || !label_characters(name)).then(|| rule.to_owned())
+}
+
+fn dns1123_problem(name: &str) -> Option<String> {
+    let rule = "must be a DNS-1123 label: lower-case letters, digits and '-', starting and ending with a letter or \
+                digit, at most 63 characters (for example '3d-vision')";
+    (name.len() > MAX_LABEL || name.contains('.') || subdomain_problem(name).is_some()).then(|| rule.to_owned())
 }
 
 fn subdomain_problem(name: &str) -> Option<String> {

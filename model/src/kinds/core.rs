@@ -62,7 +62,7 @@ impl Resource for Namespace {
         short_names: &["ns"],
         scope: Scope::Cluster,
         status: true,
-        name_rule: NameRule::Dns1035Label,
+        name_rule: NameRule::Dns1123Label,
         columns: &[
             PrinterColumn { name: "Status", kind: "string", pointer: "/status/phase", priority: 0 },
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },

@@ -3,7 +3,7 @@
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, ZonedDateTime};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -136,12 +136,33 @@ impl Repetition {
 /// A parsed cron schedule with its time zone.
 #[derive(Debug, Clone)]
 pub struct CronSchedule {
-    cron: Cron,
+    times: Times,
     zone: TimeZone,
 }
 
+#[derive(Debug, Clone)]
+enum Times {
+    Cron(Box<Cron>),
+    /// The multiples of this many seconds since the Unix epoch.
+    Every(i64),
+}
+
+impl Times {
+    fn parse(schedule: &str) -> Result<Self, String> {
+        let schedule = schedule.trim();
+        if let Some(interval) = schedule.strip_prefix("@every") {
+            let seconds = interval.trim().parse::<SignedDuration>().ok().map(|interval| interval.as_secs());
+            let every = seconds.filter(|seconds| *seconds > 0).map(Self::Every);
+            return every.ok_or_else(|| "@every needs a duration of at least 1s, such as 1h30m".to_owned());
+        }
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true).build();
+        let cron = parser.parse(if schedule == "@midnight" { "@daily" } else { schedule });
+        cron.map(|cron| Self::Cron(Box::new(cron))).map_err(|error| error.to_string())
+    }
+}
+
 impl CronSchedule {
-    /// Parses a schedule such as `*/2 * * * *` or `@daily`. With six fields, the first is seconds.
+    /// Parses a schedule such as `*/2 * * * *`, `@daily` or `@every 1h`. With six fields, the first is seconds.
     ///
     /// At daylight saving changes, a fixed time of day runs once if the clock goes back, and right after the gap if the
     /// clock skips it. Interval schedules follow the wall clock.
@@ -149,26 +170,29 @@ impl CronSchedule {
     /// # Errors
     /// The name of the invalid field under `spec`, and the reason.
     pub fn read(schedule: &str, time_zone: &str) -> Result<Self, (&'static str, String)> {
-        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
-        let cron = parser.parse(schedule).map_err(|error| ("schedule", error.to_string()))?;
+        let times = Times::parse(schedule).map_err(|why| ("schedule", why))?;
         let zone = if time_zone.is_empty() { "UTC" } else { time_zone };
         let zone =
             TimeZone::get(zone).map_err(|_| ("timeZone", "must be a time zone, such as Europe/Berlin".to_owned()))?;
-        Ok(Self { cron, zone })
+        Ok(Self { times, zone })
     }
 
     /// The first occurrence after `after`, if any.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
-        let next = self.cron.find_next_occurrence(&self.wall(after), false).ok()?;
-        Some(next.timestamp())
+        match &self.times {
+            Times::Cron(cron) => Some(cron.find_next_occurrence(&self.wall(after), false).ok()?.timestamp()),
+            Times::Every(seconds) => self.last(after)?.checked_add(SignedDuration::from_secs(*seconds)).ok(),
+        }
     }
 
     /// The last occurrence at or before `until`, if any.
     #[must_use]
     pub fn last(&self, until: Timestamp) -> Option<Timestamp> {
-        let last = self.cron.find_previous_occurrence(&self.wall(until), true).ok()?;
-        Some(last.timestamp())
+        match &self.times {
+            Times::Cron(cron) => Some(cron.find_previous_occurrence(&self.wall(until), true).ok()?.timestamp()),
+            Times::Every(seconds) => Timestamp::from_second(until.as_second().div_euclid(*seconds) * seconds).ok(),
+        }
     }
 
     /// The local time, truncated to seconds.
@@ -267,6 +291,21 @@ mod tests {
             times.push(at.to_string());
         }
         times
+    }
+
+    #[test]
+    fn the_forms_of_kubernetes_cron_jobs_are_accepted() {
+        for (schedule, expected) in [
+            ("0/15 * * * *", ["01T00:15", "01T00:30"]),
+            ("5/20 8 * * *", ["01T08:05", "01T08:25"]),
+            ("@every 1h30m", ["01T01:30", "01T03:00"]),
+            ("@midnight", ["02T00:00", "03T00:00"]),
+        ] {
+            assert_eq!(times(schedule, "", "2026-01-01T00:01:00Z", 2), expected.map(|at| format!("2026-01-{at}:00Z")));
+        }
+        for schedule in ["@every", "@every 0s", "@every -1h", "@every 5ms", "@every day"] {
+            assert!(CronSchedule::read(schedule, "").is_err(), "{schedule}");
+        }
     }
 
     #[test]
