@@ -12,6 +12,8 @@ use jiff::Timestamp;
 use crate::kinds::trigger::{ConcurrencyPolicy, CronSchedule, Repetition};
 use crate::kinds::{EventKind, OperationPhase, OperationStatus, RunsStatus};
 
+/// The label that names a run's parent operation.
+pub const RUN_OF: &str = "fluvial.io/run-of";
 /// Maximum concurrent runs of one operation, even with `Allow`.
 const MAX_ACTIVE_RUNS: usize = 100;
 

@@ -351,6 +351,19 @@ fn runs_processes(bed: &Installation, expected: &str) {
         other => Err(format!("{other:?}\n{}", bed.logs())),
     });
     assert_eq!(bed.cluster.kubectl(&["logs", "job/own-processor-job"]).unwrap().trim(), expected);
+
+    let mut recurring = own(&script);
+    recurring["metadata"]["name"] = json!("recurring");
+    (recurring["spec"]["policy"], recurring["spec"]["schedule"]) = (json!("Cron"), json!("@every 2s"));
+    bed.cluster.create(&recurring.to_string()).unwrap();
+    let runs =
+        || bed.cluster.kubectl(&["get", "dataprocess", "--selector=fluvial.io/run-of=recurring", "--output=name"]);
+    wait_for(LONG, "a second run after a successful one", || match bed.cluster.get("dataprocess", "recurring") {
+        Some(it) if it["status"]["lastSuccessfulTime"].is_string() && runs()?.lines().count() > 1 => Ok(()),
+        other => Err(format!("{other:?}\n{}", bed.logs())),
+    });
+    bed.cluster.kubectl(&["delete", "dataprocess", "recurring"]).unwrap();
+    wait_for(LONG, "its runs to go", || runs().and_then(|runs| if runs.is_empty() { Ok(()) } else { Err(runs) }));
 }
 
 /// A dataset can use a PVC in its namespace, which an unprivileged pod exports to the nodes.

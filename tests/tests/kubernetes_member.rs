@@ -356,6 +356,11 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let said = cluster.wait_until("dataset", "foreign", "/status/phase", |phase| phase == "Failed");
     assert!(said["status"]["conditions"].to_string().contains("scheme \\\"juicefs\\\" is not supported"), "{said}");
 
+    let misspelt = format!("'s3://data', options: {{endpoint: '{}', regoin: x}}", minio.endpoint);
+    cluster.apply(&foreign.replace("foreign", "misspelt").replace("'juicefs:///'", &misspelt)).unwrap();
+    let status = until_reason(&cluster, "dataset", "misspelt", "SourceUnreadable");
+    assert!(status["phase"] == "Failed" && status.to_string().contains("`regoin` is not known"), "{status}");
+
     // A rotated key reaches the running cache meanwhile.
     minio.rotate_key();
     let patch = json!({ "stringData": { "secret": minio.secret_key } }).to_string();

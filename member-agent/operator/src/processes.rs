@@ -3,12 +3,14 @@
 //! Invariants: a process has one Job, suspended while the process is paused; if the Job is deleted, the process fails
 //! and is not rerun; a finished process never changes.
 
+mod recurring;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::dataprocess::PODS_END;
-use fluvial_model::kinds::{DataProcess, DataProcessStatus, Operation as _, OperationKind, OperationPhase};
+use fluvial_model::kinds::{DataProcess, DataProcessStatus, EventKind, Operation as _, OperationKind, OperationPhase};
 use fluvial_model::resource::Resource as _;
 use futures::StreamExt as _;
 use k8s_openapi::api::batch::v1::Job;
@@ -33,12 +35,16 @@ impl Context {
         if meta.deletion_timestamp.is_some() {
             return Ok(Action::await_change());
         }
-        if process.phase().is_final() {
+        let repetition = process.repetition().filter(|_| refusal(&process).is_none());
+        if process.phase().is_final() && repetition.is_none() {
             return self.expire_after_ttl(&process).await;
         }
         let (namespace, dataset) = process.dataset();
         if namespace == meta.namespace {
             self.adopt(&resource(&DataProcess::INFO), object, dataset).await;
+        }
+        if let Some(repetition) = repetition {
+            return self.schedule_runs(object, &process, &repetition).await;
         }
         let mut status = process.status.clone().unwrap_or_default();
         status.operation.observed_generation = meta.generation;
@@ -164,8 +170,12 @@ fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
     if let Some(error) = errors.0.first() {
         return Some(("Invalid", error.to_string()));
     }
-    if process.repetition().is_some() {
-        let message = "a cluster runs a process once, and only the hub runs one again and again: create it on the hub";
+    if process
+        .repetition()
+        .is_some_and(|it| it.trigger.events.iter().any(|rule| rule.event != EventKind::SourceChanged))
+    {
+        let message =
+            "in a cluster, only a schedule or SourceChanged triggers a process: for other events, create it on the hub";
         return Some(("NotRun", message.to_owned()));
     }
     without_image(process).map(|field| ("Invalid", format!("{field}: required value: pods need an image")))

@@ -7,7 +7,7 @@ use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::report::Report;
-use fluvial_model::schedule::{self, Inputs, Run};
+use fluvial_model::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_raft::Consistency;
 
 use super::handler::Handler;
@@ -19,8 +19,6 @@ use crate::planner::informer::{At, InformerCache, Named};
 use crate::quota;
 use crate::status::ApiError;
 
-/// The label that names a run's parent operation.
-pub const RUN_OF: &str = "fluvial.io/run-of";
 /// The prefix of the hub's own finalizers.
 const OWN: &str = "fluvial.io/";
 
