@@ -1,6 +1,7 @@
 //! Arguments that several commands read: durations, sizes, pairs and namespaces.
 
 use std::convert::Infallible;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
 use clap::Args;
@@ -82,9 +83,32 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
+/// An address to listen on. `[::]` stands for every address, so on a machine without IPv6 it becomes `0.0.0.0`.
+pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
+    let mut address: SocketAddr = text.parse().map_err(|_| "must be IP:PORT, such as 10.0.0.1:7462 or [::]:7462")?;
+    if address.ip() == Ipv6Addr::UNSPECIFIED && TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_err() {
+        address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+    }
+    Ok(address)
+}
+
+/// `HOST:PORT`. An IPv6 address may lack its brackets, which a pod's `$(POD_IP):PORT` cannot supply.
+pub(crate) fn advertised_address(text: &str) -> Result<String, Infallible> {
+    let bare = text.rsplit_once(':').filter(|(host, _)| host.parse::<Ipv6Addr>().is_ok());
+    Ok(bare.map_or_else(|| text.to_owned(), |(host, port)| format!("[{host}]:{port}")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_advertised_ipv6_address_gets_its_brackets() {
+        assert_eq!(advertised_address("fd00::1:7462").unwrap(), "[fd00::1]:7462");
+        for complete in ["[fd00::1]:7462", "10.0.0.1:7462", "node:7462"] {
+            assert_eq!(advertised_address(complete).unwrap(), complete);
+        }
+    }
 
     #[test]
     fn durations_are_read_with_their_unit() {

@@ -19,6 +19,7 @@ use fluvial_certs::TrustDomain;
 use fluvial_hub::data_dir::Home;
 use fluvial_hub::run::Failure;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
+use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, UplinkState, engines};
 use fluvial_model::kinds::{Cluster, ClusterState};
 use fluvial_model::names::NameRule;
@@ -50,6 +51,8 @@ pub(crate) struct FederationConfig {
     pub members: Option<Vec<String>>,
     pub engines: engines::Config,
     pub listen: Option<SocketAddr>,
+    /// Where the first member by name serves metrics. Each further one takes the next port.
+    pub metrics: Option<MetricsConfig>,
 }
 
 /// The running hubs and members.
@@ -59,6 +62,7 @@ pub(crate) struct Federation {
     members: BTreeMap<String, RunningAgent>,
     engines: engines::Config,
     client: Client,
+    metrics: BTreeMap<String, MetricsConfig>,
 }
 
 impl Federation {
@@ -67,11 +71,11 @@ impl Federation {
     /// # Errors
     /// If a component fails to start; the others are then stopped.
     pub(crate) async fn start(wish: FederationConfig) -> Result<Self> {
-        let FederationConfig { data_dir, hubs, members, engines, listen } = wish;
+        let FederationConfig { data_dir, hubs, members, engines, listen, metrics } = wish;
         let names = members.unwrap_or_else(|| member_names(&data_dir));
         check_names(&names)?;
-        let mut federation = Self::start_hubs(data_dir, hubs, listen).await?;
-        federation.engines = engines;
+        let metrics = metrics.map(|first| metrics_ports(&first, &names)).transpose()?.unwrap_or_default();
+        let mut federation = Self { engines, metrics, ..Self::start_hubs(data_dir, hubs, listen).await? };
         for name in names {
             if let Err(error) = federation.add_member(&name).await {
                 federation.shutdown().await;
@@ -124,9 +128,14 @@ impl Federation {
             }
         }
         match Self::complete(&data_dir, &mut hubs, wanted).await {
-            Ok(client) => {
-                Ok(Self { data_dir, hubs, members: BTreeMap::new(), engines: engines::Config::default(), client })
-            }
+            Ok(client) => Ok(Self {
+                data_dir,
+                hubs,
+                members: BTreeMap::new(),
+                engines: engines::Config::default(),
+                client,
+                metrics: BTreeMap::new(),
+            }),
             Err(error) => {
                 stop(hubs).await;
                 Err(error)
@@ -196,6 +205,7 @@ impl Federation {
             reads: Some(fluvial_member_agent::reads::Config { listen: (Ipv4Addr::LOCALHOST, 0).into(), url: None }),
             mounts_end: true,
             engines: self.engines.clone(),
+            metrics: self.metrics.get(name).cloned(),
             ..AgentConfig::default()
         };
         let agent = Agent::start(config).await.with_context(|| format!("starting member \"{name}\""))?;
@@ -293,6 +303,20 @@ fn member_names(data_dir: &Path) -> Vec<String> {
     names
 }
 
+/// Consecutive ports in the order of the names, so that a restart without `--members` keeps them.
+fn metrics_ports(first: &MetricsConfig, names: &[String]) -> Result<BTreeMap<String, MetricsConfig>> {
+    let mut configs: BTreeMap<_, _> = names.iter().map(|name| (name.clone(), first.clone())).collect();
+    let ports = first.listen.port()..=u16::MAX;
+    ensure!(
+        first.listen.port() > 0 && ports.len() >= names.len(),
+        "--metrics-listen {}: the members need {} consecutive ports from 1 to 65535",
+        first.listen,
+        names.len()
+    );
+    configs.values_mut().zip(ports).for_each(|(config, port)| config.listen.set_port(port));
+    Ok(configs)
+}
+
 /// Rejects invalid and duplicate member names before anything is created.
 fn check_names(names: &[String]) -> Result<()> {
     for (at, name) in names.iter().enumerate() {
@@ -351,6 +375,16 @@ async fn token(client: &Client, wish: &Value) -> Result<SecretString> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn members_get_consecutive_metrics_ports_by_name() {
+        let ports = |port| {
+            let first = MetricsConfig { listen: SocketAddr::from(([127, 0, 0, 1], port)), token_file: None };
+            let configs = metrics_ports(&first, &["b".to_owned(), "a".to_owned()]).ok()?;
+            Some(["a", "b"].map(|name| configs[name].listen.port()))
+        };
+        assert_eq!([ports(9000), ports(0), ports(u16::MAX)], [Some([9000, 9001]), None, None]);
+    }
 
     #[test]
     fn member_names_must_be_valid_and_unique() {

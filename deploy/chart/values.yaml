@@ -30,3 +30,5 @@ priorityClass: system-node-critical
 # What each pod requests.
 cpuRequest: 100m
 memoryRequest: 256Mi
+# The limits of each pod, such as {cpu: "2", memory: 1Gi}. An agent plans for 640Mi; mount processes are not counted.
+limits: {}

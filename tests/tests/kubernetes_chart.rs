@@ -25,15 +25,20 @@ fn objects(yaml: &str) -> BTreeMap<String, Value> {
 #[test]
 fn helm_template_matches_member_manifest() {
     let chart = deployed("chart");
-    let values =
-        ["hub=https://hub.example:7461", "token=a-token", "folder=/mnt/fluvial", "tier=SSD=/mnt/fluvial/cache"];
+    let values = [
+        "hub=https://hub.example:7461",
+        "token=a-token",
+        "folder=/mnt/fluvial",
+        "tier=SSD=/mnt/fluvial/cache",
+        "limits.memory=1Gi",
+    ];
     let values = values.map(|value| format!("--set-string={value}"));
     run(Command::new(bed_bin("helm")).args(["lint", "--strict", &chart, NAMESPACE]).args(&values));
     let mut helm = Command::new(bed_bin("helm"));
     let by_helm = run(helm.args(["template", "fluvial", &chart, "--include-crds", NAMESPACE]).args(&values));
     let mut manifest = Command::new(fluvial_bin());
     manifest.args(["member", "manifest", "--hub=https://hub.example:7461", "--token=a-token", "--folder=/mnt/fluvial"]);
-    let (by_helm, ours) = (objects(&by_helm), objects(&run(manifest.arg(NAMESPACE))));
+    let (by_helm, ours) = (objects(&by_helm), objects(&run(manifest.args([NAMESPACE, "--memory-limit=1Gi"]))));
     assert!(ours.len() > 30, "{:?}", ours.keys());
     assert!(by_helm.keys().eq(ours.keys()), "{:?}\n{:?}", by_helm.keys(), ours.keys());
     for (name, object) in &ours {

@@ -70,10 +70,10 @@ pub(crate) enum Command {
         #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = label)]
         node_labels: Vec<(String, String)>,
         /// Listen address for this cluster's nodes, and for other agents that relay reads through this one.
-        #[arg(long, value_name = "IP:PORT")]
+        #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
         listen: Option<SocketAddr>,
         /// The HOST:PORT that others connect to. Default: the --listen address.
-        #[arg(long, value_name = "HOST:PORT", requires = "listen")]
+        #[arg(long, value_name = "HOST:PORT", requires = "listen", value_parser = crate::args::advertised_address)]
         advertise: Option<String>,
         /// The user, by name or ID, that jobs run as on this machine.
         #[arg(long, value_name = "USER", value_parser = user, default_value = "65534")]

@@ -44,6 +44,13 @@ pub(crate) enum Command {
         #[arg(long)]
         cluster: Option<String>,
     },
+    /// List the nodes that cache data, as their clusters last reported them.
+    List {
+        /// Only the nodes of this cluster.
+        cluster: Option<String>,
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
     /// Remove a node and revoke its certificates.
     Remove { cluster: String, node: String },
     /// Run the agent of a node that has joined, until SIGINT or SIGTERM.
@@ -67,10 +74,10 @@ pub(crate) enum Command {
         #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = label)]
         node_labels: Vec<(String, String)>,
         /// Listen here for the other nodes of the cluster, to share the cache with them.
-        #[arg(long, value_name = "IP:PORT")]
+        #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
         listen: Option<SocketAddr>,
         /// The HOST:PORT that others connect to. Default: the --listen address.
-        #[arg(long, value_name = "HOST:PORT", requires = "listen")]
+        #[arg(long, value_name = "HOST:PORT", requires = "listen", value_parser = crate::args::advertised_address)]
         advertise: Option<String>,
         /// Leave cache engines to pods of the cluster's agent, which listen on this address of the node.
         #[arg(long, value_name = "IP", requires = "pod_identity")]
@@ -114,14 +121,40 @@ pub(crate) enum Command {
         #[arg(long)]
         data_dir: PathBuf,
         /// The address to listen on.
-        #[arg(long, value_name = "IP:PORT")]
+        #[arg(long, value_name = "IP:PORT", value_parser = crate::args::listen_address)]
         listen: SocketAddr,
         /// The address that the nodes connect to.
-        #[arg(long, value_name = "HOST:PORT")]
+        #[arg(long, value_name = "HOST:PORT", value_parser = crate::args::advertised_address)]
         advertise: String,
     },
     /// Exit with 0 if a dataset is mounted on a directory.
     Shows { folder: PathBuf },
+}
+
+async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output::Form) -> Result<()> {
+    let client = client::connect(kubeconfig).await?;
+    let clusters: Vec<Cluster> = match cluster {
+        Some(name) => vec![objects::require(&client, "", &name).await?],
+        None => objects::list(&client, "").await?,
+    };
+    let (mut items, mut rows) = (Vec::new(), Vec::new());
+    for cluster in &clusters {
+        let (name, state) = (cluster.metadata.name.as_str(), cluster.state().as_str());
+        for node in cluster.status.iter().flat_map(|status| &status.nodes) {
+            let mut item = json!(node);
+            (item["cluster"], item["clusterState"]) = (json!(name), json!(state));
+            items.push(item);
+            let cached = output::size(node.media.iter().map(|medium| medium.cached_bytes).sum());
+            let capacity = output::size(node.media.iter().map(|medium| medium.capacity_bytes).sum());
+            let zone = if node.zone.is_empty() { "-" } else { &node.zone };
+            rows.push([node.node.as_str(), name, state, zone, &cached, &capacity].map(output::plain).to_vec());
+        }
+    }
+    if form != output::Form::Table {
+        return output::value(&json!(items), form);
+    }
+    let headings = ["NAME", "CLUSTER", "CLUSTER-STATE", "ZONE", "CACHED", "CAPACITY"].map(str::to_owned);
+    output::print(&output::table(&headings, rows, &[4, 5]))
 }
 
 /// Revokes a node's certificates.
@@ -176,6 +209,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             );
             Ok(())
         }
+        Command::List { cluster, output } => list(kubeconfig, cluster, output).await,
         Command::Remove { cluster, node } => remove(kubeconfig, &cluster, &node).await,
         Command::Run {
             data_dir,

@@ -23,6 +23,15 @@ use crate::{objects, output};
 
 /// The poll interval while caches fill.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a cache must stay failed to end the wait: its status may be from before the placement.
+const FAILURE_GRACE: Duration = Duration::from_secs(3);
+
+/// Why a placement is not complete.
+enum Incomplete {
+    Waiting(String),
+    /// A cache has failed or is out of space.
+    Failed(String),
+}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -161,7 +170,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: P
 /// Ready.
 ///
 /// # Errors
-/// If no cluster or dataset is chosen, or it takes too long: caches go on filling.
+/// If a cache fails or it takes too long: the other caches go on filling.
 pub(crate) async fn filled(
     client: &Client,
     namespace: &str,
@@ -174,7 +183,10 @@ pub(crate) async fn filled(
     loop {
         let last = match look(client, namespace, &path).await {
             Ok(Ok(done)) => return Ok(done),
-            Ok(Err(why)) => why,
+            Ok(Err(Incomplete::Failed(why))) if waiting.update(&why) >= FAILURE_GRACE => {
+                bail!("placement \"{name}\" was created but cannot be completed: {why}")
+            }
+            Ok(Err(Incomplete::Waiting(why) | Incomplete::Failed(why))) => why,
             Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::may_pass) => error.to_string(),
             Err(error) => return Err(error),
         };
@@ -194,16 +206,16 @@ async fn look(
     client: &Client,
     namespace: &str,
     path: &str,
-) -> Result<Result<(PlacementStatus, Vec<CacheLocation>), String>> {
+) -> Result<Result<(PlacementStatus, Vec<CacheLocation>), Incomplete>> {
     let placement = Placement::from_value(&client::get(client, path, JSON).await?).context("reading the placement")?;
     let status = placement.status.unwrap_or_default();
     if status.observed_generation != placement.metadata.generation {
-        return Ok(Err("no placement decision yet".to_owned()));
+        return Ok(Err(Incomplete::Waiting("no placement decision yet".to_owned())));
     }
     if status.clusters.is_empty() || status.datasets == 0 {
         let reasons: Vec<String> = status.reasons.iter().map(|(cluster, why)| format!("{cluster}: {why}")).collect();
         let what = if status.datasets == 0 { "no dataset is selected" } else { "no cluster is selected" };
-        return Ok(Err([vec![what.to_owned()], reasons].concat().join("; ")));
+        return Ok(Err(Incomplete::Waiting([vec![what.to_owned()], reasons].concat().join("; "))));
     }
     let all = objects::list::<CacheLocation>(client, namespace).await?;
     let chosen = chosen(client, namespace, &placement.spec.datasets).await?;
@@ -216,6 +228,12 @@ async fn look(
             *slot = Some(location);
         }
     }
+    for CacheLocation { spec, status, .. } in wanted.values().flatten() {
+        if let Some(status) = status.as_ref().filter(|status| matches!(status.phase.as_str(), "Failed" | "Partial")) {
+            let why = format!("{} in {} is {}: {}", spec.dataset, spec.cluster, status.phase, status.message);
+            return Ok(Err(Incomplete::Failed(why)));
+        }
+    }
     let mut ready = Vec::new();
     for ((dataset, cluster), location) in wanted {
         let status = location.as_ref().and_then(|location| location.status.clone()).unwrap_or_default();
@@ -225,7 +243,7 @@ async fn look(
                 let phase = if status.phase.is_empty() { "not begun" } else { status.phase.as_str() };
                 let why = scan_problem(client, namespace, &dataset).await.unwrap_or_else(|| status.message.clone());
                 let why = if why.is_empty() { why } else { format!(": {why}") };
-                return Ok(Err(format!("{dataset} in {cluster} is {phase}{why}")));
+                return Ok(Err(Incomplete::Waiting(format!("{dataset} in {cluster} is {phase}{why}"))));
             }
         }
     }

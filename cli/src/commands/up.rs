@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::Instant;
 
+use super::member::metrics::MetricsOptions;
 use super::shutdown_signal;
 use crate::args::duration;
 use crate::engines::EngineOptions;
@@ -55,6 +56,8 @@ pub(crate) struct Arguments {
     background: bool,
     #[command(flatten)]
     engines: EngineOptions,
+    #[command(flatten, next_help_heading = "Metrics (each further member takes the next port)")]
+    metrics: MetricsOptions,
 }
 
 #[derive(Debug, Args)]
@@ -72,7 +75,7 @@ fn in_home(path: &str) -> Result<PathBuf> {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let Arguments { data_dir, hubs, mut members, listen, detach, background, engines } = arguments;
+    let Arguments { data_dir, hubs, mut members, listen, detach, background, engines, metrics } = arguments;
     let engines = engines.config()?;
     let is_default = data_dir.is_none();
     let data_dir = data_dir.map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
@@ -85,8 +88,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         return announce(&start_in_background(&data_dir).await?, kubeconfig, "fluvial down");
     }
     let mut stop = std::pin::pin!(shutdown_signal()?);
+    let config =
+        FederationConfig { data_dir: data_dir.clone(), hubs, members, engines, listen, metrics: metrics.config() };
     let federation = tokio::select! {
-        started = Box::pin(Federation::start(FederationConfig { data_dir: data_dir.clone(), hubs, members, engines, listen })) => started?,
+        started = Box::pin(Federation::start(config)) => started?,
         () = &mut stop => return Ok(()),
     };
     let lock = lock_pid_file(&data_dir).with_context(|| format!("writing {}", data_dir.join(PID_FILE).display()))?;

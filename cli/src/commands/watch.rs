@@ -101,7 +101,8 @@ impl Watch<'_> {
         let mut pause = PAUSES.0;
         loop {
             let begun = Instant::now();
-            let ended = self.stream().await;
+            // A watch without a version would not report what was deleted meanwhile, so list until that succeeds.
+            let ended = if self.version.is_empty() { self.list().await } else { self.stream().await };
             if begun.elapsed() > PAUSES.1 {
                 pause = PAUSES.0;
             }
@@ -117,12 +118,6 @@ impl Watch<'_> {
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSES.1);
-            if self.version.is_empty()
-                && let Err(error) = self.list().await
-                && !error.downcast_ref::<Failure>().is_some_and(Failure::may_pass)
-            {
-                return Err(error);
-            }
         }
     }
 

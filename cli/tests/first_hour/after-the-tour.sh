@@ -41,6 +41,8 @@ fluvial placement create nowhere --dataset numbers --cluster-selector tpu=yes
 until fluvial status | grep 'nowhere.*labels do not match'; do sleep 0.1; done
 prints 'broken.*exit code 7' fluvial status
 prints '575\.09KiB' fluvial storage list
+prints '^b +b +Ready' fluvial node list
+prints '"cluster": "a"' fluvial node list a -o json
 prints 588895 fluvial storage list -o wide
 for command in status {op,cluster,dataset,storage,placement,repository}' list'; do
     prints NAME on_terminal fluvial "$command"
@@ -62,6 +64,12 @@ prints 'namespace/for-flow created' fluvial flow run --wait --file - <<'END'
 ---
 {apiVersion: fluvial.io/v1alpha1, kind: DataFlow, metadata: {name: f}, spec: {steps: [{name: s, kind: DataLoad, spec: {dataset: {name: numbers}}}]}}
 END
+
+# A cache that cannot be filled ends the wait for its placement.
+mkdir fleeting && echo 1 > fleeting/file
+fluvial dataset create fleeting --mount ./fleeting --wait
+rm -r fleeting
+refuses 'cannot be completed: fleeting in a is Failed' fluvial placement create fleeting --dataset fleeting --cluster a --wait
 
 # Copies.
 diff -r source/train copy

@@ -60,14 +60,16 @@ spec:
             - --platform=kubernetes
             - --installed
             - --no-cache
-            - --listen=0.0.0.0:7462
+            - --listen=[::]:7462
             - --advertise=$(SERVICE):7462
-            - --webhook=0.0.0.0:7463
+            - --webhook=[::]:7463
             - --s3-listen=0.0.0.0:7464
             - --s3-url
             - {{ .Values.s3Url | quote }}
             - --sidecar-image
             - {{ .Values.image | quote }}
+            - --metrics-listen=[::]:7465
+            - --metrics-token-file=/metrics/token
             - --local
             - {{ .Values.local | quote }}
             - --adopt
@@ -83,11 +85,13 @@ spec:
             - { name: nodes, containerPort: 7462 }
             - { name: webhook, containerPort: 7463 }
             - { name: s3, containerPort: 7464 }
+            - { name: metrics, containerPort: 7465 }
           readinessProbe:
             tcpSocket: { port: nodes }
             periodSeconds: 2
           resources:
             requests: { cpu: {{ .Values.cpuRequest | quote }}, memory: {{ .Values.memoryRequest | quote }} }
+            limits: {{ .Values.limits | toJson }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -95,6 +99,9 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: temporary, mountPath: /tmp }
+            - { name: metrics, mountPath: /metrics, readOnly: true }
       volumes:
+        # Scrapes are refused until this Secret exists.
+        - { name: metrics, secret: { secretName: fluvial-metrics, optional: true } }
         - { name: data, emptyDir: {} }
         - { name: temporary, emptyDir: {} }

@@ -51,9 +51,11 @@ spec:
             - --engine-pods-host=$(HOST)
 {{- end }}
             - --node-name=$(NODE)
-            - --listen=0.0.0.0:7462
+            - --listen=[::]:7462
             - --advertise=$(ADDRESS):7462
             - --control-groups=/groups
+            - --metrics-listen=[::]:7465
+            - --metrics-token-file=/metrics/token
             - --local
             - {{ .Values.local | quote }}
           env:
@@ -64,11 +66,13 @@ spec:
             - { name: ADDRESS, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
           ports:
             - { name: nodes, containerPort: 7462 }
+            - { name: metrics, containerPort: 7465 }
           readinessProbe:
             tcpSocket: { port: nodes }
             periodSeconds: 2
           resources:
             requests: { cpu: {{ .Values.cpuRequest | quote }}, memory: {{ .Values.memoryRequest | quote }} }
+            limits: {{ .Values.limits | toJson }}
           securityContext:
             # Only a privileged container may show its mounts to other pods.
             privileged: true
@@ -85,7 +89,10 @@ spec:
             - { name: groups, mountPath: /groups }
             - { name: given, mountPath: /given, readOnly: true }
             - { name: local, mountPath: {{ .Values.local | quote }}, readOnly: true, mountPropagation: HostToContainer }
+            - { name: metrics, mountPath: /metrics, readOnly: true }
       volumes:
+        # Scrapes are refused until this Secret exists.
+        - { name: metrics, secret: { secretName: fluvial-metrics, optional: true } }
         - { name: folder, hostPath: { path: {{ .Values.folder | quote }}, type: DirectoryOrCreate } }
         - { name: kubelet, hostPath: { path: {{ .Values.kubelet | quote }}, type: Directory } }
         - { name: local, hostPath: { path: {{ .Values.local | quote }}, type: DirectoryOrCreate } }

@@ -66,7 +66,7 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Valu
     let mounts: Vec<Value> = read.chain(given).collect();
     let annotations: Value = pod.annotations().map(|(name, value)| (name, Value::from(value))).collect();
     let said = ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
-    let reached = [format!("--listen=0.0.0.0:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
+    let reached = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
     let give = folders.iter().map(|uri| format!("--give={}{}", uri.authority(), uri.path()));
     let arguments: Vec<String> = said.into_iter().chain(reached).chain(give).collect();
     json!({

@@ -70,6 +70,11 @@ async fn token(file: &Path) -> Result<BlockHash, Error> {
 impl Config {
     async fn check(&self) -> Result<(), Error> {
         match &self.token_file {
+            // An optional Secret of a pod may be created later.
+            Some(file) if !file.exists() && file.parent().is_some_and(Path::is_dir) => {
+                tracing::warn!(file = %file.display(), "metrics are refused until the token file exists");
+                Ok(())
+            }
             Some(file) => token(file).await.map(drop),
             None if self.listen.ip().is_loopback() => Ok(()),
             None => Err(Error::NoToken(self.listen)),
@@ -141,6 +146,8 @@ mod tests {
         let config = |listen: &str, token_file| Config { listen: listen.parse().unwrap(), token_file };
         config("127.0.0.1:0", None).check().await.unwrap();
         assert!(matches!(config("0.0.0.0:0", None).check().await, Err(Error::NoToken(_))));
+        let folder = tempfile::tempdir().unwrap();
+        config("0.0.0.0:0", Some(folder.path().join("later"))).check().await.unwrap();
         let empty = tempfile::NamedTempFile::new().unwrap();
         assert!(matches!(config("127.0.0.1:0", Some(empty.path().into())).check().await, Err(Error::Token(..))));
     }

@@ -70,6 +70,12 @@ pub(crate) struct Options {
     /// Kubernetes only: the memory that each of the agent's pods requests.
     #[arg(long, value_name = "QUANTITY", default_value = "256Mi")]
     memory_request: String,
+    /// Kubernetes only: the CPU limit of each of the agent's pods. Default: none.
+    #[arg(long, value_name = "QUANTITY")]
+    cpu_limit: Option<String>,
+    /// Kubernetes only: the memory limit of each of the agent's pods; an agent plans for 640Mi. Default: none.
+    #[arg(long, value_name = "QUANTITY")]
+    memory_limit: Option<String>,
 }
 
 impl Options {
@@ -137,20 +143,31 @@ impl Options {
             ".Values.priorityClass" => self.priority_class.clone(),
             ".Values.cpuRequest" => self.cpu_request.clone(),
             ".Values.memoryRequest" => self.memory_request.clone(),
+            ".Values.limits" => {
+                let limits = [("cpu", &self.cpu_limit), ("memory", &self.memory_limit)].into_iter();
+                limits
+                    .filter_map(|(name, limit)| Some((name, limit.clone()?)))
+                    .collect::<serde_json::Value>()
+                    .to_string()
+            }
             ".Values.tier" => self.cache.clone().unwrap_or_else(|| format!("SSD={}/cache", self.folder)),
             _ => return None,
         })
     }
 
-    /// Puts values where a template has `{{ NAME | quote }}`.
+    /// Puts values where a template has `{{ NAME | quote }}` or, for one that is JSON already, `{{ NAME | toJson }}`.
     fn fill_in(&self, template: &str) -> Result<String> {
         let mut parts = template.split("{{");
         let mut filled = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let Some((action, text)) = part.split_once("}}") else { bail!("a template has an unclosed {{{{") };
-            let value = action.trim().strip_suffix("| quote").and_then(|name| self.value(name.trim()));
+            let value = match action.trim().split_once(" | ") {
+                Some((name, "quote")) => self.value(name).map(|text| json!(text).to_string()),
+                Some((name, "toJson")) => self.value(name),
+                _ => None,
+            };
             let Some(value) = value else { bail!("a template has {{{{{action}}}}}, which is no value") };
-            filled.push_str(&serde_json::to_string(&value)?);
+            filled.push_str(&value);
             filled.push_str(text);
         }
         Ok(filled)
@@ -177,9 +194,12 @@ mod tests {
             folder: "/var/lib/fluvial".to_owned(),
             local: "/var/lib/fluvial/local".to_owned(),
             cache: None,
+            s3_url: None,
             priority_class: "system-node-critical".to_owned(),
             cpu_request: "100m".to_owned(),
             memory_request: "256Mi".to_owned(),
+            cpu_limit: None,
+            memory_limit: None,
         }
     }
 
