@@ -26,7 +26,7 @@ use fluvial_model::dataset_controller::rescan;
 use fluvial_model::kinds::sourcehook::MIN_TOKEN_BYTES;
 use fluvial_model::kinds::{Dataset, SourceHook};
 use fluvial_model::names::printable;
-use fluvial_model::notification::{ChangedObject, changed_objects, concerns};
+use fluvial_model::notification::{ChangedObject, changed_objects, concerns, subscription_url};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
@@ -35,6 +35,7 @@ use http::{HeaderMap, StatusCode};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::api::body::BODY_TIMEOUT;
+use crate::api::options::Options;
 use crate::clock::SharedClock;
 use crate::objects::{ObjectError, Objects, Stored};
 use crate::status::{ApiError, json_response};
@@ -93,12 +94,19 @@ async fn notified(
     State(hooks): State<Hooks>,
     Path((namespace, name)): Path<(String, String)>,
     headers: HeaderMap,
+    uri: http::Uri,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let hook = hooks.known_caller(&namespace, &name, &headers).await?;
+    let mut hook = hooks.known_caller(&namespace, &name, &headers, &uri).await?;
     let body = read(body).await?;
     let message = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("the notification is no JSON: {error}")))?;
+    if let Some(url) = subscription_url(&message) {
+        // The hub never calls a URL that a request names. This message is recorded however recent the last one is.
+        hook.object.status.get_or_insert_default().called_time = None;
+        hooks.note(hook, &format!("to confirm the SNS subscription, open {url}")).await;
+        return Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": [] })));
+    }
     let changed =
         changed_objects(&message).map_err(|error| ApiError::BadRequest(format!("the notification: {error}")))?;
     let first = changed.first().map(|object| format!("{}/{}", printable(&object.bucket), printable(&object.key)));
@@ -125,11 +133,14 @@ impl Hooks {
         namespace: &str,
         name: &str,
         headers: &HeaderMap,
+        uri: &http::Uri,
     ) -> Result<Stored<SourceHook>, ApiError> {
         let given = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         let given = given.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
         let unknown = || ApiError::BadToken;
-        let given = given.ok_or_else(unknown)?;
+        // Ceph and Amazon SNS can be given only a URL.
+        let query = Options::parse(uri.query()).unwrap_or_default();
+        let given = given.or_else(|| query.text("token")).ok_or_else(unknown)?;
         let hook: Option<Stored<SourceHook>> = self.objects.get(namespace, name, Consistency::Stale).await?;
         let hook = hook.ok_or_else(unknown)?;
         let reference = &hook.object.spec.token_secret_ref;

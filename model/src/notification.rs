@@ -1,7 +1,8 @@
 //! ① Parses change notifications from object stores and matches them to datasets.
 //!
 //! Two formats are supported: the `Records` sent by S3-compatible stores (Amazon S3, MinIO, Ceph), and the equivalent
-//! Amazon EventBridge event. Sources: "Event message structure" in the Amazon S3 user guide, "S3 event message
+//! Amazon EventBridge event. Either may come in an Amazon SNS envelope.
+//! Sources: "Event message structure" in the Amazon S3 user guide, "S3 event message
 //! structure" of EventBridge, and MinIO's "bucket notifications".
 //!
 //! Invariant: an unparsable message is an error, never "nothing changed".
@@ -38,11 +39,29 @@ pub enum NotificationError {
 /// # Errors
 /// If the message is not a valid notification.
 pub fn changed_objects(message: &Value) -> Result<Vec<ChangedObject>, NotificationError> {
+    if message["Type"] != "Notification" {
+        return parse_event(message);
+    }
+    let event = text(message, "/Message", || "Message".to_owned())?;
+    parse_event(&serde_json::from_str(event).map_err(|_| NotificationError::Form)?)
+}
+
+/// The URL that confirms an Amazon SNS subscription, if the message asks for that.
+#[must_use]
+pub fn subscription_url(message: &Value) -> Option<&str> {
+    let url = message["SubscribeURL"].as_str().filter(|_| message["Type"] == "SubscriptionConfirmation")?;
+    (url.starts_with("https://") && url.len() <= 2048 && url.bytes().all(|byte| byte.is_ascii_graphic())).then_some(url)
+}
+
+fn parse_event(message: &Value) -> Result<Vec<ChangedObject>, NotificationError> {
     if let Some(records) = message.get("Records").and_then(Value::as_array) {
         let read = |(index, record): (usize, &Value)| {
             let at = |field: &str| format!("Records[{index}].s3.{field}");
             let bucket = text(record, "/s3/bucket/name", || at("bucket.name"))?;
-            let key = decoded(text(record, "/s3/object/key", || at("object.key"))?, || at("object.key"))?;
+            let key = text(record, "/s3/object/key", || at("object.key"))?;
+            // Ceph sends keys as they are.
+            let key =
+                if record["eventSource"] == "ceph:s3" { key.to_owned() } else { decoded(key, || at("object.key"))? };
             Ok(ChangedObject { bucket: bucket.to_owned(), key })
         };
         return records.iter().enumerate().map(read).collect();
@@ -109,6 +128,15 @@ mod tests {
 
     fn object(bucket: &str, key: &str) -> ChangedObject {
         ChangedObject { bucket: bucket.into(), key: key.into() }
+    }
+
+    #[test]
+    fn sns_envelopes_are_opened_and_ceph_keys_are_not_decoded() {
+        let event = json!({ "Records": [record("b", "a+b")] }).to_string();
+        assert_eq!(changed_objects(&json!({ "Type": "Notification", "Message": event })), Ok(vec![object("b", "a b")]));
+        let mut ceph = record("b", "c++/100%");
+        ceph["eventSource"] = json!("ceph:s3");
+        assert_eq!(changed_objects(&json!({ "Records": [ceph] })), Ok(vec![object("b", "c++/100%")]));
     }
 
     #[test]

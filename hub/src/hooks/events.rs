@@ -24,9 +24,10 @@ pub(super) async fn heard(
     State(hooks): State<Hooks>,
     Path((namespace, name)): Path<(String, String)>,
     headers: HeaderMap,
+    uri: http::Uri,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let mut hook = hooks.known_caller(&namespace, &name, &headers).await?;
+    let mut hook = hooks.known_caller(&namespace, &name, &headers, &uri).await?;
     let body = read(body).await?;
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let events = cloudevent::events(header, &body).map_err(|error| ApiError::BadRequest(error.to_string()))?;

@@ -62,6 +62,13 @@ async fn notification_is_counted_for_affected_datasets() {
     let hook = hub.hub.objects().get::<SourceHook>("default", "hook", Consistency::Linearizable).await.unwrap();
     let noted = hook.unwrap().object.status.unwrap();
     assert_eq!(noted.message, "about bucket/one/file: datasets both, one");
+
+    let confirmation = json!({ "Type": "SubscriptionConfirmation", "SubscribeURL": "https://sns.invalid/confirm" });
+    for (token, expected) in [("wrong", StatusCode::UNAUTHORIZED), (TOKEN, StatusCode::OK)] {
+        assert_eq!(hub.rest(None, "POST", &format!("{PATH}?token={token}"), confirmation.clone()).await.0, expected);
+    }
+    let hook = hub.hub.objects().get::<SourceHook>("default", "hook", Consistency::Linearizable).await.unwrap();
+    assert!(hook.unwrap().object.status.unwrap().message.ends_with("open https://sns.invalid/confirm"));
     hub.hub.shutdown().await;
 }
 
