@@ -12,6 +12,7 @@
 mod guard;
 mod output;
 pub mod row_filter;
+mod times;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -221,7 +222,7 @@ impl From<rusqlite::Error> for Failure {
 
 fn collect(connection: &GuardedConnection, sql: &str, format: Format, limits: &Limits) -> Result<Answer, Failure> {
     let over = |limit: String| Failure::Query(QueryError::Limit { limit });
-    let mut statement = connection.prepare(sql)?;
+    let mut statement = connection.prepare(&times::comparable(sql))?;
     if statement.column_count() == 0 {
         return Err(Failure::Query(QueryError::Refused { what: "it is no SELECT".into() }));
     }

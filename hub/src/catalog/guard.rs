@@ -284,9 +284,12 @@ fn problem(context: &AuthContext<'_>, window: Option<&FilterViews>) -> Option<St
     match context.action {
         AuthAction::Select | AuthAction::Recursive => None,
         AuthAction::Read { table_name, column_name } => {
+            // SQLite passes some names as the statement spells them.
+            let (table, accessor) = (table_name.to_ascii_lowercase(), context.accessor.map(str::to_ascii_lowercase));
+            let in_main = context.database_name.is_some_and(|name| name.eq_ignore_ascii_case("main"));
             let may = match window {
-                None => may_read(context.accessor, table_name, column_name),
-                Some(window) => window.may_read(context, table_name, column_name),
+                None => may_read(accessor.as_deref(), &table, column_name),
+                Some(window) => window.may_read(accessor.as_deref(), in_main, &table, column_name),
             };
             (!may).then(|| format!("it reads {table_name}.{column_name}"))
         }

@@ -11,7 +11,6 @@ use std::collections::BTreeSet;
 use fluvial_model::access::AllowedNamespaces;
 use fluvial_model::catalog::{Rows, TABLES, Table};
 use rusqlite::Connection;
-use rusqlite::hooks::AuthContext;
 
 use crate::access::{Caller, Verb};
 use crate::rights::Rights;
@@ -139,15 +138,15 @@ impl FilterViews {
     }
 
     /// Whether a column may be read through the accessing view.
-    pub(super) fn may_read(&self, context: &AuthContext<'_>, table: &str, column: &str) -> bool {
+    pub(super) fn may_read(&self, accessor: Option<&str>, in_main: bool, table: &str, column: &str) -> bool {
         let contract = |name: &str| TABLES.iter().find(|contract| contract.name == name);
-        let hidden = context.accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(contract);
+        let hidden = accessor.and_then(|accessor| accessor.strip_prefix(&self.secret)).and_then(contract);
         if let Some(hidden) = hidden {
             // A hidden view may read its own table and the table of visible namespaces.
             return table == self.seen() || table.strip_prefix("fv_row_") == Some(hidden.name);
         }
         if table.starts_with(&self.secret) {
-            return context.accessor.is_some_and(|accessor| table == self.hidden(accessor));
+            return accessor.is_some_and(|accessor| table == self.hidden(accessor));
         }
         if TABLE_FUNCTIONS.contains(&table) {
             return true;
@@ -156,9 +155,7 @@ impl FilterViews {
             return false;
         }
         match contract(table) {
-            Some(known) if context.database_name != Some("main") => {
-                column.is_empty() || known.columns.iter().any(|one| one.name == column)
-            }
+            Some(known) if !in_main => column.is_empty() || known.columns.iter().any(|one| one.name == column),
             // A count over a subquery or CTE reads no column.
             None => column.is_empty(),
             Some(_) => false,

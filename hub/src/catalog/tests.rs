@@ -113,6 +113,7 @@ async fn ordinary_sql_works() {
     let (engine, _) = engine_with(dir.path(), quick());
     for (sql, expected) in [
         ("SELECT count(*) AS n FROM clusters", "n\n3\n"),
+        ("SELECT MAX(NAME) AS n FROM CLUSTERS", "n\nc2\n"),
         ("SELECT count(*) AS n FROM clusters WHERE labels ->> '$.\"fluvial.io/cloud\"' = 'aws'", "n\n3\n"),
         ("SELECT e.key AS k FROM clusters c, json_each(c.labels) e GROUP BY 1", "k\nfluvial.io/cloud\n"),
         ("WITH a AS (SELECT name FROM clusters) SELECT group_concat(name, '+') AS n FROM a", "n\nc0+c1+c2\n"),
@@ -149,6 +150,7 @@ async fn anything_but_reading_public_tables_is_denied_with_a_reason() {
         ("VACUUM INTO '/tmp/x'", "no SELECT"),
         ("SELECT count(*) FROM fv_objects", "it reads fv_objects"),
         ("SELECT count(*) FROM sqlite_schema", "it reads sqlite_"),
+        ("SELECT count(*) FROM FV_OBJECTS", "it reads"),
         ("BEGIN", "a transaction"),
         ("SAVEPOINT s", "a transaction"),
         ("SELECT load_extension('x')", "load_extension()"),
