@@ -52,17 +52,18 @@ impl Call {
         if is_grpc {
             return response.headers().contains_key(GRPC_STATUS);
         }
-        response.status().as_u16() >= 400 || uri.path().starts_with("/api/")
+        response.status().as_u16() >= 400 || uri.path().starts_with("/api/") || uri.path().ends_with("/hubs/snapshot")
     }
 
-    /// The audit entry for a denial, a failed mutation or a Secret read.
+    /// The audit entry for a denial, a failed mutation, a Secret read or the download of a hub snapshot.
     pub(crate) fn note(&self, response: &Response<Body>, now: Timestamp) -> Option<Entry> {
         let code = if self.is_grpc { grpc_code(response)? } else { u32::from(response.status().as_u16()) };
         let refused = matches!(code, 401 | 403);
         let failed = self.changes && code >= 400;
         let secret =
             code < 400 && !self.changes && self.act.api_group.is_empty() && self.act.resource == Secret::INFO.plural;
-        (refused || failed || secret).then(|| self.origin.entry(&self.act, code, now))
+        let snapshot = self.act.resource == "hubs" && self.act.name == "snapshot";
+        (refused || failed || secret || snapshot).then(|| self.origin.entry(&self.act, code, now))
     }
 }
 
@@ -174,6 +175,7 @@ mod tests {
             ("GET", datasets, 404, false),
             ("GET", datasets, 403, true),
             ("GET", "/apis", 401, true),
+            ("POST", "/apis/fluvial.io/v1alpha1/hubs/snapshot", 200, true),
             ("POST", datasets, 201, false),
             ("POST", datasets, 422, true),
             ("POST", "/apis/fluvial.io/v1alpha1/query", 400, false),
@@ -187,6 +189,7 @@ mod tests {
             *response.status_mut() = StatusCode::from_u16(code).unwrap();
             let noted = call(method, uri).note(&response, Timestamp::UNIX_EPOCH);
             assert_eq!(noted.is_some(), expected, "{method} {uri} {code}");
+            assert!(!expected || Call::may_matter(false, &uri.parse().unwrap(), &response), "{uri}");
             assert!(noted.is_none_or(|entry| entry.code == u32::from(code)));
         }
     }
