@@ -294,6 +294,9 @@ pub(crate) async fn post(client: &Client, path: &str, body: &Value) -> Result<St
     String::from_utf8(text).context("reading the hub's response")
 }
 
+/// The query parameter that makes the hub refuse an operation whose dataset, Storage or repository does not exist.
+pub(crate) const REQUIRE_REFERENCES: (&str, &str) = ("requireReferences", "true");
+
 /// A path with a query string.
 pub(crate) fn with_query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut query = url::form_urlencoded::Serializer::new(String::new());

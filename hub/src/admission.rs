@@ -11,8 +11,8 @@ use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_model::kinds::datamigrate::MIGRATE_FINALIZER;
 use fluvial_model::kinds::datarestore::RESTORE_FINALIZER;
 use fluvial_model::kinds::{
-    BackupRepository, Cluster, ClusterRoleBinding, DataBackup, DataLoad, DataMigrate, DataRestore, Dataset, Namespace,
-    Operation as _, RoleBinding, Storage, User, rbac,
+    BackupRepository, Cluster, ClusterRoleBinding, DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore,
+    Dataset, Namespace, Operation as _, RoleBinding, Storage, User, rbac,
 };
 use fluvial_model::names::printable;
 use fluvial_model::resource::{DecodeError, KindInfo, Resource};
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 use crate::objects::{ObjectError, Objects};
-use crate::revocations::user_revocation;
+use crate::revocations::revoke_user;
 
 /// Held by every namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";
@@ -50,6 +50,8 @@ pub enum AdmissionError {
 pub struct Admitted {
     pub compares: Vec<Compare>,
     pub ops: Vec<Op>,
+    /// The references of an operation that do not exist yet.
+    pub missing: Vec<String>,
 }
 
 fn is<R: Resource>(info: &KindInfo) -> bool {
@@ -119,12 +121,46 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
 }
 
 /// The additional write for a deletion, if any: deleting a user revokes their certificates.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn deletion_side_effect(
+    objects: &Objects,
+    info: &KindInfo,
+    name: &str,
+    now: Timestamp,
+) -> Result<Option<Op>, StoreError> {
+    if is::<User>(info) { revoke_user(&*objects.store, name, now).await.map(Some) } else { Ok(None) }
+}
+
+/// Whether nothing is wrong except that referenced objects do not exist.
 #[must_use]
-pub fn deletion_side_effect(info: &KindInfo, name: &str, now: Timestamp) -> Option<Op> {
-    is::<User>(info).then(|| {
-        let (key, value) = user_revocation(name, now);
-        Op::Put { key, value }
-    })
+pub fn only_missing(errors: &FieldErrors) -> bool {
+    errors.0.iter().all(|error| error.cause == Cause::NotFound)
+}
+
+/// Like [`check_create`], but an operation may come before what it names: `kubectl apply` and Helm choose their own order.
+///
+/// # Errors
+/// As [`check_create`].
+pub async fn check_create_in_any_order(
+    objects: &Objects,
+    info: &KindInfo,
+    object: &Value,
+) -> Result<Admitted, AdmissionError> {
+    let mut errors = FieldErrors::default();
+    if is::<DataProcess>(info) {
+        let process = DataProcess::from_value(object)?;
+        let (namespace, name) = (&process.metadata.namespace, &process.spec.dataset.name);
+        let at = Path::root("spec").key("dataset").key("name");
+        require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
+    } else {
+        match check_create(objects, info, object).await {
+            Err(AdmissionError::Invalid(found)) if !is::<Storage>(info) && only_missing(&found) => errors = found,
+            checked => return checked,
+        }
+    }
+    Ok(Admitted { missing: errors.0.iter().map(ToString::to_string).collect(), ..Admitted::default() })
 }
 
 /// Validates the references of a new object.

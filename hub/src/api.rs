@@ -8,7 +8,7 @@
 //! a `Status`.
 //!
 //! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`Rights`] to the
-//! request), server-side apply.
+//! request).
 
 pub mod body;
 pub mod continuation;
@@ -17,6 +17,8 @@ pub mod defaults;
 pub mod delete;
 mod delete_request;
 pub mod discovery;
+mod explicit_defaults;
+mod field_set;
 pub mod garbage;
 pub mod grants;
 pub mod impersonation;
@@ -24,10 +26,12 @@ pub mod namespaces;
 pub mod negotiate;
 pub mod openapi;
 pub mod options;
+mod ownership;
 pub mod patch;
 pub mod protobuf;
 pub mod read;
 pub mod reviews;
+mod scale;
 pub mod selection;
 mod shared_mounts;
 pub mod special;
@@ -82,7 +86,11 @@ impl ApiState {
     /// A per-request copy whose writes are audited as `verb` on `target`.
     fn recorded(&self, extensions: &Extensions, verb: Verb, target: &Target) -> Self {
         let origin = Origin::of(extensions);
-        let part = if target.part == Part::Status { "/status" } else { "" };
+        let part = match target.part {
+            Part::Whole => "",
+            Part::Status => "/status",
+            Part::Scale => "/scale",
+        };
         let act = AuditAction {
             verb: verb.as_str().to_owned(),
             api_group: target.kind.info.group.to_owned(),
@@ -109,6 +117,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
         ("/livez", any(|| async { "ok" })),
         ("/readyz", any(ready)),
         ("/version", any(version)),
+        ("/version/", any(version)),
         (special::QUERY_PATH, any(query)),
         (special::SCHEMA_PATH, any(query_schema)),
         ("/api", any(serve)),

@@ -3,7 +3,7 @@
 use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds;
 use fluvial_model::names::printable;
-use fluvial_model::resource::{Kind, Scope};
+use fluvial_model::resource::{Kind, Scale, Scope};
 
 use crate::status::ApiError;
 
@@ -12,6 +12,7 @@ use crate::status::ApiError;
 pub enum Part {
     Whole,
     Status,
+    Scale,
 }
 
 /// What a path under `/api/v1` or `/apis/GROUP/VERSION` names.
@@ -32,6 +33,12 @@ impl Target {
         self.namespace.as_deref().unwrap_or_default()
     }
 
+    /// Where the replica counts are, if the target is the `/scale` subresource.
+    #[must_use]
+    pub fn scale(&self) -> Option<Scale> {
+        self.kind.scale.filter(|_| self.part == Part::Scale)
+    }
+
     /// The target as an RBAC resource.
     #[must_use]
     pub fn on(&self) -> ActionTarget<'_> {
@@ -46,6 +53,7 @@ impl Target {
             subresource: match self.part {
                 Part::Whole => "",
                 Part::Status => "status",
+                Part::Scale => "scale",
             },
             namespace: namespace.unwrap_or_default(),
             name: self.name.as_deref().unwrap_or_default(),
@@ -116,6 +124,7 @@ pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result
         [plural] => (*plural, None, Part::Whole),
         [plural, name] => (*plural, Some(*name), Part::Whole),
         [plural, name, "status"] => (*plural, Some(*name), Part::Status),
+        [plural, name, "scale"] => (*plural, Some(*name), Part::Scale),
         _ => return Err(nowhere()),
     };
     let kind = find(plural)?;
@@ -124,7 +133,7 @@ pub fn target(group: &str, version: &str, rest: &[String], path: &str) -> Result
         Scope::Namespaced if namespace.is_none() && name.is_some() => return Err(nowhere()),
         _ => {}
     }
-    if part == Part::Status && !kind.info.status {
+    if (part == Part::Status && !kind.info.status) || (part == Part::Scale && kind.scale.is_none()) {
         return Err(nowhere());
     }
     if let Some(namespace) = &namespace

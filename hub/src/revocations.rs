@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use fluvial_certs::revocation::Denied;
 use fluvial_certs::{DenyList, Identity, SpkiPin, Verified};
-use fluvial_model::store::{KeyValue, Revision};
+use fluvial_model::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, Store, StoreError};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,10 @@ pub const REVOCATIONS: &str = "/revocations/";
 pub const HUBS_BELOW: &str = "/revocations/hubs";
 /// Key prefix of retired CAs.
 const AUTHORITIES: &str = "/revocations/authority/";
+/// Key prefix of the date of each user's latest certificate, in the form of the revocation that would cover it.
+const LAST_ISSUED: &str = "/last-issued/user/";
+/// Maximum attempts to record that date. Each conflict means that another certificate was issued.
+const MAX_ATTEMPTS: usize = 64;
 /// Delay before retrying after a store error.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -94,6 +98,37 @@ pub fn revocation(cluster: &str, before: Timestamp) -> (String, Vec<u8>) {
 pub fn user_revocation(user: &str, before: Timestamp) -> (String, Vec<u8>) {
     let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
     (revocation_key(&identity), Revocation { before }.to_bytes())
+}
+
+fn date_of(stored: &KeyValue) -> Option<Timestamp> {
+    Revocation::read(&stored.key, &stored.value).ok().map(|revocation| revocation.before)
+}
+
+/// Records the date of a user's new certificate, for [`revoke_user`].
+pub(crate) async fn record_issue(store: &dyn Store, user: &str, date: Timestamp) -> Result<(), StoreError> {
+    for _ in 0..MAX_ATTEMPTS {
+        let (key, value) = (format!("{LAST_ISSUED}{user}"), Revocation { before: date }.to_bytes());
+        let txn = match store.get(&key, Consistency::Linearizable).await? {
+            Some(last) if date_of(&last) >= Some(date) => return Ok(()),
+            Some(last) => Txn::replace(key, last.mod_revision, value),
+            None => Txn::create(key, value),
+        };
+        if let TxnOutcome::Committed { .. } = store.txn(txn).await? {
+            return Ok(());
+        }
+    }
+    Err(StoreError::unavailable(format!("too many certificates are being issued to {user} at once")))
+}
+
+/// The write that revokes all of a user's certificates, even if this hub's clock is behind that of a hub that issued or revoked one.
+pub(crate) async fn revoke_user(store: &dyn Store, user: &str, now: Timestamp) -> Result<Op, StoreError> {
+    let mut before = now;
+    for key in [format!("{LAST_ISSUED}{user}"), user_revocation(user, now).0] {
+        let stored = store.get(&key, Consistency::Linearizable).await?;
+        before = before.max(stored.as_ref().and_then(date_of).unwrap_or(now));
+    }
+    let (key, value) = user_revocation(user, before);
+    Ok(Op::Put { key, value })
 }
 
 /// Key and value that revoke every certificate of the CA with this hex pin.

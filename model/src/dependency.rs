@@ -9,9 +9,31 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::kinds::{Operation, OperationKind, OperationPhase, OperationStatus, RunAfter, WaitingFor};
+
+/// The annotation of an operation that was admitted before the objects that it names.
+pub const AWAITS_REFERENCES: &str = "fluvial.io/awaits-references";
+/// How long after its creation such an operation waits for them.
+pub const REFERENCE_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
+
+/// The operation that keeps waiting, if `planned` would fail it only for an object that may still be created.
+#[must_use]
+pub fn await_references<O: Operation>(current: &O, planned: &O, now: Timestamp) -> Option<O> {
+    const REASONS: [&str; 4] = ["DatasetNotFound", "StorageNotFound", "RepositoryNotFound", "ClusterNotFound"];
+    let meta = current.meta();
+    let failure = planned.operation_status().filter(|status| REASONS.contains(&status.reason.as_str()))?;
+    let deadline = meta.creation_timestamp?.checked_add(REFERENCE_TIMEOUT).ok()?;
+    let may_wait = current.phase() == OperationPhase::Pending && meta.annotations.contains_key(AWAITS_REFERENCES);
+    (may_wait && now < deadline).then(|| {
+        let mut waiting = current.clone();
+        let status = waiting.operation_status_mut();
+        status.observed_generation = meta.generation;
+        status.wait(format!("{}; waiting for it until {deadline}", failure.message));
+        waiting
+    })
+}
 
 /// The state of a predecessor, as its dependents need it.
 #[derive(Debug, Clone)]
@@ -161,6 +183,22 @@ mod tests {
             }
         }
         all.into_iter().map(|(name, (_, status))| (name, (status.phase, status.reason))).collect()
+    }
+
+    #[test]
+    fn only_an_operation_admitted_early_waits_for_its_references_and_not_for_ever() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut load = crate::kinds::DataLoad::new("n", "l", Default::default());
+        load.metadata.creation_timestamp = Some(at(0));
+        let waits = |load: &crate::kinds::DataLoad, reason, second| {
+            let mut failed = load.clone();
+            failed.operation_status_mut().finish(OperationPhase::Failed, reason, "", at(second));
+            await_references(load, &failed, at(second)).is_some()
+        };
+        assert!(!waits(&load, "DatasetNotFound", 1));
+        load.metadata.annotations.insert(AWAITS_REFERENCES.to_owned(), "true".to_owned());
+        assert!(waits(&load, "DatasetNotFound", 599));
+        assert!(!waits(&load, "DatasetNotFound", 600) && !waits(&load, "NoRoute", 1));
     }
 
     #[test]

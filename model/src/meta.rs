@@ -47,7 +47,7 @@ pub struct ObjectMeta {
     pub finalizers: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     pub owner_references: Vec<OwnerReference>,
-    /// Accepted and dropped: Fluvial keeps no field ownership yet.
+    /// Who owns which fields, from the first server-side apply on. Only the server sets it.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_empty")]
     #[schemars(skip)]
     pub managed_fields: Vec<serde_json::Value>,

@@ -126,7 +126,7 @@ pub struct Decoded {
 /// A kind of the API.
 pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + Sync + 'static {
     const INFO: KindInfo;
-    /// Where a cluster's API server finds the numbers of `/scale`. The hub has no `/scale` yet.
+    /// Where `/scale` finds its numbers.
     const SCALE: Option<Scale> = None;
 
     fn meta(&self) -> &ObjectMeta;

@@ -114,4 +114,49 @@ fn every_verb_does_what_its_users_expect() {
     assert!(told[0].starts_with("EVENT") && told[1].starts_with("ADDED"), "{told:?}");
     kubectl(&["delete", "datasets", "-l", "team=vision"]);
     assert_eq!(kubectl(&["get", "datasets", "-o", "name"]), "");
+
+    manifests_work_in_any_order_and_with_any_tool(&up, &uri);
+}
+
+fn manifests_work_in_any_order_and_with_any_tool(up: &Up, uri: &str) {
+    let api = &up.api;
+    let kubectl =
+        |line: &str| api.kubectl(&line.split(' ').collect::<Vec<_>>()).unwrap_or_else(|e| panic!("{line}: {e}"));
+
+    // An operation before its dataset and its Storage, and defaults that are spelled out.
+    api.apply(
+        "apiVersion: data.fluid.io/v1alpha1\nkind: DataMigrate\nmetadata: {name: early}\n\
+         spec: {from: {dataset: {name: late}}, to: {storage: {name: disk}}}",
+    )
+    .unwrap();
+    api.wait_until("datamigrate", "early", "/status/message", |text| text.to_string().contains("waiting for it"));
+    let late = dataset("late", uri).replace("name: data\n", "name: data\n    readOnly: false\n    options: {}\n");
+    api.apply(&late).unwrap();
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    api.complete("early");
+    assert!(api.apply(&late).unwrap().contains("unchanged"));
+
+    // Helm, server-side apply, a strategic patch of a Role, and scaling.
+    let chart = up.folder().join("chart");
+    fs::create_dir_all(chart.join("templates")).unwrap();
+    fs::write(chart.join("Chart.yaml"), "{apiVersion: v2, name: data, version: 1.0.0}").unwrap();
+    let objects = dataset("set", uri)
+        + "apiVersion: fluvial.io/v1alpha1\nkind: NodeCacheRuntime\nmetadata: {name: set}\nspec: {replicas: 1}\n---\n\
+           apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {name: readers}\n";
+    fs::write(chart.join("templates/all.yaml"), objects).unwrap();
+    let helm = |arguments: &[&str]| {
+        let mut helm = Command::new(bed_bin("helm"));
+        helm.env("HOME", up.folder()).arg("--kubeconfig").arg(&api.kubeconfig).arg("--namespace=3d-vision");
+        said(helm.args(arguments).output().unwrap()).unwrap();
+    };
+    helm(&["install", "data", chart.to_str().unwrap(), "--create-namespace"]);
+    let apply = format!("-n 3d-vision apply --server-side -f {}/templates", chart.display());
+    kubectl(&apply);
+    kubectl(r#"-n 3d-vision patch role readers -p {"metadata":{"labels":{"a":"b"}}}"#);
+    kubectl("-n 3d-vision scale nodecacheruntime set --replicas=2");
+    kubectl("-n 3d-vision scale nodecacheruntime set --current-replicas=2 --replicas=3");
+    let conflict = api.kubectl(&apply.split(' ').collect::<Vec<_>>()).unwrap_err();
+    assert!(conflict.contains(".spec.replicas"), "{conflict}");
+    helm(&["uninstall", "data"]);
+    assert_eq!(kubectl("-n 3d-vision get secrets,roles -o name"), "");
 }

@@ -91,14 +91,14 @@ pub(crate) async fn apply(
         found.into_iter().map(|(at, body)| understood(&kinds, namespace, at, body)).collect::<Result<Vec<_>>>()?;
     let mut outcomes = Vec::new();
     for (position, document) in found.iter().enumerate() {
-        outcomes.push(tried(client, document, &found[..position]).await?);
+        outcomes.push(tried(client, document, &found[..position], &found).await?);
     }
     for (document, would) in found.iter().zip(outcomes) {
         let shown = document.kind.object(&document.name);
         if dry_run {
             report(&format!("{shown} {} (dry run)", would.as_str()))?;
         } else {
-            let done = bring(client, document, false).await.with_context(|| format!("{}: {shown}", document.at))?;
+            let done = bring(client, document, &[]).await.with_context(|| format!("{}: {shown}", document.at))?;
             report(&format!("{shown} {}", done.as_str()))?;
         }
     }
@@ -152,9 +152,16 @@ fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value
     Ok(Document { at, kind, namespace, name, body })
 }
 
-/// Dry-runs a document. It may refer to objects that earlier documents will create.
-async fn tried(client: &Client, document: &Document<'_>, earlier: &[Document<'_>]) -> Result<Done> {
-    match bring(client, document, true).await {
+/// Dry-runs a document. It may refer to objects that earlier documents will create; an operation also to those of
+/// later ones.
+async fn tried(
+    client: &Client,
+    document: &Document<'_>,
+    earlier: &[Document<'_>],
+    all: &[Document<'_>],
+) -> Result<Done> {
+    const DRY_RUN: (&str, &str) = ("dryRun", "All");
+    match bring(client, document, &[DRY_RUN, client::REQUIRE_REFERENCES]).await {
         Ok(done) => Ok(done),
         Err(error) => {
             let status = error.downcast_ref::<Failure>().and_then(|failure| match failure {
@@ -163,6 +170,11 @@ async fn tried(client: &Client, document: &Document<'_>, earlier: &[Document<'_>
             });
             if status.is_some_and(|status| waits_for(status, document, earlier)) {
                 return Ok(Done::Created);
+            }
+            if status.is_some_and(|status| waits_for(status, document, all))
+                && let Ok(done) = bring(client, document, &[DRY_RUN]).await
+            {
+                return Ok(done);
             }
             let shown = document.kind.object(&document.name);
             Err(error.context(format!("{}: {shown}", document.at)).context("nothing was changed"))
@@ -185,14 +197,14 @@ fn waits_for(status: &Status, document: &Document<'_>, earlier: &[Document<'_>])
 }
 
 /// Creates or patches the object.
-async fn bring(client: &Client, document: &Document<'_>, dry_run: bool) -> Result<Done> {
-    let query = dry_run.then_some(("dryRun", "All"));
+async fn bring(client: &Client, document: &Document<'_>, query: &[(&str, &str)]) -> Result<Done> {
     let one = document.kind.one(&document.namespace, &document.name)?;
     for _ in 0..ROUNDS {
         let live = match client::get(client, &one, JSON).await {
             Ok(live) => live,
             Err(failure) if failure.is_not_found() => {
-                let path = client::with_query(&document.kind.collection(Some(&document.namespace))?, query);
+                let path =
+                    client::with_query(&document.kind.collection(Some(&document.namespace))?, query.iter().copied());
                 match client::write(client, Method::POST, &path, Some((JSON, &document.body))).await {
                     Ok(_) => return Ok(Done::Created),
                     // Another writer created it first; retry as an update.
@@ -206,7 +218,7 @@ async fn bring(client: &Client, document: &Document<'_>, dry_run: bool) -> Resul
         if patch.as_object().is_some_and(Map::is_empty) {
             return Ok(Done::Unchanged);
         }
-        let path = client::with_query(&one, query);
+        let path = client::with_query(&one, query.iter().copied());
         match client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await {
             Ok(_) => return Ok(Done::Configured),
             Err(failure) if failure.is_not_found() => {}

@@ -85,7 +85,7 @@ pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 /// If the API call fails.
 pub(crate) async fn make<R: Resource>(client: &Client, wish: &R) -> Result<(String, Value)> {
     let object = wish.to_value().context("writing the operation as JSON")?;
-    let path = objects::path(&R::INFO, &wish.meta().namespace, None);
+    let path = client::with_query(&objects::path(&R::INFO, &wish.meta().namespace, None), [client::REQUIRE_REFERENCES]);
     let made = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
     let name = R::from_value(&made).context("reading the hub's response")?.meta().name.clone();
     Ok((name, made))

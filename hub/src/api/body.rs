@@ -270,7 +270,7 @@ fn list_for_object(given: &Value, read: &Value) -> Option<String> {
 }
 
 /// Removes null fields: in a request they mean "unset".
-fn drop_nulls(value: &mut Value) {
+pub(super) fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.retain(|_, field| !field.is_null());

@@ -13,7 +13,7 @@ use super::negotiate::content_type;
 use super::options::Options;
 use super::read::{answer, collect};
 use super::write::warn;
-use super::{ApiState, copies, garbage, stored};
+use super::{ApiState, copies, garbage, protobuf, stored};
 use crate::path::Target;
 use crate::status::{ApiError, Subject, deleted, json_response};
 
@@ -34,7 +34,10 @@ pub(super) fn how(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Resul
     let body: DeleteOptions = if bytes.iter().all(u8::is_ascii_whitespace) {
         DeleteOptions::default()
     } else {
-        let value = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
+        let value = match content_type(headers).as_str() {
+            protobuf::MEDIA_TYPE => protobuf::parse_delete_options(bytes).unwrap_or_default(),
+            media_type => body::parse(bytes, BodyFormat::of(media_type)?, false)?,
+        };
         if !value.is_object() {
             return Err(ApiError::BadRequest("invalid DeleteOptions: the body contains no object".into()));
         }

@@ -77,13 +77,19 @@ pub fn group(name: &str) -> Option<Value> {
 pub fn resource_list(group: &str, version: &str) -> Option<Value> {
     let mut resources = Vec::new();
     let mut group_version = None;
-    for Kind { info, .. } in kinds_of(group, version) {
+    for Kind { info, scale, .. } in kinds_of(group, version) {
         group_version = Some(info.api_version());
         let namespaced = info.scope == Scope::Namespaced;
         resources.push(json!({
             "name": info.plural, "singularName": info.singular, "namespaced": namespaced, "kind": info.kind,
             "verbs": verbs(info), "shortNames": info.short_names, "categories": info.categories,
         }));
+        if scale.is_some() {
+            resources.push(json!({
+                "name": format!("{}/scale", info.plural), "singularName": "", "namespaced": namespaced,
+                "group": "autoscaling", "version": "v1", "kind": "Scale", "verbs": ["get", "patch", "update"],
+            }));
+        }
         if info.status {
             resources.push(json!({
                 "name": format!("{}/status", info.plural), "singularName": "", "namespaced": namespaced,

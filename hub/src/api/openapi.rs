@@ -135,7 +135,8 @@ fn parameter(name: &str, kind: &str, description: &str) -> Value {
 
 fn parameters(verb: &str) -> Vec<Value> {
     let dry_run = parameter("dryRun", "string", "All: check everything, write nothing.");
-    let field_manager = parameter("fieldManager", "string", "Who writes. Accepted; not kept.");
+    let field_manager =
+        parameter("fieldManager", "string", "The owner of the written fields. Required for server-side apply.");
     let validation = parameter(
         "fieldValidation",
         "string",
@@ -194,6 +195,7 @@ fn operation(info: &KindInfo, verb: &str) -> Value {
             json!({ "application/json": { "schema": reference }, "application/yaml": { "schema": reference } })
         }
         "patch" => json!({
+            "application/apply-patch+yaml": { "schema": { "type": "object" } },
             "application/merge-patch+json": { "schema": { "type": "object" } },
             "application/json-patch+json": { "schema": { "type": "array", "items": { "type": "object" } } },
         }),

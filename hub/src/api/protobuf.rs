@@ -13,6 +13,7 @@ use fluvial_model::access::RBAC_GROUP;
 use fluvial_model::kinds::{ClusterRole, Namespace, Role, Secret};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use prost::Message;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The prefix of every Kubernetes protobuf body.
@@ -53,8 +54,47 @@ struct Meta {
     labels: BTreeMap<String, String>,
     #[prost(btree_map = "string, string", tag = "12")]
     annotations: BTreeMap<String, String>,
+    #[prost(message, repeated, tag = "13")]
+    owner_references: Vec<OwnerReference>,
     #[prost(string, repeated, tag = "14")]
     finalizers: Vec<String>,
+}
+
+#[derive(Message, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct OwnerReference {
+    #[prost(string, tag = "1")]
+    kind: String,
+    #[prost(string, tag = "3")]
+    name: String,
+    #[prost(string, tag = "4")]
+    uid: String,
+    #[prost(string, tag = "5")]
+    api_version: String,
+    #[prost(bool, optional, tag = "6")]
+    controller: Option<bool>,
+    #[prost(bool, optional, tag = "7")]
+    block_owner_deletion: Option<bool>,
+}
+
+#[derive(Message, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct DeleteOptions {
+    #[prost(message, optional, tag = "2")]
+    preconditions: Option<Preconditions>,
+    #[prost(string, optional, tag = "4")]
+    propagation_policy: Option<String>,
+    #[prost(string, repeated, tag = "5")]
+    dry_run: Vec<String>,
+}
+
+#[derive(Message, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Preconditions {
+    #[prost(string, optional, tag = "1")]
+    uid: Option<String>,
+    #[prost(string, optional, tag = "2")]
+    resource_version: Option<String>,
 }
 
 /// The metadata field common to Secrets and Namespaces.
@@ -94,7 +134,7 @@ pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
         "metadata": {
             "name": meta.name, "generateName": meta.generate_name, "namespace": meta.namespace, "uid": meta.uid,
             "resourceVersion": meta.resource_version, "labels": meta.labels, "annotations": meta.annotations,
-            "finalizers": meta.finalizers,
+            "finalizers": meta.finalizers, "ownerReferences": meta.owner_references,
         },
     });
     if info.plural == Secret::INFO.plural {
@@ -114,6 +154,14 @@ pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
         }
     }
     Some(object)
+}
+
+/// Decodes `DeleteOptions` to JSON, or `None` if they are malformed.
+pub(super) fn parse_delete_options(bytes: &[u8]) -> Option<Value> {
+    let envelope = Envelope::decode(bytes.strip_prefix(MAGIC)?).ok()?;
+    let mut options = json!(DeleteOptions::decode(envelope.raw.as_slice()).ok()?);
+    options["kind"] = json!(envelope.type_meta?.kind);
+    Some(options)
 }
 
 /// Decodes a review to JSON, or `None` if it is malformed.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::ApiState;
 use super::continuation::Continuation;
+use super::explicit_defaults::restored;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
 use super::selection::Selection;
@@ -31,8 +32,11 @@ pub fn answer(
     code: StatusCode,
     object: &Value,
 ) -> Result<Response, ApiError> {
+    if let Some(paths) = target.scale() {
+        return Ok(json_response(code, &super::scale::of(paths, object)));
+    }
     Ok(match shape(headers)? {
-        Shape::Object => json_response(code, object),
+        Shape::Object => json_response(code, restored(target.kind, object).as_ref().unwrap_or(object)),
         Shape::Metadata => json_response(code, &table::metadata(object)),
         Shape::Table => {
             let list = json!({ "resourceVersion": stored::meta(object, "resourceVersion") });
@@ -116,10 +120,11 @@ pub async fn list(
     }
     let info = &target.kind.info;
     let body = match shape {
-        Shape::Object => json!({
-            "kind": format!("{}List", info.kind), "apiVersion": info.api_version(),
-            "metadata": metadata, "items": listed.objects,
-        }),
+        Shape::Object => {
+            let items: Value =
+                listed.objects.into_iter().map(|object| restored(target.kind, &object).unwrap_or(object)).collect();
+            json!({ "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items })
+        }
         Shape::Metadata => table::metadata_list(&listed.objects, &metadata),
         Shape::Table => {
             let include = Include::parse(options.text("includeObject"));

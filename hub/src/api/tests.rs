@@ -1,6 +1,7 @@
 //! The API from outside: requests into the router, over a real single-node store.
 
 mod bad_input;
+mod clients;
 mod deletion;
 pub(crate) mod harness;
 mod objects;

@@ -21,6 +21,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::explicit_defaults::restored;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
 use super::selection::Selection;
@@ -88,6 +89,11 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     };
     let from = match version {
         Some(version) if !initial_events => version,
+        None if !initial_events && options.text("sendInitialEvents").is_some() => {
+            // A linearizable read brings this replica up to everything acknowledged.
+            state.objects.store.get("/registry", Consistency::Linearizable).await?;
+            state.objects.store.revision()
+        }
         _ => {
             // List the current objects, then watch for changes.
             let (items, revision) = stored::list_all(&state.objects.store, &prefix, Consistency::Linearizable).await?;
@@ -221,8 +227,7 @@ impl WatchState {
             let shown = match (decode(&event.previous)?, decode(&event.value)?) {
                 (Some((true, _)), Some((true, new))) => Some(("MODIFIED", new)),
                 (_, Some((true, new))) => Some(("ADDED", new)),
-                (Some((true, _)), Some((false, new))) => Some(("DELETED", new)),
-                (Some((true, old)), None) => Some(("DELETED", old)),
+                (Some((true, old)), _) => Some(("DELETED", old)),
                 _ => None,
             };
             if let Some((kind, object)) = shown {
@@ -244,7 +249,7 @@ fn bookmark(target: &Target, revision: Revision, initial_end: bool) -> Value {
 
 fn line(state: &ApiState, target: &Target, shape: Shape, include: Include, kind: &str, object: &Value) -> Bytes {
     let object = match shape {
-        Shape::Object => object.clone(),
+        Shape::Object => restored(target.kind, object).unwrap_or_else(|| object.clone()),
         Shape::Metadata => table::metadata(object),
         Shape::Table => {
             let list = json!({ "resourceVersion": stored::meta(object, "resourceVersion") });

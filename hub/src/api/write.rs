@@ -1,4 +1,4 @@
-//! ① create, update and patch.
+//! ① create, update, patch and server-side apply.
 //!
 //! A write is first computed from this replica's local state, which needs no quorum round trip. Only if that attempt
 //! fails or is a no-op is it recomputed from a linearizable read.
@@ -9,6 +9,8 @@
 //! metadata.
 
 use axum::response::Response;
+use fluvial_model::access::RBAC_GROUP;
+use fluvial_model::dependency::AWAITS_REFERENCES;
 use fluvial_model::kinds::Namespace;
 use fluvial_model::names::printable;
 use fluvial_model::resource::{Resource as _, Scope, Writers};
@@ -23,10 +25,12 @@ use serde_json::{Map, Value, json};
 use super::body::{self, BodyFormat, Incoming};
 use super::negotiate::content_type;
 use super::options::Options;
+use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::stored::{self, Held};
-use super::{ApiState, grants, protobuf};
+use super::{ApiState, allowed, explicit_defaults, grants, protobuf, scale};
+use crate::access::Verb;
 use crate::admission::{self, AdmissionError, Admitted};
 use crate::clock::fresh_uid;
 use crate::path::{Part, Target};
@@ -146,6 +150,19 @@ pub async fn create(
     parts: &Parts,
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
+    let wanted = || incoming(target, options, &parts.headers, bytes, "");
+    insert(state, target, options, parts, &Manager::updating(options), wanted).await
+}
+
+/// Creates an object, retried if what it refers to changes.
+async fn insert(
+    state: &ApiState,
+    target: &Target,
+    options: &Options,
+    parts: &Parts,
+    manager: &Manager,
+    wanted: impl Fn() -> Result<Incoming, ApiError>,
+) -> Result<Response, ApiError> {
     let headers = &parts.headers;
     hub_writes(target)?;
     if target.kind.info.scope == Scope::Namespaced && target.namespace.is_none() {
@@ -155,7 +172,7 @@ pub async fn create(
     let dry_run = options.dry_run()?;
     let mut subject = Subject::new(&target.kind.info, "");
     for round in 0..MAX_ATTEMPTS {
-        let Incoming { mut object, warnings } = incoming(target, options, headers, bytes, "")?;
+        let Incoming { mut object, mut warnings } = wanted()?;
         let generated = new_metadata(state, target, &mut object)?;
         let name = stored::meta(&object, "name").to_owned();
         let info = &target.kind.info;
@@ -163,12 +180,23 @@ pub async fn create(
         admission::complete(info, &mut object, None);
         validate(target, &name, &object, None)?;
         grants::check(&parts.extensions, target, &object, None)?;
+        manager
+            .record(&Value::Null, &mut object)
+            .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         let key = info.key(target.namespace_text(), &name);
         let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
         let newest = round > 0 || dry_run;
         txn.compares.extend(require_active_namespace(state, target, newest).await?);
-        let admitted = admission::check_create(&state.objects, info, &object).await;
-        let Admitted { compares, ops } = admitted.map_err(|error| refused(subject.clone(), error))?;
+        let admitted = if options.flag("requireReferences")? {
+            admission::check_create(&state.objects, info, &object).await
+        } else {
+            admission::check_create_in_any_order(&state.objects, info, &object).await
+        };
+        let Admitted { compares, ops, missing } = admitted.map_err(|error| refused(subject.clone(), error))?;
+        if !missing.is_empty() {
+            object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
+            warnings.extend(missing.iter().map(|missing| format!("{missing}; the operation waits for it")));
+        }
         txn.compares.extend(compares);
         let namespace = target.namespace_text();
         let counted = if state.namespaces.is_unlimited(namespace) {
@@ -302,15 +330,25 @@ pub async fn update(
 ) -> Result<Response, ApiError> {
     let headers = &parts.headers;
     hub_writes(target)?;
+    let manager = Manager::updating(options);
+    if let Some(paths) = target.scale() {
+        let wanted = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
+        let scaled = |held: &Held| {
+            body::decode(target.kind, name, scale::apply(paths, &held.object, &wanted)?, options.field_validation()?)
+        };
+        return change(state, target, name, options, parts, &manager, &scaled).await;
+    }
     let Incoming { object, warnings } = incoming(target, options, headers, bytes, name)?;
-    change(state, target, name, options, parts, |_| Ok(Incoming { object: object.clone(), warnings: warnings.clone() }))
-        .await
+    change(state, target, name, options, parts, &manager, &|_| {
+        Ok(Incoming { object: object.clone(), warnings: warnings.clone() })
+    })
+    .await
 }
 
 /// `PATCH` of one object, or of its status.
 ///
 /// # Errors
-/// 415 for other patches than merge and JSON patches, 422 for one that does not fit, and as [`update`].
+/// 415 for an unsupported type of patch, 422 for one that does not fit, and as [`update`].
 pub async fn patch(
     state: &ApiState,
     target: &Target,
@@ -322,28 +360,85 @@ pub async fn patch(
     let headers = &parts.headers;
     hub_writes(target)?;
     let media_type = content_type(headers);
-    let core = target.kind.info.group.is_empty();
-    let kind = PatchKind::of(&media_type).filter(|kind| core || *kind != PatchKind::Strategic);
+    if media_type == ownership::MEDIA_TYPE {
+        return Box::pin(apply(state, target, name, options, parts, bytes)).await;
+    }
+    // As in Kubernetes, only its built-in kinds take strategic patches.
+    let built_in = matches!(target.kind.info.group, "" | RBAC_GROUP) || target.part == Part::Scale;
+    let kind = PatchKind::of(&media_type).filter(|kind| built_in || *kind != PatchKind::Strategic);
     let kind = kind.ok_or_else(|| ApiError::UnsupportedMediaType {
-        message: match media_type.as_str() {
-            "application/apply-patch+yaml" | "application/apply-patch+cbor" => {
-                "server-side apply is not supported: use client-side apply (kubectl apply without --server-side)".into()
-            }
-            _ => "a patch must be application/merge-patch+json or application/json-patch+json".into(),
-        },
+        message: format!(
+            "a patch must be application/merge-patch+json, application/json-patch+json or {}",
+            ownership::MEDIA_TYPE
+        ),
     })?;
     let validation = options.field_validation()?;
     let patch = body::parse(bytes, BodyFormat::Json, target.kind.info.secret)?;
-    change(state, target, name, options, parts, |held| {
-        let patched = patch::apply(kind, &held.object, &patch).map_err(|error| match error {
-            error @ PatchError::Malformed(_) => ApiError::BadRequest(error.to_string()),
-            PatchError::DoesNotFit(message) => {
-                ApiError::PatchDoesNotFit { subject: Subject::new(&target.kind.info, name), message }
-            }
-        })?;
-        body::decode(target.kind, name, patched, validation)
+    change(state, target, name, options, parts, &Manager::updating(options), &|held| {
+        let shown = explicit_defaults::restored(target.kind, &held.object);
+        body::decode(
+            target.kind,
+            name,
+            patched(target, kind, shown.as_ref().unwrap_or(&held.object), &patch)?,
+            validation,
+        )
     })
     .await
+}
+
+/// The object after a patch of the part that `target` names.
+fn patched(target: &Target, kind: PatchKind, object: &Value, patch: &Value) -> Result<Value, ApiError> {
+    let subject = Subject::new(&target.kind.info, stored::meta(object, "name"));
+    let failed = |error| match error {
+        error @ PatchError::Malformed(_) => ApiError::BadRequest(error.to_string()),
+        PatchError::DoesNotFit(message) => ApiError::PatchDoesNotFit { subject, message },
+    };
+    match target.scale() {
+        Some(paths) => {
+            scale::apply(paths, object, &patch::apply(kind, &scale::of(paths, object), patch).map_err(failed)?)
+        }
+        None => patch::apply(kind, object, patch).map_err(failed),
+    }
+}
+
+/// Server-side apply. Creating the object this way also needs the permission to create it.
+async fn apply(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+    parts: &Parts,
+    bytes: &[u8],
+) -> Result<Response, ApiError> {
+    let (info, validation) = (&target.kind.info, options.field_validation()?);
+    // Most clients send JSON, not all of whose escapes the YAML parser reads.
+    let parse = |format| body::parse(bytes, format, info.secret);
+    let mut configuration = parse(BodyFormat::Json).or_else(|_| parse(BodyFormat::Yaml))?;
+    body::drop_nulls(&mut configuration);
+    let whole = target.part == Part::Whole;
+    let manager = if whole { Manager::applying(options, &configuration)? } else { Manager::updating(options) };
+    let merge = |held: &Held| {
+        let mut object = held.object.clone();
+        manager.prune(&mut object);
+        body::decode(target.kind, name, patched(target, PatchKind::Strategic, &object, &configuration)?, validation)
+    };
+    let subject = Subject::new(info, name);
+    // A uid says that only an existing object is meant.
+    let may_create = whole && stored::meta(&configuration, "uid").is_empty();
+    for _ in 0..MAX_ATTEMPTS {
+        match change(state, target, name, options, parts, &manager, &merge).await {
+            Err(ApiError::NotFound(missing)) if may_create && missing.plural == info.plural => {}
+            changed => return changed,
+        }
+        let collection = Target { name: None, ..target.clone() };
+        allowed(&parts.extensions, Verb::Create, collection.on(), Some(subject.clone()))?;
+        let wanted = || body::decode(target.kind, name, configuration.clone(), validation);
+        match insert(state, target, options, parts, &manager, wanted).await {
+            Err(ApiError::AlreadyExists(_)) => {}
+            created => return created,
+        }
+    }
+    Err(too_busy(subject))
 }
 
 /// A computed update.
@@ -363,7 +458,8 @@ async fn change(
     name: &str,
     options: &Options,
     parts: &Parts,
-    wanted: impl Fn(&Held) -> Result<Incoming, ApiError>,
+    manager: &Manager,
+    wanted: &(dyn Fn(&Held) -> Result<Incoming, ApiError> + Sync),
 ) -> Result<Response, ApiError> {
     let dry_run = options.dry_run()?;
     let info = &target.kind.info;
@@ -375,14 +471,17 @@ async fn change(
         let Incoming { object: mut new, warnings } = wanted(&held)?;
         match_url(target, &mut new)?;
         preconditions(&subject, &held, &new)?;
-        let object = merged(target, &subject, &held.object, new)?;
+        let mut object = merged(target, &subject, &held.object, new)?;
+        manager
+            .record(&held.object, &mut object)
+            .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         validate(target, name, &object, Some(&held.object))?;
         grants::check(&parts.extensions, target, &object, Some(&held.object))?;
         let txn = if dry_run || stored::same(&object, &held.object) {
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
             let mut txn = Txn::delete(key.clone(), held.revision);
-            txn.ops.extend(admission::deletion_side_effect(info, name, state.clock.now()));
+            txn.ops.extend(admission::deletion_side_effect(&state.objects, info, name, state.clock.now()).await?);
             Some(txn)
         } else {
             let value = stored::encode(&state.objects, target.kind, &key, &object)?;

@@ -106,6 +106,10 @@ impl Issuer {
         let names = address.map(server_names).unwrap_or_default();
         let leaf = self.keys.trust().issuing.issue(csr, identity, &names, now, self.lifetime);
         let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
+        if let Identity::User { name: user, .. } = identity {
+            let recorded = revocations::record_issue(&*self.objects.store, user, now).await;
+            recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
+        }
         // Audit before returning; an undelivered certificate is harmless.
         let mut entry = origin.entry(&AuditAction::of_fleet("issue", "certificates", &name()), 201, self.clock.now());
         entry.add(&format!("serial {}, until {}", leaf.serial, leaf.not_after));

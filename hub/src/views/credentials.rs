@@ -27,7 +27,7 @@ use crate::audit::{AuditAction, Origin};
 use crate::clock::begin;
 use crate::enrol::issuer::IssueError;
 use crate::objects::Stored;
-use crate::revocations::user_revocation;
+use crate::revocations::revoke_user;
 use crate::status::{ApiError, Subject};
 
 /// Maximum request size: a CSR plus headroom.
@@ -156,8 +156,7 @@ pub(super) async fn revoke(
 ) -> Result<Response, ApiError> {
     let identity = Identity::User { name: name.clone(), groups: Vec::new() };
     identity.check().map_err(|error| ApiError::BadRequest(error.to_string()))?;
-    let (key, value) = user_revocation(&name, state.issuer.clock.now());
-    let mut ops = vec![Op::Put { key, value }];
+    let mut ops = vec![revoke_user(&*state.objects.store, &name, state.issuer.clock.now()).await?];
     let tokens = state.objects.list::<UserToken>(Consistency::Linearizable).await?;
     let own = tokens.into_iter().filter(|token| token.object.spec.user == name);
     ops.extend(own.map(|token| Op::Delete { key: token.object.key() }));

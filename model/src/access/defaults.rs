@@ -77,6 +77,9 @@ fn edit() -> Vec<PolicyRule> {
     rules.extend(of_namespaces(WRITE, Some(Writers::Users)));
     rules.push(rule(&["get"], DATA_GROUP, &["datasets/file"]));
     rules.push(rule(&["delete"], DATA_GROUP, &["datasets/copies"]));
+    for Kind { info, .. } in KINDS.iter().filter(|kind| kind.scale.is_some()) {
+        rules.push(rule(&["get", "update", "patch"], info.group, &[&format!("{}/scale", info.plural)]));
+    }
     rules.push(rule(WRITE, "", &["secrets", "events"]));
     rules
 }

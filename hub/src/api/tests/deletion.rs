@@ -139,3 +139,18 @@ async fn empty_namespace_is_deleted_immediately_and_default_is_protected() {
     let missing = hub.post("/apis/data.fluid.io/v1alpha1/namespaces/team/datasets", &dataset("d")).await;
     assert_eq!((missing.code, missing.message()), (404, "namespaces \"team\" not found"));
 }
+
+#[tokio::test]
+async fn deleting_a_user_revokes_a_certificate_from_a_hub_whose_clock_is_ahead() {
+    use crate::revocations::{record_issue, user_revocation};
+    let (hub, users) = (Hub::start().await, "/apis/fluvial.io/v1alpha1/users");
+    let (store, now) = (&*hub.state.objects.store, jiff::Timestamp::now());
+    let ahead = now + jiff::SignedDuration::from_hours(1);
+    hub.post(users, &json!({ "metadata": { "name": "bob" } })).await.ok(201);
+    for date in [ahead, now] {
+        record_issue(store, "bob", date).await.unwrap();
+    }
+    hub.delete(&format!("{users}/bob")).await.ok(200);
+    let (key, expected) = user_revocation("bob", ahead);
+    assert_eq!(store.get(&key, fluvial_raft::Consistency::Linearizable).await.unwrap().unwrap().value, expected);
+}

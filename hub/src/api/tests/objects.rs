@@ -137,8 +137,7 @@ async fn patches_of_each_kind_apply() {
     assert_eq!(unknown.code, 400);
     assert!(unknown.message().contains("unknown field \"spec.bogus\""), "{}", unknown.text);
     let apply = hub.call("PATCH", &path, "application/apply-patch+yaml", "{}").await;
-    assert_eq!(apply.code, 415);
-    assert!(apply.message().contains("server-side apply is not supported"), "{}", apply.text);
+    assert!(apply.code == 400 && apply.message().contains("fieldManager"), "{}", apply.text);
     assert_eq!(hub.call("PATCH", &path, "application/strategic-merge-patch+json", "{}").await.code, 415);
     hub.post(SECRETS, &json!({ "metadata": { "name": "s" }, "stringData": { "k": "v" } })).await.ok(201);
     let strategic = json!({ "stringData": { "l": "w" } }).to_string();

@@ -32,7 +32,7 @@ async fn a_storage_needs_its_cluster() {
 async fn a_migration_needs_its_dataset_and_its_storage() {
     let hub = Hub::start().await;
     hub.populate().await;
-    let refused = hub.post(MIGRATES, &migrate("m", "nope", "nowhere")).await;
+    let refused = hub.post(&format!("{MIGRATES}?requireReferences=true"), &migrate("m", "nope", "nowhere")).await;
     assert_eq!(refused.code, 422);
     let causes: Vec<(&str, &str)> = refused.body["details"]["causes"]
         .as_array()
@@ -45,6 +45,9 @@ async fn a_migration_needs_its_dataset_and_its_storage() {
         ("spec.to.storage.name", "no Storage named nowhere; there are: disk"),
     ];
     assert_eq!(causes, expected);
+    let early = hub.post(MIGRATES, &migrate("early", "nope", "disk")).await;
+    assert!(early.headers["warning"].to_str().unwrap().contains("no Dataset named nope"), "{early:?}");
+    early.ok(201);
     let created = hub.post(MIGRATES, &migrate("m", "d", "disk")).await.ok(201);
     assert_eq!(created["metadata"]["finalizers"], json!(["fluvial.io/migrate"]));
     let replaced = hub.put(&format!("{MIGRATES}/m"), &migrate("m", "d", "disk")).await.ok(200);

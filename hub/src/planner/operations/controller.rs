@@ -3,8 +3,8 @@
 //! Invariant: the status, the assignments, the event and the writes to other objects of one step are one transaction, with the
 //! operation's revision as a precondition.
 
-use fluvial_model::budget;
 use fluvial_model::kinds::OperationPhase;
+use fluvial_model::{budget, dependency};
 
 use super::handler::{Handler, Plan};
 use super::{event, pause, queue, schedule};
@@ -30,6 +30,9 @@ pub(super) async fn reconcile<O: Handler>(
         return Ok(());
     }
     let mut plan = current.value.plan(context, informer).await?;
+    if let Some(waiting) = dependency::await_references(&current.value, &plan.operation, context.clock.now()) {
+        plan = Plan::new(waiting);
+    }
     if (current.value.phase(), plan.operation.phase()) == (OperationPhase::Pending, OperationPhase::Executing) {
         plan = admit(context, informer, plan).await?;
     }

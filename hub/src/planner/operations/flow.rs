@@ -10,7 +10,7 @@ use fluvial_model::meta::{ObjectMeta, OwnerReference};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::workflow::{self, Inputs, StepLaunch};
 use fluvial_raft::Consistency;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::handler::{Handler, Plan};
 use crate::admission::{self, AdmissionError};
@@ -25,6 +25,8 @@ use crate::status::ApiError;
 
 /// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";
+/// For this many seconds after a flow's creation, what its steps name may still be on its way from the same manifest.
+const REFERENCE_GRACE_SECONDS: i64 = 10;
 
 /// Why a step's operation cannot be created.
 struct Refused {
@@ -92,9 +94,15 @@ async fn make(
     let (kind, namespace) = (begin.kind.kind(), flow.metadata.namespace.as_str());
     let key = kind.info.key(namespace, &begin.name);
     let failed = |source| ObjectError::Store { key: key.clone(), source };
-    if context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)?.is_some() {
+    if let Some(other) = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)? {
+        // A step of a deleted flow of the same name is about to be garbage-collected.
+        let other: Value = serde_json::from_slice(&other.value).unwrap_or_default();
+        let owner = &other["metadata"]["ownerReferences"][0];
+        let is_leftover = owner["kind"] == DataFlow::INFO.kind
+            && owner["name"] == flow.metadata.name
+            && owner["uid"] != flow.metadata.uid;
         let why = format!("there is another {} {}", kind.info.kind, begin.name);
-        return Ok(Err(Refused::for_good(why)));
+        return Ok(Err(Refused { why, for_good: !is_leftover }));
     }
     let mut metadata = ObjectMeta {
         namespace: namespace.to_owned(),
@@ -119,7 +127,11 @@ async fn make(
     }
     let admitted = match admission::check_create(&context.objects, &kind.info, &object).await {
         Ok(admitted) => admitted,
-        Err(AdmissionError::Invalid(errors)) => return Ok(Err(Refused::broken(&errors))),
+        Err(AdmissionError::Invalid(errors)) => {
+            let age = context.clock.now().duration_since(flow.metadata.creation_timestamp.unwrap_or_default());
+            let for_good = age.as_secs() >= REFERENCE_GRACE_SECONDS || !admission::only_missing(&errors);
+            return Ok(Err(Refused { for_good, ..Refused::broken(&errors) }));
+        }
         Err(AdmissionError::Objects(error)) => return Err(error),
         Err(AdmissionError::Store(source)) => return Err(ObjectError::Store { key, source }),
         Err(error) => return Ok(Err(Refused::for_now(error.to_string()))),

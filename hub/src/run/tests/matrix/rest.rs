@@ -31,6 +31,7 @@ const LINES: &[Line] = &[
     ("GET", "/livez", "/livez", Open::Anyone, 200),
     ("GET", "/readyz", "/readyz", Open::Anyone, 200),
     ("GET", "/version", "/version", Open::Anyone, 200),
+    ("GET", "/version/", "/version/", Open::Anyone, 200),
     ("GET", "/api", "/api", Open::Users, 200),
     ("GET", "/api/", "/api/", Open::Users, 200),
     ("GET", "/api/v1", "/api/{*rest}", Open::Users, 200),
@@ -229,7 +230,7 @@ fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static 
         calls.push(("PATCH", format!("{object}/status"), Open::Righted, written(404)));
         calls.push(("DELETE", format!("{object}/status"), Open::Users, 405));
     }
-    calls.push(("GET", format!("{object}/scale"), Open::Users, 404));
+    calls.push(("GET", format!("{object}/scale"), if kind.scale.is_some() { Open::Righted } else { Open::Users }, 404));
     calls
 }
 
