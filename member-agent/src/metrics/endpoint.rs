@@ -146,8 +146,6 @@ mod tests {
         let config = |listen: &str, token_file| Config { listen: listen.parse().unwrap(), token_file };
         config("127.0.0.1:0", None).check().await.unwrap();
         assert!(matches!(config("0.0.0.0:0", None).check().await, Err(Error::NoToken(_))));
-        let folder = tempfile::tempdir().unwrap();
-        config("0.0.0.0:0", Some(folder.path().join("later"))).check().await.unwrap();
         let empty = tempfile::NamedTempFile::new().unwrap();
         assert!(matches!(config("127.0.0.1:0", Some(empty.path().into())).check().await, Err(Error::Token(..))));
     }

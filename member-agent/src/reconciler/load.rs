@@ -91,7 +91,10 @@ impl WorkContext {
             last.phase = LoadPhase::Failed;
             last.problem = Some(Problem { reason: "NoSpace".to_owned(), message, retrying: false });
         }
-        if let Some(problem) = self.missing_target(&request).await {
+        // An external engine has a namespace of its own, which the version may not describe.
+        if self.cache_of(&work.dataset)?.is_none_or(|cache| cache.external.is_none())
+            && let Some(problem) = self.missing_target(&request).await
+        {
             (last.phase, last.problem) = (LoadPhase::Failed, Some(problem));
         }
         Ok(Report::Load(last))
