@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn only_rescan_annotations_are_forwarded_and_they_can_be_dropped() {
         let pair = |key: &str| (key.to_owned(), "10m".to_owned());
-        let [every, requested] = FORWARDED;
+        let [every, requested, ..] = FORWARDED;
         let mut on_hub = BTreeMap::from([pair(requested)]);
         Offer { annotations: [pair(every), pair(SHARED_WITH)].into(), ..offer("set") }.annotate(&mut on_hub);
         assert!(on_hub.contains_key(every) && !on_hub.contains_key(SHARED_WITH));
