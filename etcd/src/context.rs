@@ -1,17 +1,18 @@
 //! ② The state that the store's components share, and their calls to etcd.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_client::{GetOptions, GetResponse, TxnResponse};
 use fluvial_model::store::Revision;
 use fluvial_raft::replica::Replica;
 use fluvial_raft::{Leadership, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::link::{Asked, Current, Link, MAX_ANSWER};
+use crate::link::{Asked, Current, Link};
 use crate::meta::Meta;
-use crate::pb;
-use crate::wire::Keys;
+use crate::wire::{Keys, Write};
 
 /// State shared by the store's components.
 pub(crate) struct Inner {
@@ -25,9 +26,7 @@ pub(crate) struct Inner {
     pub leadership: watch::Sender<Leadership>,
     /// Whether the catalog is at least as new as before the last stop.
     pub caught_up: watch::Sender<bool>,
-    /// The running watch's request channel, for progress requests.
-    pub progress: watch::Sender<Option<mpsc::Sender<pb::WatchRequest>>>,
-    /// Notified on each progress request.
+    /// Makes the running watch request a progress notification.
     pub asked: watch::Sender<()>,
     /// This hub does not campaign until this time.
     pub yields_until: watch::Sender<Option<Instant>>,
@@ -45,6 +44,19 @@ impl Inner {
     pub fn source(&self, cluster: u64) -> String {
         format!("etcd {cluster:x} {}", self.keys.prefix())
     }
+
+    /// A linearizable read.
+    pub async fn range(&self, key: &[u8], options: &GetOptions) -> Result<GetResponse, StoreError> {
+        let call = |current: Arc<Current>| async move { current.kv.clone().get(key, Some(options.clone())).await };
+        self.link.call(self.deadline(), Asked::Read, call).await
+    }
+
+    /// Sends a transaction that may write.
+    pub async fn write(&self, write: Write, deadline: Instant) -> Result<TxnResponse, StoreError> {
+        let txn = &write.txn;
+        let call = |current: Arc<Current>| async move { current.kv.clone().txn(txn.clone()).await };
+        self.link.call(deadline, Asked::Write { ops: write.ops, bytes: write.bytes }, call).await
+    }
 }
 
 /// A read waiting for etcd's revision.
@@ -54,39 +66,3 @@ pub(crate) struct Waiting {
 
 /// The queue of waiting reads.
 pub(crate) type Reads = mpsc::Sender<Waiting>;
-
-impl Inner {
-    /// A linearizable read.
-    pub(crate) async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, StoreError> {
-        let call = |current: Current| {
-            let request = current.request(request.clone());
-            async move {
-                let mut client =
-                    pb::kv_client::KvClient::new(current.channel.clone()).max_decoding_message_size(MAX_ANSWER);
-                client.range(request).await.map(tonic::Response::into_inner)
-            }
-        };
-        self.link.call(self.deadline(), Asked::Read, call).await
-    }
-
-    /// Sends a request that may write.
-    pub(crate) async fn write(
-        &self,
-        request: pb::TxnRequest,
-        deadline: Instant,
-    ) -> Result<pb::TxnResponse, StoreError> {
-        let asked = Asked::Write {
-            ops: request.compare.len().max(request.success.len()),
-            bytes: prost::Message::encoded_len(&request),
-        };
-        let call = |current: Current| {
-            let request = current.request(request.clone());
-            async move {
-                let mut client =
-                    pb::kv_client::KvClient::new(current.channel.clone()).max_decoding_message_size(MAX_ANSWER);
-                client.txn(request).await.map(tonic::Response::into_inner)
-            }
-        };
-        self.link.call(deadline, asked, call).await
-    }
-}

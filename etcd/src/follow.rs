@@ -10,20 +10,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use etcd_client::{
+    Event, EventType, GetOptions, KeyValue, WatchOptions, WatchRequestSender, WatchResponse, WatchStream,
+};
 use fluvial_model::store::Revision;
 use fluvial_raft::StoreError;
 use fluvial_raft::replica::{Change, Filling, Trail};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use crate::context::Inner;
-use crate::link::{Current, MAX_ANSWER};
+use crate::link::{Current, status};
 use crate::meta::Meta;
-use crate::pb;
-use crate::pb::watch_request::RequestUnion;
 use crate::wire::{Key, decode_audit, header, key_value, revision, signed};
 
 /// The timeout for starting a watch and for progress requests.
@@ -32,8 +29,6 @@ const SILENCE: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(100);
 /// The interval between progress requests, which etcd ignores while it is sending older events.
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(50);
-/// Capacity of the watch's request queue: one create request, then progress requests.
-const REQUESTS: usize = 4;
 /// Keys per page of a resync, if they fit in one response.
 const PAGE: i64 = 1000;
 
@@ -43,7 +38,6 @@ pub(crate) async fn run(inner: Arc<Inner>) {
         if let Err(error) = follow(&inner).await {
             tracing::warn!(error = %fluvial_model::causes::chain(&error), "etcd watch was interrupted");
         }
-        inner.progress.send_replace(None);
         tokio::time::sleep(AGAIN).await;
     }
 }
@@ -51,13 +45,13 @@ pub(crate) async fn run(inner: Arc<Inner>) {
 /// Reads the metadata and etcd's cluster id.
 async fn read_meta(inner: &Inner) -> Result<(Meta, u64), StoreError> {
     let (key, range_end) = inner.keys.all_meta();
-    let answer = inner.range(pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() }).await?;
-    let header = header(answer.header)?;
-    let mut meta = Meta { at: revision(header.revision), ..Meta::default() };
-    for kv in &answer.kvs {
-        meta.change(&inner.keys.read(&kv.key)?, Some(kv));
+    let answer = inner.range(&key, &GetOptions::new().with_range(range_end)).await?;
+    let header = header(answer.header())?;
+    let mut meta = Meta { at: revision(header.revision()), ..Meta::default() };
+    for kv in answer.kvs() {
+        meta.change(&inner.keys.read(kv.key())?, Some(kv));
     }
-    Ok((meta, header.cluster_id))
+    Ok((meta, header.cluster_id()))
 }
 
 async fn follow(inner: &Inner) -> Result<(), StoreError> {
@@ -97,9 +91,8 @@ pub(crate) fn went_back(from: Revision, to: Revision) -> StoreError {
 
 async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision) -> Result<(), StoreError> {
     let begun = inner.replica.revision();
-    let (requests, mut answers) = begin(inner, current, begun).await?;
+    let (mut requests, mut answers) = Box::pin(begin(inner, current, begun)).await?.split();
     let mut feed = Feed { inner, pending: Vec::new() };
-    inner.progress.send_replace(Some(requests.clone()));
     let mut asked = inner.asked.subscribe();
     asked.mark_unchanged();
     let mut unanswered: Option<Instant> = Some(Instant::now());
@@ -115,12 +108,13 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
                 if changed.is_err() {
                     return Ok(());
                 }
+                request_progress(&mut requests).await;
                 unanswered.get_or_insert_with(Instant::now);
                 continue;
             }
             // Request progress here too: after a start there may be no reader to request it.
             () = tokio::time::sleep(ASK_EVERY), if behind => {
-                ask(&requests);
+                request_progress(&mut requests).await;
                 unanswered.get_or_insert_with(Instant::now);
                 continue;
             }
@@ -128,11 +122,11 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
                 return Err(StoreError::unavailable("etcd is not reporting watch progress"));
             }
         };
-        let lost = |status: tonic::Status| StoreError::unavailable(format!("the watch failed: {}", status.message()));
+        let lost = |error| StoreError::unavailable(format!("the watch failed: {}", status(error).message()));
         let Some(answer) = answer.map_err(lost)? else { return Err(StoreError::unavailable("the watch ended")) };
         unanswered = None;
-        if answer.compact_revision > 0 {
-            let missed = revision(answer.compact_revision);
+        if answer.compact_revision() > 0 {
+            let missed = revision(answer.compact_revision());
             tracing::warn!(
                 at = begun.0,
                 begins = missed.0,
@@ -140,73 +134,59 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
             );
             return fill(inner, source).await;
         }
-        if answer.canceled {
-            return Err(StoreError::unavailable(format!("etcd ended the watch: {}", answer.cancel_reason)));
+        if answer.canceled() {
+            return Err(StoreError::unavailable(format!("etcd ended the watch: {}", answer.cancel_reason())));
         }
         feed.take(answer).await?;
     }
 }
 
-/// Requests a progress notification, unless requests are already pending.
-pub(crate) fn ask(requests: &mpsc::Sender<pb::WatchRequest>) {
-    let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-    let _ = requests.try_send(pb::WatchRequest { request_union: Some(request) });
+/// Requests a progress notification. A failure shows on the response stream, as an error or as silence.
+async fn request_progress(requests: &mut WatchRequestSender) {
+    let _ = timeout(ASK_EVERY, requests.request_progress()).await;
 }
 
-type Begun = (mpsc::Sender<pb::WatchRequest>, Streaming<pb::WatchResponse>);
-
-async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<Begun, StoreError> {
-    let (requests, queue) = mpsc::channel(REQUESTS);
+async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<WatchStream, StoreError> {
     let (key, range_end) = inner.keys.all();
-    let create = pb::WatchCreateRequest {
-        key,
-        range_end,
-        start_revision: signed(after.next()),
-        progress_notify: true,
-        fragment: true,
-    };
-    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let closed = |_| StoreError::unavailable("the watch ended");
-    requests.send(request).await.map_err(closed)?;
-    let mut client = pb::watch_client::WatchClient::new(current.channel.clone()).max_decoding_message_size(MAX_ANSWER);
-    let mut request = current.request(ReceiverStream::new(queue));
-    // A member without a leader ends the watch instead of going silent.
-    request.metadata_mut().insert("hasleader", tonic::metadata::MetadataValue::from_static("true"));
-    let answers = timeout(SILENCE, client.watch(request)).await;
-    let answers = answers.map_err(|_| StoreError::unavailable("etcd did not start the watch in time"))?;
-    let refused =
-        |status: tonic::Status| StoreError::unavailable(format!("the watch was refused: {}", status.message()));
-    Ok((requests, answers.map_err(refused)?.into_inner()))
+    let options = WatchOptions::new()
+        .with_range(range_end)
+        .with_start_revision(signed(after.next()))
+        .with_progress_notify()
+        .with_fragment();
+    let mut client = inner.link.watch_client(current, inner.deadline()).await?;
+    let stream = timeout(SILENCE, client.watch(key, Some(options))).await;
+    let stream = stream.map_err(|_| StoreError::unavailable("etcd did not start the watch in time"))?;
+    stream.map_err(|error| StoreError::unavailable(format!("the watch was refused: {}", status(error).message())))
 }
 
 /// Applies watch responses to the catalog.
 struct Feed<'a> {
     inner: &'a Inner,
     /// Events of the last revision of a fragmented response, which may be incomplete.
-    pending: Vec<pb::Event>,
+    pending: Vec<Event>,
 }
 
 impl Feed<'_> {
-    async fn take(&mut self, answer: pb::WatchResponse) -> Result<(), StoreError> {
-        if answer.events.is_empty() && self.pending.is_empty() {
-            if answer.created {
+    async fn take(&mut self, answer: WatchResponse) -> Result<(), StoreError> {
+        if answer.events().is_empty() && self.pending.is_empty() {
+            if answer.created() {
                 return Ok(());
             }
             // Progress: nothing up to here is missing.
-            let upto = revision(header(answer.header)?.revision);
+            let upto = revision(header(answer.header())?.revision());
             return self.inner.replica.apply(Vec::new(), Vec::new(), upto, None).await;
         }
         let mut events = std::mem::take(&mut self.pending);
-        events.extend(answer.events);
-        if answer.fragment {
-            let last = events.last().and_then(|event| event.kv.as_ref()).map_or(0, |kv| kv.mod_revision);
-            let whole = events.partition_point(|event| event.kv.as_ref().is_some_and(|kv| kv.mod_revision < last));
+        events.extend(answer.0.events.into_iter().map(Event));
+        if answer.0.fragment {
+            let last = events.last().and_then(Event::kv).map_or(0, KeyValue::mod_revision);
+            let whole = events.partition_point(|event| event.kv().is_some_and(|kv| kv.mod_revision() < last));
             self.pending = events.split_off(whole);
         }
         self.apply(&events).await
     }
 
-    async fn apply(&self, events: &[pb::Event]) -> Result<(), StoreError> {
+    async fn apply(&self, events: &[Event]) -> Result<(), StoreError> {
         let inner = self.inner;
         let known = inner.meta.borrow().clone();
         let mut meta = known.clone();
@@ -214,11 +194,11 @@ impl Feed<'_> {
         let mut trail = Vec::new();
         let mut upto = Revision(0);
         for event in events {
-            let Some(kv) = &event.kv else { continue };
-            let at = revision(kv.mod_revision);
+            let Some(kv) = event.kv() else { continue };
+            let at = revision(kv.mod_revision());
             upto = upto.max(at);
-            let written = (event.r#type() == pb::event::Type::Put).then_some(kv);
-            match inner.keys.read(&kv.key)? {
+            let written = (event.event_type() == EventType::Put).then_some(kv);
+            match inner.keys.read(kv.key())? {
                 Key::Data(key) => changes.push(Change {
                     revision: at,
                     key: key.to_owned(),
@@ -226,7 +206,7 @@ impl Feed<'_> {
                 }),
                 Key::Audit => {
                     if let Some(kv) = written {
-                        trail.push(Trail { revision: at, entries: decode_audit(&kv.value)? });
+                        trail.push(Trail { revision: at, entries: decode_audit(kv.value())? });
                     }
                 }
                 other if at > meta.at => meta.change(&other, written),
@@ -253,14 +233,8 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
         let (mut key, range_end) = range;
         let mut limit = PAGE;
         loop {
-            let request = pb::RangeRequest {
-                key: key.clone(),
-                range_end: range_end.clone(),
-                limit,
-                revision: at,
-                ..pb::RangeRequest::default()
-            };
-            let page = match inner.range(request).await {
+            let options = GetOptions::new().with_range(range_end.clone()).with_limit(limit).with_revision(at);
+            let page = match inner.range(&key, &options).await {
                 Err(StoreError::TooLarge { .. }) if limit > 1 => {
                     limit = (limit / 4).max(1);
                     continue;
@@ -268,17 +242,17 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
                 page => page?,
             };
             if at == 0 {
-                let header = header(page.header)?;
-                if inner.source(header.cluster_id) != source {
+                let header = header(page.header())?;
+                if inner.source(header.cluster_id()) != source {
                     return Err(StoreError::unavailable("etcd became another cluster while it was read"));
                 }
-                at = header.revision;
+                at = header.revision();
             }
-            count += page.kvs.len();
-            filling = put(inner, filling, &page.kvs).await?;
-            match page.kvs.last() {
+            count += page.kvs().len();
+            filling = put(inner, filling, page.kvs()).await?;
+            match page.kvs().last() {
                 // Appending a zero byte gives the next possible key.
-                Some(last) if page.more => key = Bytes::from([&last.key[..], &[0]].concat()),
+                Some(last) if page.more() => key = [last.key(), &[0]].concat(),
                 _ => break,
             }
         }
@@ -290,13 +264,17 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
 }
 
 /// Adds one page to the resync.
-async fn put(inner: &Inner, filling: Filling, page: &[pb::KeyValue]) -> Result<Filling, StoreError> {
+async fn put(inner: &Inner, filling: Filling, page: &[KeyValue]) -> Result<Filling, StoreError> {
     let (mut values, mut trail) = (Vec::new(), Vec::new());
     for kv in page {
-        match inner.keys.read(&kv.key)? {
+        match inner.keys.read(kv.key())? {
             Key::Data(key) => values.push(key_value(key, kv)),
-            Key::Audit => trail.push((revision(kv.mod_revision), kv.value.to_vec())),
-            _ => return Err(StoreError::Corrupt { what: format!("the key {:?} in etcd", kv.key) }),
+            Key::Audit => trail.push((revision(kv.mod_revision()), kv.value().to_vec())),
+            _ => {
+                return Err(StoreError::Corrupt {
+                    what: format!("the key {:?} in etcd", String::from_utf8_lossy(kv.key())),
+                });
+            }
         }
     }
     filling.put(values).await?.put_trail(trail).await

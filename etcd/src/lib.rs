@@ -6,6 +6,7 @@
 //! - [`settings`]: endpoints and credentials.
 //! - [`link`]: connections, authentication and error classification.
 //! - [`wire`]: key layout and conversions.
+//! - [`meta`], [`context`]: the fleet's metadata and the shared state.
 //! - [`follow`]: syncing the catalog.
 //! - [`read`]: linearizable reads.
 //! - [`presence`]: the lease and leader election.
@@ -26,12 +27,6 @@ mod read;
 pub mod settings;
 pub mod store;
 mod wire;
-
-/// etcd's protocol, from `proto/etcd.proto`.
-#[allow(missing_debug_implementations, unused_qualifications, clippy::all)]
-mod pb {
-    tonic::include_proto!("etcdserverpb");
-}
 
 pub use settings::{Settings, SettingsError};
 pub use store::{Config, EtcdStore, OpenError};

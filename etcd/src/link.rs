@@ -9,6 +9,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_client::{Client, ConnectOptions, Error, KvClient, LeaseClient, WatchClient};
 use fluvial_model::store::Revision;
 use fluvial_raft::{StoreError, never_sent};
 use hyper_util::rt::TokioIo;
@@ -19,11 +20,9 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
-use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
-use crate::pb;
 use crate::settings::{Settings, SettingsError, Target};
 
 /// How long a connection may take to be made, TLS included.
@@ -37,7 +36,7 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum response size. Resync pages shrink until they fit. Watch responses are fragmented at etcd's request
 /// limit, which is 1.5 MiB by default and rarely above 10.
-pub(crate) const MAX_ANSWER: usize = 16 << 20;
+const MAX_ANSWER: usize = 16 << 20;
 /// etcd's default request limits (`--max-request-bytes`, `--max-txn-ops`).
 const REQUEST_BYTES: usize = 1536 << 10;
 const REQUEST_OPS: usize = 128;
@@ -45,22 +44,11 @@ const REQUEST_OPS: usize = 128;
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
 
 /// A connection to one member.
-#[derive(Clone)]
 pub(crate) struct Current {
     number: u64,
-    pub channel: Channel,
-    token: Option<AsciiMetadataValue>,
-}
-
-impl Current {
-    /// A request as this hub's user.
-    pub fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        request
-    }
+    channel: Channel,
+    pub kv: KvClient,
+    pub leases: LeaseClient,
 }
 
 struct State {
@@ -68,10 +56,10 @@ struct State {
     at: usize,
     /// Connections are numbered, so that the failure of an old one does not end its successor.
     number: u64,
-    current: Option<Current>,
+    current: Option<Arc<Current>>,
 }
 
-/// The etcd client.
+/// The connection to etcd, which fails over between its members.
 pub(crate) struct Link {
     settings: Settings,
     targets: Vec<Target>,
@@ -110,7 +98,7 @@ impl Link {
     }
 
     /// The connection to use now; made if there is none.
-    async fn current(&self, deadline: Instant) -> Result<Current, Fault> {
+    async fn current(&self, deadline: Instant) -> Result<Arc<Current>, Fault> {
         let late = |_| Fault::NotDone("another call has not reached etcd yet".to_owned());
         let mut state = timeout_at(deadline, self.state.lock()).await.map_err(late)?;
         if let Some(current) = &state.current {
@@ -120,42 +108,49 @@ impl Link {
         let unusable = |error: SettingsError| Fault::Refused(StoreError::unavailable(error.to_string()));
         let channel = channel(target, self.settings.tls().map_err(unusable)?)
             .map_err(|error| Fault::NotDone(error.to_string()))?;
-        let token = match self.token(&channel, deadline).await {
-            Ok(token) => token,
+        let client = match self.client(&channel, ConnectOptions::new(), deadline).await {
+            Ok(client) => client,
             Err(fault) => {
                 state.at = (state.at + 1) % self.targets.len();
                 return Err(fault);
             }
         };
         state.number += 1;
-        let current = Current { number: state.number, channel, token };
+        let kv = client.kv_client().max_decoding_message_size(MAX_ANSWER);
+        let current = Arc::new(Current { number: state.number, channel, kv, leases: client.lease_client() });
         state.current = Some(current.clone());
         Ok(current)
     }
 
-    async fn token(&self, channel: &Channel, deadline: Instant) -> Result<Option<AsciiMetadataValue>, Fault> {
-        let Some((name, password)) = &self.settings.user else { return Ok(None) };
-        let password = password.expose_secret().to_owned();
-        let request = pb::AuthenticateRequest { name: name.clone(), password };
-        let mut client = pb::auth_client::AuthClient::new(channel.clone());
-        let late = |_| Fault::NotDone("etcd did not check the user in time".to_owned());
-        let answer =
-            timeout_at(deadline.min(Instant::now() + READ), client.authenticate(request)).await.map_err(late)?;
-        let token = match answer {
-            Ok(answer) => answer.into_inner().token,
-            // An etcd without authentication issues no tokens.
-            Err(status) if status.message().contains("authentication is not enabled") => return Ok(None),
-            Err(status) => {
-                return Err(match fault(&status, Asked::Read) {
-                    Fault::Refused(error) => Fault::Refused(error),
-                    Fault::Unknown(why) | Fault::Token(why) | Fault::NotDone(why) => Fault::NotDone(why),
-                });
-            }
+    /// A client on this channel, authenticated if there is a user.
+    async fn client(&self, channel: &Channel, options: ConnectOptions, deadline: Instant) -> Result<Client, Fault> {
+        let connect =
+            |options| Box::pin(Client::from_channel(etcd_client::Channel::Tonic(channel.clone()), Some(options)));
+        let as_user = match &self.settings.user {
+            Some((name, password)) => options.clone().with_user(name, password.expose_secret()),
+            None => options.clone(),
         };
-        let unreadable = |_| Fault::NotDone("etcd returned a token that cannot be sent back".to_owned());
-        let mut token = AsciiMetadataValue::try_from(token).map_err(unreadable)?;
-        token.set_sensitive(true);
-        Ok(Some(token))
+        let late = |_| Fault::NotDone("etcd did not check the user in time".to_owned());
+        let client = match timeout_at(deadline.min(Instant::now() + READ), connect(as_user)).await.map_err(late)? {
+            // An etcd without authentication issues no tokens.
+            Err(Error::GRpcStatus(status)) if status.message().contains("authentication is not enabled") => {
+                connect(options).await
+            }
+            client => client,
+        };
+        client.map_err(|error| match fault(&status(error), Asked::Read) {
+            Fault::Refused(error) => Fault::Refused(error),
+            Fault::Unknown(why) | Fault::Token(why) | Fault::NotDone(why) => Fault::NotDone(why),
+        })
+    }
+
+    /// A client whose watches end, instead of going silent, when the member has no leader.
+    pub async fn watch_client(&self, current: &Current, deadline: Instant) -> Result<WatchClient, StoreError> {
+        match self.client(&current.channel, ConnectOptions::new().with_require_leader(true), deadline).await {
+            Ok(client) => Ok(client.watch_client().max_decoding_message_size(MAX_ANSWER)),
+            Err(Fault::Refused(error)) => Err(error),
+            Err(Fault::Unknown(why) | Fault::Token(why) | Fault::NotDone(why)) => Err(StoreError::unavailable(why)),
+        }
     }
 
     /// Drops a connection, and moves to the next member if `next` is true.
@@ -175,18 +170,18 @@ impl Link {
     }
 
     /// A connection for a long-lived stream.
-    pub async fn connection(&self, deadline: Instant) -> Result<Current, StoreError> {
+    pub async fn connection(&self, deadline: Instant) -> Result<Arc<Current>, StoreError> {
         self.call(deadline, Asked::Read, |current| async move { Ok(current) }).await
     }
 
     /// Retries `call` until it succeeds, a retry would be unsafe, or the deadline passes.
     pub async fn call<T, F, Fut>(&self, deadline: Instant, asked: Asked, call: F) -> Result<T, StoreError>
     where
-        F: Fn(Current) -> Fut,
-        Fut: Future<Output = Result<T, Status>>,
+        F: Fn(Arc<Current>) -> Fut,
+        Fut: Future<Output = Result<T, Error>>,
     {
         loop {
-            let fault = match self.current(deadline).await {
+            let fault = match Box::pin(self.current(deadline)).await {
                 Err(fault) => fault,
                 Ok(current) => {
                     let number = current.number;
@@ -194,9 +189,9 @@ impl Link {
                         Asked::Read => deadline.min(Instant::now() + READ),
                         Asked::Write { .. } => deadline,
                     };
-                    let fault = match timeout_at(until, call(current)).await {
+                    let fault = match timeout_at(until, Box::pin(call(current))).await {
                         Ok(Ok(done)) => return Ok(done),
-                        Ok(Err(status)) => fault(&status, asked),
+                        Ok(Err(error)) => fault(&status(error), asked),
                         Err(_) => Fault::Unknown("etcd did not answer in time".to_owned()),
                     };
                     match &fault {
@@ -260,6 +255,14 @@ async fn connect(host: &str, port: u16) -> std::io::Result<TcpStream> {
 
 async fn limited<T>(connecting: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
     tokio::time::timeout(CONNECT, connecting).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
+}
+
+/// The gRPC status of a failed call; `Unknown` if the error is the client library's own.
+pub(crate) fn status(error: Error) -> Status {
+    match error {
+        Error::GRpcStatus(status) => status,
+        other => Status::unknown(other.to_string()),
+    }
 }
 
 /// Classifies an etcd error by its message, as etcd's own client does.

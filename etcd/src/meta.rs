@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use etcd_client::KeyValue;
 use fluvial_model::store::Revision;
 use serde::{Deserialize, Serialize};
 
-use crate::pb;
 use crate::wire::{Key, revision};
 
 /// A hub that is up.
@@ -38,20 +38,20 @@ pub(crate) struct Meta {
 }
 
 impl Meta {
-    pub fn change(&mut self, key: &Key<'_>, kv: Option<&pb::KeyValue>) {
+    pub fn change(&mut self, key: &Key<'_>, kv: Option<&KeyValue>) {
         match key {
-            Key::Fleet => self.fleet = kv.map(|kv| String::from_utf8_lossy(&kv.value).into_owned()),
+            Key::Fleet => self.fleet = kv.map(|kv| String::from_utf8_lossy(kv.value()).into_owned()),
             Key::Compacted => {
-                self.compacted = kv.map_or(Revision(0), |kv| number(&kv.value).map_or(Revision(0), Revision))
+                self.compacted = kv.map_or(Revision(0), |kv| number(kv.value()).map_or(Revision(0), Revision))
             }
-            Key::Hub(id) => match kv.and_then(|kv| serde_json::from_slice(&kv.value).ok()) {
+            Key::Hub(id) => match kv.and_then(|kv| serde_json::from_slice(kv.value()).ok()) {
                 Some(entry) => drop(self.hubs.insert(*id, entry)),
                 None => drop(self.hubs.remove(id)),
             },
             Key::Leader => {
                 self.leader = kv.and_then(|kv| {
-                    let id = number(&kv.value)?;
-                    Some(Leader { id, created: revision(kv.create_revision), lease: kv.lease })
+                    let id = number(kv.value())?;
+                    Some(Leader { id, created: revision(kv.create_revision()), lease: kv.lease() })
                 });
             }
             Key::Data(_) | Key::Audit | Key::Other => {}

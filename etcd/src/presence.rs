@@ -18,8 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::context::Inner;
 use crate::link::{Asked, Current};
 use crate::meta::{HubEntry, Leader};
-use crate::pb;
-use crate::wire::{absent, delete, put, unchanged};
+use crate::wire::{Write, absent, delete, put, unchanged};
 
 /// The lease's TTL, comfortably longer than an etcd election (1 to 2 s).
 const LEASE: Duration = Duration::from_secs(5);
@@ -53,11 +52,7 @@ async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreErro
     let held = keep(inner, lease, &mut good_until, cancel).await;
     publish(inner, None);
     if held.is_ok() {
-        let request = pb::LeaseRevokeRequest { id: lease };
-        let call = |current: Current| async move {
-            let mut client = pb::lease_client::LeaseClient::new(current.channel.clone());
-            client.lease_revoke(current.request(request)).await
-        };
+        let call = |current: Arc<Current>| async move { current.leases.clone().revoke(lease).await };
         // If revoking fails, the lease expires anyway.
         let _ = inner.link.call(Instant::now() + GIVE_BACK, Asked::Read, call).await;
     }
@@ -100,24 +95,23 @@ async fn keep(
 }
 
 async fn grant(inner: &Inner) -> Result<i64, StoreError> {
-    let request = pb::LeaseGrantRequest { ttl: i64::try_from(LEASE.as_secs()).unwrap_or(5), id: 0 };
-    let call = |current: Current| async move {
-        let mut client = pb::lease_client::LeaseClient::new(current.channel.clone());
-        client.lease_grant(current.request(request)).await
-    };
+    let ttl = i64::try_from(LEASE.as_secs()).unwrap_or(5);
+    let call = |current: Arc<Current>| async move { current.leases.clone().grant(ttl, None).await };
     // Safe to retry: a lease whose grant response was lost simply expires.
-    Ok(inner.link.call(inner.deadline(), Asked::Read, call).await?.into_inner().id)
+    Ok(inner.link.call(inner.deadline(), Asked::Read, call).await?.id())
 }
 
 /// Renews the lease, and returns whether it is still valid.
 async fn keep_alive(inner: &Inner, lease: i64, deadline: Instant) -> Result<bool, StoreError> {
-    let call = |current: Current| async move {
-        let mut client = pb::lease_client::LeaseClient::new(current.channel.clone());
-        let one = tokio_stream::once(pb::LeaseKeepAliveRequest { id: lease });
-        client.lease_keep_alive(current.request(one)).await?.into_inner().message().await
+    let call = |current: Arc<Current>| async move {
+        // Opening the stream renews the lease once.
+        match current.leases.clone().keep_alive(lease).await {
+            Ok(_) => Ok(true),
+            Err(etcd_client::Error::LeaseKeepAliveError(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
     };
-    let answer = inner.link.call(deadline, Asked::Read, call).await?;
-    Ok(answer.is_some_and(|answer| answer.ttl > 0))
+    inner.link.call(deadline, Asked::Read, call).await
 }
 
 /// Writes this hub's member entry.
@@ -126,8 +120,8 @@ async fn register(inner: &Inner, lease: i64, deadline: Instant) -> Result<(), St
     let value = serde_json::to_vec(&entry).map_err(StoreError::storage)?;
     let success = vec![put(inner.keys.hub(inner.id), value, lease)];
     let compare = vec![absent(inner.keys.removed(inner.id))];
-    let request = pb::TxnRequest { compare, success, failure: Vec::new() };
-    if inner.write(request, deadline).await?.succeeded {
+    let request = Write::new(compare, success);
+    if inner.write(request, deadline).await?.succeeded() {
         return Ok(());
     }
     Err(StoreError::unavailable("this hub was removed from the fleet"))
@@ -145,11 +139,7 @@ async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: I
         None if inner.yields_until.borrow().is_some_and(|until| Instant::now() < until) => return Ok(()),
         None => (absent(key.clone()), put(key, inner.id.to_string(), lease)),
     };
-    let request = pb::TxnRequest {
-        compare: vec![compare, absent(inner.keys.removed(inner.id))],
-        success: vec![success],
-        failure: Vec::new(),
-    };
+    let request = Write::new(vec![compare, absent(inner.keys.removed(inner.id))], vec![success]);
     inner.write(request, deadline).await.map(|_| ())
 }
 

@@ -8,14 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_client::GetOptions;
 use fluvial_model::store::Revision;
 use fluvial_raft::StoreError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::context::{Inner, Reads, Waiting};
-use crate::follow::{ASK_EVERY, ask, went_back};
-use crate::pb;
+use crate::follow::{ASK_EVERY, went_back};
 use crate::wire::{header, revision};
 
 /// Reads that wait; when it is full, callers wait. Four times the 1,024 readers of a large fleet.
@@ -58,10 +58,7 @@ async fn applied(inner: &Inner, newest: Revision, deadline: Instant) -> Result<(
             }
             Err(_) => {
                 patience = ASK_EVERY;
-                if let Some(requests) = inner.progress.borrow().as_ref() {
-                    ask(requests);
-                    inner.asked.send_replace(());
-                }
+                inner.asked.send_replace(());
             }
         }
     }
@@ -82,14 +79,14 @@ pub(crate) async fn run(inner: Arc<Inner>, mut queue: mpsc::Receiver<Waiting>) {
 /// etcd's current revision, confirmed by a quorum.
 pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
     let key = inner.keys.meta("fleet");
-    let answer = inner.range(pb::RangeRequest { key, keys_only: true, ..pb::RangeRequest::default() }).await?;
-    let header = header(answer.header)?;
-    let (newest, here) = (revision(header.revision), inner.replica.revision());
+    let answer = inner.range(&key, &GetOptions::new().with_keys_only()).await?;
+    let header = header(answer.header())?;
+    let (newest, here) = (revision(header.revision()), inner.replica.revision());
     if newest < here {
         return Err(went_back(here, newest));
     }
     let source = inner.replica.source();
-    if !source.is_empty() && source != inner.source(header.cluster_id) {
+    if !source.is_empty() && source != inner.source(header.cluster_id()) {
         return Err(StoreError::unavailable("etcd became another one: this hub has not read it yet"));
     }
     Ok(newest)

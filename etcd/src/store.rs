@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use etcd_client::{GetOptions, TxnResponse};
 use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_raft::health::Failure;
 use fluvial_raft::replica::{Replica, ReplicaError};
@@ -19,8 +20,8 @@ use crate::context::Inner;
 use crate::link::Link;
 use crate::meta::{self, Meta, number};
 use crate::settings::{Settings, SettingsError};
-use crate::wire::{Keys, absent, delete, first_failed, header, key_value, put, revision, unchanged};
-use crate::{follow, pb, presence, read};
+use crate::wire::{Keys, Write, absent, delete, first_failed, header, key_value, put, revision, unchanged};
+use crate::{follow, presence, read};
 
 /// How many changes of history a hub keeps in its catalog: as many revisions as a hub over Raft keeps.
 const HISTORY: usize = 100_000;
@@ -93,7 +94,6 @@ impl EtcdStore {
             meta: watch::Sender::new(Meta::default()),
             leadership: watch::Sender::new(Leadership::default()),
             caught_up: watch::Sender::new(false),
-            progress: watch::Sender::new(None),
             asked: watch::Sender::new(()),
             yields_until: watch::Sender::new(None),
             reads,
@@ -131,14 +131,11 @@ impl EtcdStore {
     pub async fn remove_member(&self, id: u64) -> Result<(), StoreError> {
         let (keys, leader) = (&self.inner.keys, self.inner.meta.borrow().leader);
         let success = vec![put(keys.removed(id), "", 0), delete(keys.hub(id))];
-        let request = pb::TxnRequest { success, ..pb::TxnRequest::default() };
+        let request = Write::new(Vec::new(), success);
         self.inner.write(request, self.inner.deadline()).await?;
         let Some(leader) = leader.filter(|leader| leader.id == id) else { return Ok(()) };
-        let request = pb::TxnRequest {
-            compare: vec![unchanged(keys.meta("leader"), leader.created)],
-            success: vec![delete(keys.meta("leader"))],
-            failure: Vec::new(),
-        };
+        let request =
+            Write::new(vec![unchanged(keys.meta("leader"), leader.created)], vec![delete(keys.meta("leader"))]);
         self.inner.write(request, self.inner.deadline()).await.map(|_| ())
     }
 
@@ -185,11 +182,7 @@ impl EtcdStore {
         let until = Instant::now() + within;
         inner.yields_until.send_replace(Some(until));
         let key = inner.keys.meta("leader");
-        let request = pb::TxnRequest {
-            compare: vec![unchanged(key.clone(), own.created)],
-            success: vec![delete(key)],
-            failure: Vec::new(),
-        };
+        let request = Write::new(vec![unchanged(key.clone(), own.created)], vec![delete(key)]);
         let mut meta = inner.meta.subscribe();
         let other = meta.wait_for(|meta| meta.leader.is_some_and(|leader| leader.id != inner.id));
         let taken = match inner.write(request, until).await {
@@ -232,21 +225,17 @@ async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
     let key = inner.keys.meta("fleet");
     let prefix = inner.keys.prefix().to_owned();
     loop {
-        let found = inner.range(pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() }).await?;
-        match found.kvs.first() {
-            Some(kv) if kv.value == inner.fleet.as_bytes() => return Ok(()),
+        let found = inner.range(&key, &GetOptions::new()).await?;
+        match found.kvs().first() {
+            Some(kv) if kv.value() == inner.fleet.as_bytes() => return Ok(()),
             Some(kv) => {
-                let found = String::from_utf8_lossy(&kv.value).into_owned();
+                let found = String::from_utf8_lossy(kv.value()).into_owned();
                 return Err(OpenError::Foreign { prefix, own: inner.fleet.clone(), found });
             }
             None if !first => return Err(OpenError::Missing { prefix }),
             None => {}
         }
-        let request = pb::TxnRequest {
-            compare: vec![absent(key.clone())],
-            success: vec![put(key.clone(), inner.fleet.clone(), 0)],
-            failure: Vec::new(),
-        };
+        let request = Write::new(vec![absent(key.clone())], vec![put(key.clone(), inner.fleet.clone(), 0)]);
         match inner.write(request, inner.deadline()).await {
             // Reading again shows whether this claim or a competing one succeeded.
             Ok(_) | Err(StoreError::UnknownOutcome { .. }) => {}
@@ -256,18 +245,18 @@ async fn claim(inner: &Inner, first: bool) -> Result<(), OpenError> {
 }
 
 impl EtcdStore {
-    async fn conflict(&self, txn: &Txn, answer: &pb::TxnResponse, at: i64) -> Result<TxnOutcome, StoreError> {
-        let Some(failed) = first_failed(&txn.compares, &answer.responses) else {
+    async fn conflict(&self, txn: &Txn, answer: &TxnResponse, at: i64) -> Result<TxnOutcome, StoreError> {
+        let Some(failed) = first_failed(&txn.compares, &answer.op_responses()) else {
             return Err(StoreError::unavailable("etcd refused a transaction although its comparisons are satisfied"));
         };
         let key = failed.key().to_owned();
-        let request = pb::RangeRequest { key: self.inner.keys.data(&key), revision: at, ..pb::RangeRequest::default() };
-        let found = match self.inner.range(request.clone()).await {
+        let stored = self.inner.keys.data(&key);
+        let found = match self.inner.range(&stored, &GetOptions::new().with_revision(at)).await {
             // Compacted meanwhile: read the current value.
-            Err(StoreError::Compacted { .. }) => self.inner.range(pb::RangeRequest { revision: 0, ..request }).await?,
+            Err(StoreError::Compacted { .. }) => self.inner.range(&stored, &GetOptions::new()).await?,
             found => found?,
         };
-        let current = found.kvs.first().map(|kv| key_value(&key, kv));
+        let current = found.kvs().first().map(|kv| key_value(&key, kv));
         Ok(TxnOutcome::Conflict { key, current })
     }
 }
@@ -298,14 +287,14 @@ impl Store for EtcdStore {
     async fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         check_txn(&txn)?;
         let answer = self.inner.write(self.inner.keys.txn(&txn, rand::random()), self.inner.deadline()).await?;
-        let at = match &answer.header {
-            Some(header) => header.revision,
-            None if answer.succeeded => {
+        let at = match answer.header() {
+            Some(header) => header.revision(),
+            None if answer.succeeded() => {
                 return Err(StoreError::UnknownOutcome { reason: "the etcd response has no revision".into() });
             }
             None => 0,
         };
-        if answer.succeeded {
+        if answer.succeeded() {
             return Ok(TxnOutcome::Committed { revision: revision(at) });
         }
         self.conflict(&txn, &answer, at).await
@@ -328,22 +317,19 @@ impl Store for EtcdStore {
     async fn compact(&self, up_to: Revision) -> Result<(), StoreError> {
         let key = self.inner.keys.meta("compacted");
         loop {
-            let found = self.inner.range(pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() }).await?;
-            let newest = revision(header(found.header)?.revision);
+            let found = self.inner.range(&key, &GetOptions::new()).await?;
+            let newest = revision(header(found.header())?.revision());
             if up_to > newest {
                 return Err(StoreError::FutureRevision { asked: up_to, newest });
             }
-            let old = found.kvs.first();
-            if old.and_then(|kv| number(&kv.value)).is_some_and(|old| old >= up_to.0) {
+            let old = found.kvs().first();
+            if old.and_then(|kv| number(kv.value())).is_some_and(|old| old >= up_to.0) {
                 return Ok(());
             }
-            let written = old.map_or(Revision(0), |kv| revision(kv.mod_revision));
-            let request = pb::TxnRequest {
-                compare: vec![unchanged(key.clone(), written)],
-                success: vec![put(key.clone(), up_to.0.to_string(), 0)],
-                failure: Vec::new(),
-            };
-            if self.inner.write(request, self.inner.deadline()).await?.succeeded {
+            let written = old.map_or(Revision(0), |kv| revision(kv.mod_revision()));
+            let request =
+                Write::new(vec![unchanged(key.clone(), written)], vec![put(key.clone(), up_to.0.to_string(), 0)]);
+            if self.inner.write(request, self.inner.deadline()).await?.succeeded() {
                 return Ok(());
             }
         }

@@ -12,15 +12,11 @@
 //!
 //! Invariant: transactions keep the model's semantics, even where etcd treats missing keys differently.
 
-use bytes::Bytes;
+use etcd_client::{self as etcd, CompareOp, GetOptions, PutOptions, ResponseHeader, TxnOp, TxnOpResponse};
 use fluvial_model::audit;
 use fluvial_model::store::{Compare, KeyValue, Op, Revision, Txn, prefix_end};
 use fluvial_raft::StoreError;
 use prost::Message as _;
-
-use crate::pb;
-use crate::pb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::pb::request_op::Request as RequestOp;
 
 /// The keys of one fleet.
 #[derive(Debug, Clone)]
@@ -42,24 +38,38 @@ pub(crate) enum Key<'a> {
     Other,
 }
 
+/// A transaction for etcd, with the sizes to report if it exceeds etcd's limits.
+pub(crate) struct Write {
+    pub txn: etcd::Txn,
+    pub ops: usize,
+    /// The size of the data keys, values and audit entries.
+    pub bytes: usize,
+}
+
+impl Write {
+    pub fn new(compares: Vec<etcd::Compare>, ops: Vec<TxnOp>) -> Self {
+        Self { ops: compares.len().max(ops.len()), bytes: 0, txn: etcd::Txn::new().when(compares).and_then(ops) }
+    }
+}
+
 impl Keys {
     pub fn new(prefix: &str) -> Self {
         Self { prefix: prefix.to_owned(), data: format!("{prefix}data") }
     }
 
-    pub fn data(&self, key: &str) -> Bytes {
+    pub fn data(&self, key: &str) -> Vec<u8> {
         format!("{}{key}", self.data).into()
     }
 
-    pub fn meta(&self, name: &str) -> Bytes {
+    pub fn meta(&self, name: &str) -> Vec<u8> {
         format!("{}meta/{name}", self.prefix).into()
     }
 
-    pub fn hub(&self, id: u64) -> Bytes {
+    pub fn hub(&self, id: u64) -> Vec<u8> {
         self.meta(&format!("hubs/{id}"))
     }
 
-    pub fn removed(&self, id: u64) -> Bytes {
+    pub fn removed(&self, id: u64) -> Vec<u8> {
         self.meta(&format!("removed/{id}"))
     }
 
@@ -68,17 +78,17 @@ impl Keys {
     }
 
     /// The range of all keys of the fleet.
-    pub fn all(&self) -> (Bytes, Bytes) {
+    pub fn all(&self) -> (Vec<u8>, Vec<u8>) {
         range(&self.prefix)
     }
 
     /// The range of the metadata.
-    pub fn all_meta(&self) -> (Bytes, Bytes) {
+    pub fn all_meta(&self) -> (Vec<u8>, Vec<u8>) {
         range(&format!("{}meta/", self.prefix))
     }
 
     /// The range of the data.
-    pub fn all_data(&self) -> (Bytes, Bytes) {
+    pub fn all_data(&self) -> (Vec<u8>, Vec<u8>) {
         range(&self.data)
     }
 
@@ -105,13 +115,13 @@ impl Keys {
     }
 
     /// The range of the audit trail.
-    pub fn all_audit(&self) -> (Bytes, Bytes) {
+    pub fn all_audit(&self) -> (Vec<u8>, Vec<u8>) {
         range(&format!("{}audit/", self.prefix))
     }
 
     /// Converts `txn` for etcd, storing its audit entries under the unused `number`. If a comparison fails, the
     /// response has the mod revision of each compared key.
-    pub fn txn(&self, txn: &Txn, number: u128) -> pb::TxnRequest {
+    pub fn txn(&self, txn: &Txn, number: u128) -> Write {
         let mut compare = Vec::with_capacity(txn.compares.len());
         let mut failure = Vec::with_capacity(txn.compares.len());
         for condition in &txn.compares {
@@ -126,21 +136,29 @@ impl Keys {
                     }
                 }
             }
-            failure.push(pb::RequestOp { request: Some(RequestOp::RequestRange(keys_only(key))) });
+            failure.push(keys_only(key));
         }
         let mut success: Vec<_> = txn.ops.iter().map(|op| self.op(op)).collect();
+        let size = |op: &Op| match op {
+            Op::Put { key, value } => self.data.len() + key.len() + value.len(),
+            Op::Delete { key } => self.data.len() + key.len(),
+        };
+        let mut bytes = txn.ops.iter().map(size).sum();
         if !txn.audit.is_empty() {
             let key = format!("{}audit/{number:032x}", self.prefix);
-            success.push(put(key.into(), encode_audit(txn.audit.clone()), 0));
+            let entries = encode_audit(txn.audit.clone());
+            bytes += key.len() + entries.len();
+            success.push(put(key.into(), entries, 0));
         }
         if success.is_empty() {
             // Without a read in the transaction, etcd would answer from this member's local state.
-            success.push(pb::RequestOp { request: Some(RequestOp::RequestRange(keys_only(self.meta("fleet")))) });
+            success.push(keys_only(self.meta("fleet")));
         }
-        pb::TxnRequest { compare, success, failure }
+        let write = Write::new(compare, success);
+        Write { txn: write.txn.or_else(failure), ops: write.ops, bytes }
     }
 
-    fn op(&self, op: &Op) -> pb::RequestOp {
+    fn op(&self, op: &Op) -> TxnOp {
         match op {
             Op::Put { key, value } => put(self.data(key), value.clone(), 0),
             Op::Delete { key } => delete(self.data(key)),
@@ -148,45 +166,41 @@ impl Keys {
     }
 }
 
-fn range(prefix: &str) -> (Bytes, Bytes) {
+fn range(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     // A prefix begins with '/', so that it has an end.
     (prefix.to_owned().into(), prefix_end(prefix).unwrap_or_default().into())
 }
 
-fn keys_only(key: Bytes) -> pb::RangeRequest {
-    pb::RangeRequest { key, keys_only: true, ..pb::RangeRequest::default() }
+fn keys_only(key: Vec<u8>) -> TxnOp {
+    TxnOp::get(key, Some(GetOptions::new().with_keys_only()))
 }
 
-fn compare(key: Bytes, result: CompareResult, target: CompareTarget, union: TargetUnion) -> pb::Compare {
-    pb::Compare { result: result.into(), target: target.into(), key, target_union: Some(union) }
+/// The key does not exist.
+pub(crate) fn absent(key: Vec<u8>) -> etcd::Compare {
+    etcd::Compare::create_revision(key, CompareOp::Equal, 0)
 }
 
-/// The key is not there.
-pub(crate) fn absent(key: Bytes) -> pb::Compare {
-    compare(key, CompareResult::Equal, CompareTarget::Create, TargetUnion::CreateRevision(0))
-}
-
-fn present(key: Bytes) -> pb::Compare {
-    compare(key, CompareResult::Greater, CompareTarget::Create, TargetUnion::CreateRevision(0))
+fn present(key: Vec<u8>) -> etcd::Compare {
+    etcd::Compare::create_revision(key, CompareOp::Greater, 0)
 }
 
 /// The key's mod revision is `revision`; 0 means that it does not exist.
-pub(crate) fn unchanged(key: Bytes, revision: Revision) -> pb::Compare {
-    compare(key, CompareResult::Equal, CompareTarget::Mod, TargetUnion::ModRevision(signed(revision)))
+pub(crate) fn unchanged(key: Vec<u8>, revision: Revision) -> etcd::Compare {
+    etcd::Compare::mod_revision(key, CompareOp::Equal, signed(revision))
 }
 
-pub(crate) fn put(key: Bytes, value: impl Into<Bytes>, lease: i64) -> pb::RequestOp {
-    pb::RequestOp { request: Some(RequestOp::RequestPut(pb::PutRequest { key, value: value.into(), lease })) }
+pub(crate) fn put(key: Vec<u8>, value: impl Into<Vec<u8>>, lease: i64) -> TxnOp {
+    TxnOp::put(key, value, Some(PutOptions::new().with_lease(lease)))
 }
 
-pub(crate) fn delete(key: Bytes) -> pb::RequestOp {
-    pb::RequestOp { request: Some(RequestOp::RequestDeleteRange(pb::DeleteRangeRequest { key })) }
+pub(crate) fn delete(key: Vec<u8>) -> TxnOp {
+    TxnOp::delete(key, None)
 }
 
 /// Finds the first failed comparison from the responses of a refused transaction.
-pub(crate) fn first_failed<'a>(compares: &'a [Compare], responses: &[pb::ResponseOp]) -> Option<&'a Compare> {
-    let written = |response: &pb::ResponseOp| match &response.response {
-        Some(pb::response_op::Response::ResponseRange(range)) => range.kvs.first().map(|kv| revision(kv.mod_revision)),
+pub(crate) fn first_failed<'a>(compares: &'a [Compare], responses: &[TxnOpResponse]) -> Option<&'a Compare> {
+    let written = |response: &TxnOpResponse| match response {
+        TxnOpResponse::Get(range) => range.kvs().first().map(|kv| revision(kv.mod_revision())),
         _ => None,
     };
     compares.iter().zip(responses).find(|(compare, response)| !compare.holds(written(response))).map(|(first, _)| first)
@@ -204,12 +218,12 @@ pub(crate) fn decode_audit(bytes: &[u8]) -> Result<Vec<audit::Entry>, StoreError
 }
 
 /// A value as the model knows it, under `key`.
-pub(crate) fn key_value(key: &str, kv: &pb::KeyValue) -> KeyValue {
+pub(crate) fn key_value(key: &str, kv: &etcd::KeyValue) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
-        value: kv.value.to_vec(),
-        create_revision: revision(kv.create_revision),
-        mod_revision: revision(kv.mod_revision),
+        value: kv.value().to_vec(),
+        create_revision: revision(kv.create_revision()),
+        mod_revision: revision(kv.mod_revision()),
     }
 }
 
@@ -223,13 +237,15 @@ pub(crate) fn signed(revision: Revision) -> i64 {
 }
 
 /// Returns a response's header, or an error if it has none.
-pub(crate) fn header(header: Option<pb::ResponseHeader>) -> Result<pb::ResponseHeader, StoreError> {
+pub(crate) fn header(header: Option<&ResponseHeader>) -> Result<&ResponseHeader, StoreError> {
     header
         .ok_or_else(|| StoreError::unavailable("the etcd response does not include the revision at which it was made"))
 }
 
 #[cfg(test)]
 mod tests {
+    use etcd_client::proto::{PbKeyValue, PbRangeResponse};
+
     use super::*;
 
     #[test]
@@ -242,7 +258,7 @@ mod tests {
         assert_eq!(keys.read(b"/fluvial/meta/hubs/x").unwrap(), Key::Other);
         assert!(keys.read(&[b"/fluvial/data".as_slice(), &[0xff]].concat()).is_err());
         let (from, to) = keys.all();
-        assert!(from <= keys.data("") && keys.meta("x") < to && Bytes::from_static(b"/fluvial1") >= to);
+        assert!(from <= keys.data("") && keys.meta("x") < to && b"/fluvial1".as_slice() >= to.as_slice());
         let (from, to) = keys.all_data();
         assert!(!(from..to).contains(&keys.meta("leader")));
     }
@@ -250,7 +266,7 @@ mod tests {
     #[test]
     fn a_compare_with_revision_0_holds_for_no_key() {
         let txn = Txn::replace("a", Revision(0), vec![]);
-        assert_eq!(Keys::new("/f/").txn(&txn, 1).compare.len(), 2);
+        assert_eq!(Keys::new("/f/").txn(&txn, 1).ops, 2);
     }
 
     #[test]
@@ -261,9 +277,8 @@ mod tests {
             Compare::Absent { key: "c".into() },
         ];
         let found = |mod_revision: i64| {
-            let kvs = vec![pb::KeyValue { mod_revision, ..pb::KeyValue::default() }];
-            let range = pb::RangeResponse { kvs, ..pb::RangeResponse::default() };
-            pb::ResponseOp { response: Some(pb::response_op::Response::ResponseRange(range)) }
+            let kvs = vec![PbKeyValue { mod_revision, ..PbKeyValue::default() }];
+            TxnOpResponse::Get(etcd::GetResponse(PbRangeResponse { kvs, ..PbRangeResponse::default() }))
         };
         let failed = first_failed(&compares, &[found(5), found(6), found(1)]);
         assert_eq!(failed.map(Compare::key), Some("b"));

@@ -1,8 +1,0 @@
-//! Compiles etcd's protocol with a pure-Rust compiler, so that no installed `protoc` is needed.
-
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    let descriptors = protox::compile(["etcd.proto"], ["proto"])?;
-    tonic_prost_build::configure().build_server(false).bytes(".").compile_fds(descriptors)?;
-    Ok(())
-}
