@@ -49,6 +49,7 @@ pub mod identity;
 pub mod join;
 pub mod ledger;
 pub mod listener;
+pub mod locate;
 mod memory;
 pub mod metrics;
 pub mod mounts;

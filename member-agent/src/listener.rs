@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer, RequestHandler, RunningServer};
+use fluvial_certs::listen::{self, Answer, Guard, Limits, Peer, RequestHandler, RunningServer, reverse};
+use fluvial_certs::tls::ALPN_REVERSE;
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
 use fluvial_proto::v1::agent_service_server::SERVICE_NAME as AGENT;
 use fluvial_proto::v1::join_service_server::SERVICE_NAME as JOIN;
@@ -29,8 +30,13 @@ use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
 use crate::denied::Denials;
+use crate::dial::Dialler;
 use crate::relay::ReverseConnections;
 
+/// Initial redial backoff.
+const DIAL_FIRST: Duration = Duration::from_millis(500);
+/// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
+const DIAL_LONGEST: Duration = Duration::from_secs(10);
 /// Connection limit: each node of the cluster, twice while it reconnects, plus some peers.
 const MAX_CONNECTIONS: usize = 1024;
 /// Concurrent requests per connection. Each buffers at most two 1 MiB chunks.
@@ -183,6 +189,28 @@ impl RequestHandler for AgentHandler {
             Identity::Cluster { name } => self.awaited.take(name, purpose),
             _ => None,
         }
+    }
+}
+
+/// Dials the agent of `cluster` at `address` for one operation and answers what it asks, for ever.
+pub async fn keep_dialling(dialler: &Dialler, front: &AgentHandler, cluster: &str, address: &str, operation: &str) {
+    let identity = Identity::Cluster { name: cluster.to_owned() };
+    let guard = Arc::new(front.guard.clone());
+    let front: Arc<dyn RequestHandler> = Arc::new(front.clone());
+    let mut pause = DIAL_FIRST;
+    loop {
+        let answered = async {
+            let stream = dialler.dial(address, &identity, ALPN_REVERSE).await?;
+            reverse::answer(stream, operation, guard.clone(), front.clone()).await
+        };
+        match answered.await {
+            Ok(true) => pause = DIAL_FIRST,
+            Ok(false) => tracing::debug!(cluster, operation, "nobody waits for this connection"),
+            Err(error) => tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data"),
+        }
+        // Jitter, so that agents that failed together do not retry together.
+        tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+        pause = (pause * 2).min(DIAL_LONGEST);
     }
 }
 

@@ -5,8 +5,8 @@
 
 use fluvial_engine::{InFlight, PART_BYTES, PIECE_BYTES, RANGE_BYTES};
 
-use crate::relay::serve::CHUNK;
-
+/// Bytes per read response.
+pub(crate) const CHUNK: u64 = 1 << 20;
 const MIB: u64 = 1 << 20;
 /// Base footprint: code, indexes, sessions, allocator overhead.
 const PROGRAM: u64 = 96 * MIB;

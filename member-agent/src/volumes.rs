@@ -33,8 +33,8 @@ use self::backing::Backing;
 use crate::blocks::{self, HubLink};
 use crate::engines::{Attachment, Engines};
 use crate::ledger::{Assignment, Ledger, Secrets};
+use crate::locate;
 use crate::mounts::{self, DesiredMount, MountState, Mounts};
-use crate::reconciler::locate;
 
 /// The list of staged volumes, in the data directory.
 const FILE: &str = "volumes.json";

@@ -6,7 +6,6 @@
 //! Deliberately absent: authentication (done by the TLS layer), storage of roles, aggregated roles, and service
 //! accounts, which Fluvial does not have: such a subject matches nobody.
 
-pub mod defaults;
 mod grant;
 #[cfg(test)]
 mod tests;

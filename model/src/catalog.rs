@@ -8,7 +8,7 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::kinds::{DATA_GROUP, FLUVIAL_GROUP, kind_of_key};
+use crate::names::{DATA_GROUP, FLUVIAL_GROUP};
 
 /// The type of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -320,16 +320,6 @@ pub const TABLES: &[Table] = &[
     },
     AUDIT,
 ];
-
-/// The rows that the object stored at `key` shows in the catalog. Unknown keys and values that are not objects project
-/// to nothing.
-#[must_use]
-pub fn project(key: &str, value: &[u8]) -> Vec<Row> {
-    match kind_of_key(key) {
-        Some(kind) if !kind.info.secret => (kind.project)(value),
-        _ => Vec::new(),
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -12,18 +12,18 @@ use jiff::Timestamp;
 use crate::desired::{CacheWork, DatasetKey, Endpoint, ExternalCache, RemoveWork, ScanWork, Work, WorkerNodes};
 use crate::engines::{Access, NATIVE, Runtime};
 use crate::kinds::cachelocation::CacheLocationSpec;
+use crate::kinds::dataset::annotations;
 use crate::kinds::{
     CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountStatus, DatasetPhase,
     DatasetSpec, DatasetStatus, Home, HomeState, Placement, Storage,
 };
 use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::offer;
 use crate::placement::Decision;
 use crate::report::{CacheReport, Report, ScanReport, StoredReport};
-use crate::route;
 use crate::uri::Uri;
+use crate::{offer, route};
 
-pub mod first;
+mod mountable;
 mod mounts;
 pub mod rescan;
 mod runtimes;
@@ -321,7 +321,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut wanted: BTreeMap<&str, DesiredCache> =
         engines.iter().map(|engine| (engine.cluster.as_str(), DesiredCache::default())).collect();
     // Writable mounts read directly from the source and need no cache.
-    for mount in mounts::live(inputs).filter(|mount| !writes::wanted(inputs, mount)) {
+    for mount in mountable::live(inputs).filter(|mount| !writes::wanted(inputs, mount)) {
         wanted.entry(&mount.spec.cluster).or_default();
     }
     if let Some(cluster) = offer::cluster_of(inputs.dataset)
@@ -386,7 +386,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     replicas,
                     worker_nodes,
                     quota_bytes,
-                    load_first: first::tier(&dataset).filter(|_| external.is_none()),
+                    load_first: annotations::load_first(&dataset).filter(|_| external.is_none()),
                     external,
                     homes,
                     read_only_paths,

@@ -23,6 +23,7 @@ mod json_spec;
 pub mod link;
 pub mod nodecacheruntime;
 pub mod operation;
+mod operation_ref;
 pub mod placement;
 pub mod quota;
 pub mod rbac;
@@ -74,7 +75,9 @@ pub use self::storage::{Storage, StorageSpec, StorageStatus};
 pub use self::trigger::{ConcurrencyPolicy, EventKind, EventRule, Trigger};
 pub use self::user::{User, UserSpec, UserToken, UserTokenSpec};
 pub use self::window::{Day, Window};
+pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP};
 
+use crate::catalog::Row;
 use crate::resource::Kind;
 
 /// Every kind that the hub serves.
@@ -134,9 +137,15 @@ pub fn find(group: &str, plural: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|k| k.info.group == group && k.info.plural == plural)
 }
 
-/// The group of Fluvial's own kinds.
-pub const FLUVIAL_GROUP: &str = "fluvial.io";
-/// The group of the kinds shared with Fluid.
-pub const DATA_GROUP: &str = "data.fluid.io";
 /// The one version of both groups.
 pub const VERSION: &str = "v1alpha1";
+
+/// The rows that the object stored at `key` shows in the catalog. Unknown keys and values that are not objects project
+/// to nothing.
+#[must_use]
+pub fn project(key: &str, value: &[u8]) -> Vec<Row> {
+    match kind_of_key(key) {
+        Some(kind) if !kind.info.secret => (kind.project)(value),
+        _ => Vec::new(),
+    }
+}

@@ -4,6 +4,11 @@
 
 use std::fmt::Write as _;
 
+/// The group of Fluvial's own kinds.
+pub const FLUVIAL_GROUP: &str = "fluvial.io";
+/// The group of the kinds shared with Fluid.
+pub const DATA_GROUP: &str = "data.fluid.io";
+
 /// The longest label (RFC 1035 section 2.3.4), bytes.
 pub const MAX_LABEL: usize = 63;
 /// The longest subdomain, bytes.

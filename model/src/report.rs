@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::engines::{self, EngineReport};
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
+pub use crate::problem::Problem;
 
 /// The key prefix of all reports.
 pub const REPORTS: &str = "/reports/";
@@ -29,17 +30,6 @@ pub fn report_key(cluster: &str, id: &str) -> String {
 #[must_use]
 pub fn split_report_key(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(REPORTS)?.split_once('/')
-}
-
-/// Why a piece of work cannot be done, as far as the agent can tell.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Problem {
-    /// One word that programs can branch on: `NotFound`, `AccessDenied`, `ReadOnly`, `NoSpace`, `Unreachable`,
-    /// `SourceChanged`, `Corrupt`, `Unsupported`, `Invalid`, `Internal`, `WrongPassword`, `Locked`.
-    pub reason: String,
-    pub message: String,
-    /// Whether the agent retries automatically.
-    pub retrying: bool,
 }
 
 /// Totals of a version.

@@ -10,7 +10,8 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use fluvial_model::catalog::{AUDIT, Cell, ColumnType, TABLES, Table, project};
+use fluvial_model::catalog::{AUDIT, Cell, ColumnType, TABLES, Table};
+use fluvial_model::kinds::project;
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
 

@@ -420,13 +420,10 @@ fn on_cycles(mut imports: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     }
 }
 
-/// The crates that still have import cycles.
-const WITH_CYCLES: [&str; 3] = ["fluvial-model", "fluvial-operator", "fluvial-member-agent"];
-
 #[test]
 fn modules_have_no_import_cycles() {
     let mut faults = Vec::new();
-    for package in workspace().packages.iter().filter(|package| !WITH_CYCLES.contains(&package.name.as_str())) {
+    for package in &workspace().packages {
         let roots = package.targets.iter().map(|target| target.src_path.as_std_path());
         for root in roots.filter(|root| root.ends_with("lib.rs") || root.ends_with("main.rs")) {
             let source = root.parent().unwrap();

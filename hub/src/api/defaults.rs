@@ -1,6 +1,6 @@
 //! ① The default objects of every fleet.
 
-use fluvial_model::access::defaults;
+use fluvial_model::default_roles;
 use fluvial_model::kinds::core::{NamespaceSpec, NamespaceStatus};
 use fluvial_model::kinds::{ClusterRole, Namespace};
 use fluvial_model::resource::Resource;
@@ -42,17 +42,17 @@ pub async fn ensure_defaults(objects: &Objects, clock: &dyn Clock) -> Result<(),
 /// # Errors
 /// If the store is unavailable.
 pub async fn ensure_roles(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
-    for role in defaults::roles() {
+    for role in default_roles::roles() {
         match objects.get::<ClusterRole>("", &role.metadata.name, Consistency::Linearizable).await? {
             None => create(objects, clock, role).await?,
             Some(held) => {
-                if let Some(full) = defaults::completed(&held.object, &role) {
+                if let Some(full) = default_roles::completed(&held.object, &role) {
                     objects.store.txn(Txn::replace(full.key(), held.revision, objects.encode(&full)?)).await?;
                 }
             }
         }
     }
-    for binding in defaults::bindings() {
+    for binding in default_roles::bindings() {
         create(objects, clock, binding).await?;
     }
     Ok(())

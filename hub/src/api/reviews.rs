@@ -9,8 +9,8 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use fluvial_model::access::defaults::{AUTHENTICATION_GROUP, AUTHORIZATION_GROUP};
 use fluvial_model::access::{AUTHENTICATED, Action, ActionTarget, Allowed, PolicyRule, Refusal, UserInfo};
+use fluvial_model::default_roles::{AUTHENTICATION_GROUP, AUTHORIZATION_GROUP};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use serde::Deserialize;

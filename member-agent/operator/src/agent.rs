@@ -14,8 +14,6 @@ use futures::stream::BoxStream;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::webhook::sidecar::Sidecar;
-
 /// Namespace and name of an object.
 pub type Named = (String, String);
 
@@ -111,4 +109,13 @@ pub trait Agent: Send + Sync + 'static {
 
     /// The sidecar settings for pods that read on their own; `None` if every node has an agent.
     fn sidecar(&self) -> Option<Sidecar>;
+}
+
+/// What a sidecar needs to join the cluster's agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sidecar {
+    /// The image with the program.
+    pub image: String,
+    /// Configuration files, by name.
+    pub given: BTreeMap<&'static str, String>,
 }

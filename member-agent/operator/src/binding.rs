@@ -14,8 +14,9 @@ use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::controller::{Context, Error, apply_params, claimed_by, now};
+use crate::context::{Context, apply_params, claimed_by, now};
 use crate::dataset::{self, Binding, MANAGER};
+use crate::error::Error;
 
 /// Changed on a pending claim. After a write conflict Kubernetes' volume controller waits for a change, or for 15 s.
 const BIND_ATTEMPT: &str = "fluvial.io/bind-attempt";

@@ -14,9 +14,9 @@ use kube::api::{Api, DynamicObject, Patch};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::controller::{Context, Error, REREGISTER_INTERVAL, apply_params, read};
+use crate::context::{Context, REREGISTER_INTERVAL, apply_params, delete, read};
 use crate::dataset::{MANAGED_BY, MANAGER, is_from_hub};
-use crate::inventory::delete;
+use crate::error::Error;
 use crate::webhook::sidecar::{GIVEN, Sidecar};
 
 /// The label of the pods, with the name of their Dataset.

@@ -7,125 +7,41 @@
 //! owned objects are deleted with their Dataset and [`crate::inventory`] cleans up the rest.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use fluvial_model::engines;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetStatus};
 use fluvial_model::offer::Offer;
-use fluvial_model::resource::{DecodeError, Resource as _};
+use fluvial_model::resource::Resource as _;
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
+use kube::api::{Api, ApiResource, DynamicObject, Patch};
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Client, ResourceExt as _};
 use serde::Serialize;
 use serde_json::{Value, json};
-use thiserror::Error;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::Service;
 use crate::agent::{Agent, DatasetState, Named, Refusal};
-use crate::dataset::{self, Binding, FROM_HUB, Inputs, MANAGER, is_from_hub};
+use crate::context::{
+    AT_ONCE, Context, DatasetReference, Offered, Operations, RECHECK, REREGISTER_INTERVAL, RETRY, apply_params,
+    check_again, claimed_by, now, read, waits,
+};
+use crate::dataset::{self, Binding, FROM_HUB, Inputs, is_from_hub};
 use crate::engine_choice::Choice;
+use crate::error::Error;
 use crate::follow::{Informer, Touched, reference};
-use crate::operations::Operations;
 use crate::runtime::{self, Runtime};
-use crate::shared::{self, DatasetReference};
+use crate::{Service, shared};
 
-/// Datasets reconciled concurrently.
-pub(crate) const AT_ONCE: u16 = 16;
-/// Interval for re-registering an unchanged dataset.
-pub(crate) const REREGISTER_INTERVAL: Duration = Duration::from_secs(600);
 /// How long the informer cache may take to show a status write.
 const MOMENT: Duration = Duration::from_secs(2);
 /// The number of remembered status writes at which expired ones are pruned.
 const MAX_RECENT_WRITES: usize = 1000;
-/// Retry delay after a hub or API server error.
-pub(crate) const RETRY: Duration = Duration::from_secs(5);
-/// How often a cause that no watch reports is checked again: a refusal, a claim in use, a dataset that the hub has lost.
-pub(crate) const RECHECK: Duration = Duration::from_secs(15);
-
-/// Why reconciling an object failed.
-#[derive(Debug, Error)]
-pub enum Error {
-    #[error("{op}")]
-    Api {
-        op: &'static str,
-        #[source]
-        source: Box<kube::Error>,
-    },
-    #[error("the Dataset cannot be read")]
-    Decode(#[from] DecodeError),
-    #[error("the object does not match what its definition specifies")]
-    Json(#[from] serde_json::Error),
-}
-
-impl Error {
-    pub(crate) fn api(op: &'static str) -> impl Fn(kube::Error) -> Self {
-        move |source| Self::Api { op, source: Box::new(source) }
-    }
-
-    /// The result of a write, for which it is no error that the object has changed, exists already or is gone.
-    pub(crate) fn unless_stale<T>(written: kube::Result<T>, op: &'static str) -> Result<(), Self> {
-        match written {
-            Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
-            written => written.map(drop).map_err(Self::api(op)),
-        }
-    }
-
-    /// The API server's message, if it will refuse the same request again.
-    pub(crate) fn refusal(&self) -> Option<String> {
-        let Self::Api { op, source } = self else { return None };
-        let kube::Error::Api(status) = &**source else { return None };
-        [400, 403, 422].contains(&status.code).then(|| format!("cannot {op}: {}", status.message))
-    }
-}
-
-/// The last registration and its result.
-struct Offered {
-    offer: Offer,
-    name: String,
-    at: Instant,
-}
-
-/// State shared by the controllers.
-pub(crate) struct Context {
-    pub(crate) client: Client,
-    pub(crate) agent: Arc<dyn Agent>,
-    /// The name of the CSI driver.
-    pub(crate) driver: String,
-    pub(crate) service: Service,
-    pub(crate) kind: ApiResource,
-    pub(crate) datasets: Informer<DynamicObject>,
-    pub(crate) runtimes: Vec<(ApiResource, Informer<DynamicObject>)>,
-    pub(crate) operations: Operations,
-    pub(crate) volumes: Informer<PersistentVolume>,
-    pub(crate) claims: Informer<PersistentVolumeClaim>,
-    /// Dataset status by hub name; `None` before the first contact with a hub.
-    pub(crate) standings: watch::Sender<Option<Arc<BTreeMap<Named, DatasetState>>>>,
-    /// Registrations by the Dataset's name in the cluster.
-    offers: Mutex<HashMap<Named, Offered>>,
-    /// Each Dataset's exporter Deployment, and when it was applied.
-    pub(crate) givers: Mutex<HashMap<Named, (Value, Instant)>>,
-    /// Datasets that reference others, with their targets.
-    showings: Mutex<BTreeMap<Named, DatasetReference>>,
-    /// Recent status writes by uid, which the informer cache may not show yet.
-    said: Mutex<HashMap<String, (Value, Instant)>>,
-    /// Wakes the controller.
-    pub(crate) news: mpsc::Sender<ObjectRef<DynamicObject>>,
-    /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
-    /// deregister something in flight.
-    pub(crate) offering: tokio::sync::RwLock<()>,
-}
-
-/// Converts a cluster object into the model's Dataset.
-pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
-    Ok(Dataset::from_value(&serde_json::to_value(object)?)?)
-}
 
 impl Context {
     pub(crate) fn new(
@@ -417,48 +333,6 @@ impl Context {
 /// The retry delay after a failed registration.
 fn offer_again(refusal: &Refusal) -> Duration {
     if matches!(refusal, Refusal::Final(_)) { RECHECK * 2 } else { RETRY }
-}
-
-/// When a Dataset is reconciled again whose claim is in this state.
-pub(crate) fn check_again(binding: &Binding) -> Duration {
-    match binding {
-        Binding::Bound => REREGISTER_INTERVAL,
-        Binding::Pending => Duration::from_secs(1),
-        Binding::Terminating | Binding::Refused(_) => RECHECK,
-    }
-}
-
-/// The current time in whole seconds, like Kubernetes timestamps.
-pub(crate) fn now() -> Timestamp {
-    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default()
-}
-
-/// Forced server-side apply with our field manager.
-#[must_use]
-pub fn apply_params() -> PatchParams {
-    PatchParams::apply(MANAGER).force()
-}
-
-/// Namespace and name of the claim that a volume is for.
-pub(crate) fn claimed_by(volume: &PersistentVolume) -> Option<(&String, &String)> {
-    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
-    claim.namespace.as_ref().zip(claim.name.as_ref())
-}
-
-/// The error policy: logs the error and requeues the object.
-pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, Arc<Context>) -> Action {
-    move |object, error, _| {
-        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-        tracing::warn!(
-            kind,
-            namespace,
-            name,
-            error = error as &dyn std::error::Error,
-            "reconcile failed; the object is waiting for a retry"
-        );
-        let may_pass = matches!(error, Error::Api { .. }) && error.refusal().is_none();
-        Action::requeue(if may_pass { RETRY } else { RECHECK * 2 })
-    }
 }
 
 /// What wakes the controller.

@@ -11,8 +11,9 @@ use kube::runtime::controller::Action;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
-use crate::controller::{Context, Error, now};
+use crate::context::{Context, now};
 use crate::dataset::{CLAIM_PENDING, LISTING, MANAGER, SERVED};
+use crate::error::Error;
 
 /// Longer messages are cut; the status has all of it.
 const MESSAGE_CHARS: usize = 1000;

@@ -5,25 +5,23 @@
 //! desired state is unknown rather than empty.
 
 use std::collections::{BTreeSet, HashMap};
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::desired::CacheWork;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
-use kube::api::{Api, DeleteParams, DynamicObject, Patch};
+use kube::api::{Api, DynamicObject, Patch};
 use kube::{Client, ResourceExt as _};
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::Service;
 use crate::agent::Named;
-use crate::controller::{Context, Error, apply_params, claimed_by};
+use crate::context::{Context, apply_params, claimed_by, delete};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
+use crate::error::Error;
 use crate::follow::{reference, rest};
-use crate::offered;
+use crate::{Service, offered};
 
 /// The cluster's Datasets, and the hub names of its operations.
 type Offered = (Vec<Named>, Vec<Named>);
@@ -196,18 +194,6 @@ async fn clear_volumes(context: &Context) -> Result<(), Error> {
         }
     }
     Ok(())
-}
-
-/// Deletes an object that may be gone already.
-pub(crate) async fn delete<K: Clone + DeserializeOwned + Debug>(
-    api: &Api<K>,
-    name: &str,
-    op: &'static str,
-) -> Result<(), Error> {
-    match api.delete(name, &DeleteParams::default()).await {
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-        gone => gone.map(drop).map_err(Error::api(op)),
-    }
 }
 
 /// Creates the local Dataset for one placed by the hub, if its namespace exists.

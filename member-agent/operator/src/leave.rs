@@ -13,14 +13,12 @@ use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch
 use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
-use crate::Service;
-use crate::claims;
-use crate::controller::Error;
+use crate::context::delete;
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
+use crate::error::Error;
 use crate::follow::resource;
-use crate::inventory::delete;
 use crate::owners::set_owner;
-use crate::webhook;
+use crate::{Service, claims, webhook};
 
 /// What is left after a cleanup pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -15,17 +15,20 @@ pub mod agent;
 mod binding;
 mod claims;
 mod client;
+mod context;
 mod controller;
 pub mod crd;
 pub mod dataset;
 pub mod engine_choice;
 pub mod engines;
+mod error;
 mod events;
 mod follow;
 mod inventory;
 pub mod jobs;
 mod leave;
 mod machines;
+mod node_selector;
 mod offered;
 mod operations;
 mod owners;
@@ -40,8 +43,7 @@ use std::time::Duration;
 
 use fluvial_model::engines::RUNTIMES;
 use fluvial_model::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, Dataset, OperationKind};
-use fluvial_model::resource::KindInfo;
-use fluvial_model::resource::Resource as _;
+use fluvial_model::resource::{KindInfo, Resource as _};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
@@ -52,15 +54,16 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use self::agent::Agent;
+use self::context::{Context, Operations};
+use self::controller::Triggers;
+use self::follow::Informer;
+
 pub use self::client::{choose_proxy, client};
-pub use self::controller::{Error as ObjectError, apply_params};
+pub use self::context::apply_params;
+pub use self::error::Error as ObjectError;
 pub use self::follow::resource;
 pub use self::leave::{Remains, leave};
-
-use self::agent::Agent;
-use self::controller::{Context, Triggers};
-use self::follow::Informer;
-use self::operations::Operations;
 
 /// Capacity of the queue of Datasets to reconcile after agent updates.
 const WAITING: usize = 1000;

@@ -15,18 +15,15 @@ use serde_json::{Map, Value};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::controller::Context;
+use crate::context::Context;
 use crate::follow::{Informer, Touched, rest};
-use crate::webhook::affinity::Labels;
+use crate::node_selector::{Labels, TERMS, selects};
 
 /// Debounce delay.
 const GATHER: Duration = Duration::from_millis(500);
 /// The prefix of transient taints, such as a drain. They are ignored because the node's cache is still valid when it
 /// returns.
 const PASSING: &str = "node.kubernetes.io/";
-
-/// The field of a selector with its terms.
-pub(crate) const TERMS: &str = "nodeSelectorTerms";
 
 /// Keeps the agent informed, for as long as it is polled.
 pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: Touched<Node>) {
@@ -87,39 +84,6 @@ fn tolerates(toleration: &Map<String, Value>, taint: &Taint) -> bool {
     let is_any_or = |field, wanted: &str| said(field).is_empty() || said(field) == wanted;
     let same_value = said("operator") == "Exists" || said("value") == taint.value.as_deref().unwrap_or_default();
     is_any_or("effect", &taint.effect) && is_any_or("key", &taint.key) && same_value
-}
-
-/// Whether any node selector term matches the node; true without a selector.
-pub(crate) fn selects(terms: Option<&Value>, machine: &str, labels: &Labels) -> bool {
-    terms.and_then(Value::as_array).is_none_or(|terms| terms.iter().any(|term| holds(term, machine, labels)))
-}
-
-/// Whether a term matches. An empty term matches nothing.
-fn holds(term: &Value, machine: &str, labels: &Labels) -> bool {
-    let rules = |field| term.get(field).and_then(Value::as_array).into_iter().flatten();
-    let by_label = rules("matchExpressions").map(|rule| {
-        let label = rule["key"].as_str().and_then(|key| labels.get(key));
-        is_met(rule, label.map(String::as_str))
-    });
-    // The only field is the name.
-    let mut all = by_label.chain(rules("matchFields").map(|rule| is_met(rule, Some(machine)))).peekable();
-    all.peek().is_some() && all.all(|met| met)
-}
-
-fn is_met(rule: &Value, label: Option<&str>) -> bool {
-    let mut values = rule["values"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let number = |text: &str| text.parse::<i64>().ok();
-    match rule["operator"].as_str() {
-        Some("In") => values.any(|value| Some(value) == label),
-        Some("NotIn") => !values.any(|value| Some(value) == label),
-        Some("Exists") => label.is_some(),
-        Some("DoesNotExist") => label.is_none(),
-        Some(order @ ("Gt" | "Lt")) => {
-            let pair = label.and_then(number).zip(values.next().and_then(number));
-            pair.is_some_and(|(label, value)| if order == "Gt" { label > value } else { label < value })
-        }
-        _ => false,
-    }
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ use kube::runtime::controller::{Action, Config, Controller};
 use serde_json::Value;
 
 use crate::agent::{Named, Refusal};
-use crate::controller::{AT_ONCE, Context, Error, RETRY, now, waits};
+use crate::context::{AT_ONCE, Context, RETRY, now, waits};
+use crate::error::Error;
 use crate::follow::{Informer, Touched, resource};
 use crate::operations::turn;
 

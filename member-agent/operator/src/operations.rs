@@ -1,6 +1,5 @@
 //! ⑤ Shared by all operation kinds in a cluster: informer caches, `runAfter` dependencies and TTL expiry.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fluvial_model::dependency::{self, DependencyState, Predecessor};
@@ -9,28 +8,9 @@ use jiff::Timestamp;
 use kube::api::{Api, DynamicObject};
 use kube::runtime::controller::Action;
 
-use crate::controller::{Context, Error, now};
+use crate::context::{Context, delete, now};
+use crate::error::Error;
 use crate::follow::{Informer, reference, resource};
-use crate::inventory::delete;
-
-/// The informer caches of the installed operation kinds.
-#[derive(Default)]
-pub(crate) struct Operations(BTreeMap<OperationKind, Informer<DynamicObject>>);
-
-impl Operations {
-    pub(crate) fn add(&mut self, kind: OperationKind, operations: Informer<DynamicObject>) {
-        self.0.insert(kind, operations);
-    }
-
-    pub(crate) fn of(&self, kind: OperationKind) -> Option<&Informer<DynamicObject>> {
-        self.0.get(&kind)
-    }
-
-    /// The kinds that the hub runs: all except processes, which run in the cluster.
-    pub(crate) fn offered(&self) -> impl Iterator<Item = &Informer<DynamicObject>> {
-        self.0.iter().filter(|(kind, _)| **kind != OperationKind::DataProcess).map(|(_, operations)| operations)
-    }
-}
 
 /// When an operation that has ended is to be deleted.
 pub(crate) fn expires(operation: &impl Operation) -> Option<Timestamp> {

@@ -12,8 +12,9 @@ use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
 use kube::{Client, Resource as _, ResourceExt as _};
 use serde_json::json;
 
-use crate::controller::{Context, Error, RETRY, now};
+use crate::context::{Context, RETRY, now};
 use crate::dataset::{FROM_HUB, is_dataset, readiness};
+use crate::error::Error;
 use crate::follow::reference;
 
 /// Replaces the Dataset among the owners of an object, unless the object has changed since it was read.

@@ -19,8 +19,9 @@ use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams
 use kube::runtime::controller::{Action, Config, Controller};
 use serde_json::json;
 
-use crate::controller::{AT_ONCE, Context, Error, RETRY, apply_params, now, waits};
+use crate::context::{AT_ONCE, Context, RETRY, apply_params, now, waits};
 use crate::dataset::FROM_HUB;
+use crate::error::Error;
 use crate::follow::{Informer, Touched, resource};
 use crate::jobs::{ended, job, job_name, result as said, without_image};
 use crate::operations::turn;

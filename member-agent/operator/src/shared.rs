@@ -14,8 +14,9 @@ use kube::api::DynamicObject;
 use kube::runtime::controller::Action;
 
 use crate::agent::Named;
-use crate::controller::{Context, Error, check_again, now, read};
+use crate::context::{Context, DatasetReference, check_again, now, read};
 use crate::dataset::{self, Binding, ENGINE_NOT_READY, SERVED, SOURCE_UNREADABLE, readiness};
+use crate::error::Error;
 use crate::follow::reference;
 
 const SCHEME: &str = "dataset://";
@@ -25,13 +26,6 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why a reference is not served: a condition reason and a message.
 pub type Refused = (&'static str, String);
-
-/// A reference's target, and whether it is served.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DatasetReference {
-    pub(crate) of: Named,
-    pub(crate) is_served: bool,
-}
 
 /// The Dataset that this one references, if any.
 #[must_use]

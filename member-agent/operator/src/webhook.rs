@@ -33,13 +33,15 @@ use kube::{Client, ResourceExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::affinity::{Data, Labels};
+use self::affinity::Data;
 use self::certificate::Certificate;
 use self::profile::Profile;
 use self::sidecar::ServedBy;
-use crate::controller::{Context, Error, apply_params};
+use crate::context::{Context, apply_params};
 use crate::dataset::{MANAGED_BY, MANAGER};
+use crate::error::Error;
 use crate::follow::Informer;
+use crate::node_selector::Labels;
 
 /// The name of the MutatingWebhookConfiguration.
 pub const CONFIGURATION: &str = "fluvial-pods";

@@ -17,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::backend::check_mounted;
 use super::registry::Serving;
-use crate::reconciler::folders::is_below;
+use crate::locate::is_below;
 
 /// Ranges that are read at a time.
 const STREAMS: usize = 8;

@@ -22,7 +22,7 @@ use super::directory::{EngineDirectory, Identity};
 use super::probe::Prober;
 use super::process;
 use super::registry::{Engines, Instance, Serving, State};
-use crate::reconciler::folders::is_below;
+use crate::locate::is_below;
 
 /// Probe interval while the engine serves, and while it does not.
 const STEADY_INTERVAL: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{NodeState, Nodes};
 use crate::blocks;
 use crate::ledger::{Assignment, Secrets};
-use crate::reconciler::work::is_on_machines;
+use crate::locate::is_on_machines;
 
 /// Outbound queue length per node.
 const OUTBOUND: usize = 16;

@@ -25,7 +25,7 @@ use super::source::Sources;
 use super::tree::Trees;
 use crate::blocks::HubLink;
 use crate::ledger::Secrets;
-use crate::reconciler::locate;
+use crate::locate;
 use crate::reconciler::work::{CachedAt, WorkContext};
 use crate::share::Sharing;
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::gather::{Due, Ended};
 use super::plan::{Running, Step, TaskKind};
 use super::rotation::Rotation;
-use super::work::WorkContext;
+use super::work::{Outcome, WorkContext};
 
 /// How long shutdown waits before aborting tasks. They stop at the next await; only blocking I/O on a slow disk takes
 /// longer.
@@ -19,15 +19,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 struct Task {
     running: Running,
     cancel: CancellationToken,
-}
-
-/// How a task ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
-    /// There is nothing left to do for this generation.
-    Settled,
-    /// The task was cancelled.
-    Stopped,
 }
 
 /// Starts and stops tasks.

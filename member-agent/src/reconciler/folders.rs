@@ -3,11 +3,13 @@
 //! Anyone who can create a Dataset in a Kubernetes cluster can name a directory, and node agents see the whole host.
 //! Paths that resolve outside the allowed root, including through symlinks, are therefore rejected.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use fluvial_model::desired::Work;
 use fluvial_model::report::Problem;
 use fluvial_model::uri::Uri;
+
+use crate::locate::is_below;
 
 /// Returns why the work's host directories cannot be used here, or `None`. `caches` is whether this agent runs on a
 /// caching node.
@@ -30,16 +32,6 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
         "{uri} is a folder of machines, and the agent of this cluster, which would use it, is on none of them: name a place in a store"
     );
     Some(problem("Unreachable", message))
-}
-
-/// Whether `path` resolves to a location under `folder`. Components that do not exist yet are taken literally.
-pub(crate) fn is_below(path: &Path, folder: &Path) -> bool {
-    let real = |path: &Path| -> PathBuf {
-        let there = path.ancestors().find_map(|part| Some((part.canonicalize().ok()?, path.strip_prefix(part).ok()?)));
-        there.map_or_else(|| path.to_owned(), |(real, missing)| real.join(missing))
-    };
-    let goes_up = path.components().any(|part| part == Component::ParentDir);
-    !goes_up && real(path).starts_with(real(folder))
 }
 
 #[cfg(test)]

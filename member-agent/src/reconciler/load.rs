@@ -10,9 +10,9 @@ use fluvial_model::report::{LoadPhase, LoadReport, Problem, Report};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::locate;
 use super::report::WorkError;
 use super::work::{WorkContext, ticker};
+use crate::locate;
 
 /// Poll interval while waiting for the cache to get the version. The hub either assigns both or unassigns the load.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

@@ -14,9 +14,8 @@ use fluvial_model::report::{MigratePhase, MigrateReport, MountReport, Problem, T
 use fluvial_mount::fs::Mode;
 use fluvial_transfer::{CopyReport, Phase, Progress, TransferError};
 
-use super::locate;
 use crate::mounts::{self, MountState};
-use crate::{blocks, ledger};
+use crate::{blocks, ledger, locate};
 
 /// Why an attempt did not complete.
 #[derive(Debug)]

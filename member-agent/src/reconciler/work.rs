@@ -13,6 +13,7 @@ mod engine_cache;
 mod engine_mount;
 mod migrate;
 mod mount;
+mod process;
 mod reads;
 mod relay;
 
@@ -33,15 +34,14 @@ use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::reads::CachedAt;
-use super::apply::Outcome;
+use super::folders;
 use super::report::{self, WorkError};
-use super::{folders, locate, process};
 use crate::blocks::{self, HubLink};
 use crate::dial::Dialler;
 use crate::engines::Engines;
 use crate::ledger::{Assignment, Ledger, Secrets};
 use crate::listener::AgentHandler;
+use crate::locate::{self, is_on_machines};
 use crate::memory::{COPIES, MemoryLimit};
 use crate::mounts::{self, Mounts};
 use crate::nodes::Nodes;
@@ -52,6 +52,8 @@ use crate::relay::Relays;
 use crate::share::Sharing;
 use crate::volumes::Volumes;
 use crate::workers::Workers;
+
+pub(crate) use self::reads::CachedAt;
 
 /// Scans at a time: each is a listing with its database and a few connections.
 const SCANS: usize = 4;
@@ -472,11 +474,6 @@ async fn without_empty_prefixes(work: &ScanWork, mounts: Vec<OpenMount>) -> Vec<
     kept
 }
 
-/// Whether any source is a host directory.
-pub(crate) fn is_on_machines(work: &ScanWork) -> bool {
-    work.sources.iter().any(|source| source.uri.is_folder())
-}
-
 /// The copy status in a migrate or restore report.
 fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
     match &stored.report {
@@ -500,4 +497,13 @@ async fn wait(pause: &mut Duration, cancel: &CancellationToken) -> bool {
         () = cancel.cancelled() => false,
         () = tokio::time::sleep(now) => true,
     }
+}
+
+/// How a task ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// There is nothing left to do for this generation.
+    Settled,
+    /// The task was cancelled.
+    Stopped,
 }

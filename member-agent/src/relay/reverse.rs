@@ -2,7 +2,7 @@
 //! connection.
 //!
 //! The target accepts such a connection only while it expects one for that cluster and operation ([`ReverseConnections`]), and
-//! closes any other. The source keeps redialling while the operation is assigned ([`keep_dialling`]), since it cannot
+//! closes any other. The source keeps redialling while the operation is assigned ([`crate::listener::keep_dialling`]), since it cannot
 //! know whether it is reachable directly.
 //!
 //! Invariants: reverse connections have the same access rules as the port; a waiter never gets a connection for another
@@ -13,9 +13,9 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use fluvial_certs::Identity;
 use fluvial_certs::listen::reverse;
-use fluvial_certs::tls::{ALPN_H2, ALPN_REVERSE};
-use fluvial_certs::{Identity, listen};
+use fluvial_certs::tls::ALPN_H2;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::oneshot;
@@ -23,12 +23,7 @@ use tonic::transport::Channel;
 
 use crate::connect;
 use crate::dial::{self, Dialler};
-use crate::listener::AgentHandler;
 
-/// Initial redial backoff.
-const DIAL_FIRST: Duration = Duration::from_millis(500);
-/// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
-const DIAL_LONGEST: Duration = Duration::from_secs(10);
 /// Timeout for an incoming reverse connection. Exceeds the dialler's maximum backoff.
 const DIALLED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -140,28 +135,6 @@ impl PeerConnector {
                 Err(silent) => Err(io::Error::other(format!("dial {address}: {error}; {silent}"))),
             },
         }
-    }
-}
-
-/// Dials the agent of `cluster` at `address` for one operation and answers what it asks, for ever.
-pub async fn keep_dialling(dialler: &Dialler, front: &AgentHandler, cluster: &str, address: &str, operation: &str) {
-    let identity = Identity::Cluster { name: cluster.to_owned() };
-    let guard = Arc::new(front.guard.clone());
-    let front: Arc<dyn listen::RequestHandler> = Arc::new(front.clone());
-    let mut pause = DIAL_FIRST;
-    loop {
-        let answered = async {
-            let stream = dialler.dial(address, &identity, ALPN_REVERSE).await?;
-            reverse::answer(stream, operation, guard.clone(), front.clone()).await
-        };
-        match answered.await {
-            Ok(true) => pause = DIAL_FIRST,
-            Ok(false) => tracing::debug!(cluster, operation, "nobody waits for this connection"),
-            Err(error) => tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data"),
-        }
-        // Jitter, so that agents that failed together do not retry together.
-        tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-        pause = (pause * 2).min(DIAL_LONGEST);
     }
 }
 

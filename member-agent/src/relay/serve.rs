@@ -24,13 +24,11 @@ use tonic::{Request, Response, Status};
 
 use super::to_wire;
 use crate::engines::{EngineBackend, Engines};
-use crate::memory::MemoryLimit;
-use crate::reconciler::folders::is_below;
+use crate::locate::is_below;
+use crate::memory::{CHUNK, MemoryLimit};
 
 /// Followed by a dataset's uid, names the mount of its engine among a node's exports.
 pub(super) const ENGINE_EXPORT: &str = "engine:";
-/// Bytes per read response.
-pub(crate) const CHUNK: u64 = 1 << 20;
 /// Entries per listing page, at about 200 bytes each.
 const PAGE: usize = 1000;
 

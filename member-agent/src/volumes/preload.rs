@@ -1,4 +1,4 @@
-//! ⑥ Prefetch before pod start ([`LABEL`](fluvial_model::dataset_controller::first::LABEL)): staging succeeds only once the data is
+//! ⑥ Prefetch before pod start ([`LOAD_FIRST`](fluvial_model::kinds::dataset::annotations::LOAD_FIRST)): staging succeeds only once the data is
 //! cached.
 //!
 //! The load continues between the kubelet's retries, whose errors show its progress in the pod's events. Data that

@@ -1,28 +1,13 @@
 //! ③⑧ Assignments and status for the mounts of a dataset.
 
+use super::mountable::{can_mount, live};
 use super::writes::{self, Refusal};
 use super::{Inputs, Plan, WorkById, key, report, runtimes};
 use crate::desired::{MountWork, Work};
 use crate::engines::Access;
-use crate::kinds::{Cluster, ClusterState, DatasetMount, DatasetMountPhase, DatasetMountStatus};
+use crate::kinds::{DatasetMount, DatasetMountPhase, DatasetMountStatus};
 use crate::report::{MountReport, Report};
 use crate::route;
-
-/// The platform whose members mount by themselves; on Kubernetes pods ask for volumes.
-const PLATFORM: &str = "host";
-
-/// The mounts that are not being deleted and whose cluster can mount.
-pub(super) fn live<'a>(inputs: &Inputs<'a>) -> impl Iterator<Item = &'a DatasetMount> {
-    let clusters = inputs.clusters;
-    inputs.mounts.iter().copied().filter(move |mount| {
-        mount.metadata.deletion_timestamp.is_none() && clusters.get(&mount.spec.cluster).is_some_and(can_mount)
-    })
-}
-
-fn can_mount(cluster: &Cluster) -> bool {
-    cluster.state() != ClusterState::Leaving
-        && cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == PLATFORM)
-}
 
 /// Assigns each live mount with its version, and computes the status of every mount.
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {

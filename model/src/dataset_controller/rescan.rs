@@ -6,35 +6,13 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::field::{FieldErrors, Path};
+pub use crate::kinds::dataset::annotations::{EVERY, MAX_INTERVAL, MIN_INTERVAL, every};
 use crate::kinds::{Dataset, DatasetStatus};
 
 /// Changing this annotation to any new value triggers a scan.
 pub const REQUESTED: &str = "fluvial.io/rescan-requested";
-/// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
-pub const EVERY: &str = "fluvial.io/rescan-every";
-/// The minimum interval between scans.
-pub const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
-/// The maximum interval for periodic scans.
-pub const MAX_INTERVAL: SignedDuration = SignedDuration::from_hours(366 * 24);
 /// The condition of a dataset whose sources are polled because they were empty or missing.
 pub const AWAITING_FILES: &str = "AwaitingFiles";
-
-/// Checks the annotations of a dataset.
-pub(crate) fn validate(dataset: &Dataset, errors: &mut FieldErrors) {
-    let Some(text) = dataset.metadata.annotations.get(EVERY) else { return };
-    if every(dataset).is_none() {
-        let at = Path::root("metadata").key("annotations").key(EVERY);
-        errors.invalid(&at, text, "must be a duration from 5s to 366 days, such as 10m or 1h 30m");
-    }
-}
-
-/// The interval for periodic scans, if set and valid.
-#[must_use]
-pub fn every(dataset: &Dataset) -> Option<SignedDuration> {
-    let every: SignedDuration = dataset.metadata.annotations.get(EVERY)?.trim().parse().ok()?;
-    (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
-}
 
 /// The request ID of the scan that is due now; `None` if none is due.
 #[must_use]

@@ -3,7 +3,7 @@
 //! A writable mount writes to the dataset's sources (`spec.mounts`). A home in a Storage is a verified copy of one
 //! version and is never written.
 
-use super::mounts::live;
+use super::mountable::live;
 use super::{Inputs, rescan};
 use crate::desired::Endpoint;
 use crate::engines::EngineWork;

@@ -14,7 +14,7 @@ use crate::catalog::Row;
 use crate::field::{FieldError, FieldErrors, Path};
 use crate::names::NameRule;
 use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
-use crate::workflow::references;
+use crate::substitution::{self, references};
 
 object!(
     /// Operations that depend on each other.
@@ -325,7 +325,7 @@ impl DataFlow {
             return;
         }
         let lookup = |reference: &str| Some(self.spec.parameters.get(reference.strip_prefix("parameters.")?)?.clone());
-        let Ok(spec) = crate::workflow::fill(&Value::Object(step.spec.0.clone()), &lookup) else { return };
+        let Ok(spec) = substitution::fill(&Value::Object(step.spec.0.clone()), &lookup) else { return };
         let kind = step.kind.kind();
         let name = self.operation_name(&step.name, 1);
         let metadata = serde_json::json!({ "namespace": self.metadata.namespace, "name": name });

@@ -1,5 +1,7 @@
 //! ① Dataset: what the data is, where it came from, and where its copies of record are.
 
+pub mod annotations;
+
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
@@ -344,8 +346,8 @@ impl Resource for Dataset {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        crate::dataset_controller::rescan::validate(self, errors);
-        crate::dataset_controller::first::validate(self, errors);
+        annotations::validate_rescan(self, errors);
+        annotations::validate_load_first(self, errors);
         let spec = Path::root("spec");
         let mounts = spec.key("mounts");
         if self.spec.mounts.len() > MAX_MOUNTS {

@@ -6,11 +6,12 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
 use super::embedded::NodeAffinity;
+pub use super::operation_ref::{OperationKind, OperationPhase, OperationRef};
 use super::trigger::Repetition;
 use crate::catalog::{Cell, Row};
 use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus, ObjectMeta, set_condition};
-use crate::report::Problem;
+use crate::problem::Problem;
 use crate::resource::Resource;
 
 /// The common interface of operation kinds.
@@ -178,27 +179,6 @@ pub(super) fn check_run_after(
     }
 }
 
-/// The operation kinds that `runAfter` can refer to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub enum OperationKind {
-    DataLoad,
-    DataBackup,
-    DataMigrate,
-    DataProcess,
-}
-
-impl OperationKind {
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::DataLoad => "DataLoad",
-            Self::DataBackup => "DataBackup",
-            Self::DataMigrate => "DataMigrate",
-            Self::DataProcess => "DataProcess",
-        }
-    }
-}
-
 /// When an operation runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Policy {
@@ -235,17 +215,6 @@ pub struct AffinityStrategy {
     pub requires: Option<Vec<RequiredLabel>>,
 }
 
-/// An operation by kind and name.
-#[skip_serializing_none]
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct OperationRef {
-    pub api_version: Option<String>,
-    pub kind: OperationKind,
-    pub name: String,
-    pub namespace: Option<String>,
-}
-
 /// A node label and its weight.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PreferredLabel {
@@ -265,40 +234,6 @@ pub struct RequiredLabel {
 #[serde(rename_all = "camelCase", default)]
 pub struct WaitingFor {
     pub operation_complete: Option<bool>,
-}
-
-/// The phase of an operation.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum OperationPhase {
-    #[default]
-    #[serde(alias = "")]
-    Pending,
-    Executing,
-    /// Paused on request.
-    Paused,
-    Complete,
-    Failed,
-    Cancelled,
-}
-
-impl OperationPhase {
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "Pending",
-            Self::Executing => "Executing",
-            Self::Paused => "Paused",
-            Self::Complete => "Complete",
-            Self::Failed => "Failed",
-            Self::Cancelled => "Cancelled",
-        }
-    }
-
-    /// Whether the operation will not change any more.
-    #[must_use]
-    pub const fn is_final(self) -> bool {
-        matches!(self, Self::Complete | Self::Failed | Self::Cancelled)
-    }
 }
 
 /// The progress of an operation, in files, bytes and seconds.

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::operation::{OperationPhase, OperationRef};
+use super::operation_ref::{OperationPhase, OperationRef};
 use crate::field::{FieldErrors, Path};
 use crate::meta::ObjectMeta;
 use crate::names::NameRule;

@@ -12,7 +12,9 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodTemplateSpec};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use super::schema::DEFAULT;
+/// The model's marker for server-side defaults. A schemars `default` is only Rust's fallback for a missing field and
+/// must not be applied.
+pub(super) const DEFAULT: &str = "x-fluvial-default";
 
 /// The prefix of type names in schema titles.
 const PREFIX: &str = "io.k8s.";

@@ -5,11 +5,7 @@ use fluvial_model::resource::Kind;
 use fluvial_model::schema::{children, openapi};
 use serde_json::{Value, json};
 
-use super::embedded;
-
-/// The model's marker for server-side defaults. A schemars `default` is only Rust's fallback for a missing field and
-/// must not be applied.
-pub(super) const DEFAULT: &str = "x-fluvial-default";
+use super::embedded::{self, DEFAULT};
 
 /// The schema of a kind.
 pub(super) fn of(kind: &Kind) -> Value {

@@ -15,9 +15,9 @@ use kube::api::{Api, DynamicObject, Patch, PatchParams};
 use kube::runtime::controller::Action;
 use serde_json::json;
 
-use crate::controller::{Context, Error, apply_params, now};
+use crate::context::{Context, apply_params, delete, now};
+use crate::error::Error;
 use crate::follow::{reference, resource};
-use crate::inventory::delete;
 
 /// The resolution of schedules. A pass with nothing to do reads only the informer caches.
 const TICK: Duration = Duration::from_secs(1);

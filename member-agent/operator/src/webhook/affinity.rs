@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::profile::{NODE, Profile};
+use crate::node_selector::Labels;
 
 /// The label that tells machines apart.
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -21,9 +22,6 @@ const STEPS: i64 = 4;
 const MOST_VALUES: usize = 500;
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 pub(super) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-
-/// The labels of a node.
-pub type Labels = BTreeMap<String, String>;
 
 /// A dataset that a pod reads.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,12 +4,14 @@
 //! Invariants: a pod served by agents runs only on nodes that have one; the sidecar starts first and stops last, so
 //! Jobs can complete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::affinity::{Labels, REQUIRED, extend, require};
-use crate::machines::{TERMS, selects};
+use super::affinity::{REQUIRED, extend, require};
+use crate::node_selector::{Labels, TERMS, selects};
+
+pub use crate::agent::Sidecar;
 
 /// Labels of the nodes that the agents' DaemonSet excludes.
 pub const WITHOUT_AGENT: [(&str, &str); 3] =
@@ -32,15 +34,6 @@ const FILES: &str = "agent.fluvial.io/";
 /// The dataset's subdirectory in the volume. A killed container leaves its mount behind, and at the volume's root that
 /// would keep the next container from mounting the volume.
 const DATA: &str = "data";
-
-/// What a sidecar needs to join the cluster's agent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sidecar {
-    /// The image with the program.
-    pub image: String,
-    /// Configuration files, by name.
-    pub given: BTreeMap<&'static str, String>,
-}
 
 impl Sidecar {
     /// The annotations of the pod from which its volume [`GIVEN`] is filled.
@@ -182,6 +175,8 @@ fn fits(pod: &Value, machine: &str, labels: &Labels) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {

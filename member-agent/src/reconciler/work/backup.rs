@@ -16,10 +16,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{WorkContext, ticker};
-use crate::blocks;
 use crate::ledger::Secrets;
-use crate::reconciler::locate;
 use crate::reconciler::report::{self, WorkError};
+use crate::{blocks, locate};
 
 /// The host name that restic shows for our snapshots.
 const HOST: &str = "fluvial";

@@ -11,13 +11,12 @@ use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::place::readonly::ReadOnly;
 use tokio::time::Instant;
 
-use super::super::locate;
 use super::super::report::{self, WorkError};
 use super::{WorkContext, ticker};
-use crate::blocks;
 use crate::ledger::Secrets;
 use crate::nodes::FILLING;
 use crate::share::NodesBackend;
+use crate::{blocks, locate};
 
 /// Minimum interval between reports for an on-demand cache.
 pub(super) const FOLLOW_EVERY: Duration = Duration::from_secs(2);

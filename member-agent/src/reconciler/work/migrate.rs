@@ -11,11 +11,10 @@ use fluvial_transfer::{CopyContext, CopyJob, Progress, TransferError, Verify};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::super::locate;
 use super::super::report::{self, WorkError};
 use super::{WorkContext, ticker};
-use crate::blocks;
 use crate::ledger::Secrets;
+use crate::{blocks, locate};
 
 impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation.

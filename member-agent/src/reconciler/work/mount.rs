@@ -6,12 +6,11 @@ use fluvial_model::desired::MountWork;
 use fluvial_model::report::{MountReport, Problem, Report};
 use fluvial_mount::serve::MountContent;
 
-use super::super::locate;
 use super::super::report::{self, WorkError};
 use super::WorkContext;
-use crate::blocks;
 use crate::ledger::Secrets;
 use crate::mounts::{self, DesiredMount};
+use crate::{blocks, locate};
 
 impl WorkContext {
     /// Maintains a mount and reports status changes until cancelled.

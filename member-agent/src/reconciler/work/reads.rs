@@ -8,10 +8,11 @@ use fluvial_model::reads::DatasetVersion;
 use fluvial_transfer::Access;
 use fluvial_transfer::listing::OpenMount;
 
+use super::super::folders;
 use super::super::report::WorkError;
-use super::super::{folders, locate};
 use super::WorkContext;
 use crate::ledger::Secrets;
+use crate::locate;
 use crate::share::Sharing;
 
 /// Where a cluster caches a version.

@@ -10,12 +10,12 @@ use fluvial_transfer::place::StorageBackend;
 use fluvial_transfer::place::readonly::ReadOnly;
 use fluvial_transfer::{Location, SourceMount};
 
-use super::super::locate;
 use super::super::report::WorkError;
 use super::WorkContext;
 use crate::engines::EngineBackend;
 use crate::ledger::Secrets;
-use crate::relay::{ExportedBackend, RelayBackend, reverse};
+use crate::relay::{ExportedBackend, RelayBackend};
+use crate::{listener, locate};
 
 impl WorkContext {
     /// Sources of a dataset, opened; nothing is contacted yet.
@@ -63,7 +63,7 @@ impl WorkContext {
         self.tell(id, generation, Report::Serve(ServeReport { problem: None })).await?;
         if !work.peer_address.is_empty() {
             let (dialler, front) = (&self.peers.dialler, &self.peers.front);
-            reverse::keep_dialling(dialler, front, &work.peer, &work.peer_address, &work.operation).await;
+            listener::keep_dialling(dialler, front, &work.peer, &work.peer_address, &work.operation).await;
         }
         std::future::pending().await
     }

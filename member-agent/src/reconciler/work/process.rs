@@ -5,8 +5,8 @@ use std::time::Duration;
 use fluvial_model::desired::ProcessWork;
 use fluvial_model::report::{Problem, ProcessPhase, ProcessReport, Report};
 
-use super::report::WorkError;
-use super::work::WorkContext;
+use super::WorkContext;
+use crate::reconciler::report::WorkError;
 
 /// Poll interval for host jobs.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,6 +1,8 @@
 //! Resolves endpoints, which reference secrets, to locations, which contain their values.
 
-use fluvial_model::desired::Endpoint;
+use std::path::{Component, Path, PathBuf};
+
+use fluvial_model::desired::{Endpoint, ScanWork};
 use fluvial_model::manifest::{PathError, RelativePath};
 use fluvial_mount::write::spec::HomeSpec;
 use fluvial_transfer::{Location, SourceMount};
@@ -81,6 +83,21 @@ pub fn homes(endpoints: &[Endpoint], read_only_paths: &[String], secrets: &Secre
 pub fn path(text: &str) -> Result<RelativePath, PathError> {
     let text = text.trim_matches('/');
     if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) }
+}
+
+/// Whether `path` resolves to a location under `folder`. Components that do not exist yet are taken literally.
+pub(crate) fn is_below(path: &Path, folder: &Path) -> bool {
+    let real = |path: &Path| -> PathBuf {
+        let there = path.ancestors().find_map(|part| Some((part.canonicalize().ok()?, path.strip_prefix(part).ok()?)));
+        there.map_or_else(|| path.to_owned(), |(real, missing)| real.join(missing))
+    };
+    let goes_up = path.components().any(|part| part == Component::ParentDir);
+    !goes_up && real(path).starts_with(real(folder))
+}
+
+/// Whether any source is a host directory.
+pub(crate) fn is_on_machines(work: &ScanWork) -> bool {
+    work.sources.iter().any(|source| source.uri.is_folder())
 }
 
 #[cfg(test)]

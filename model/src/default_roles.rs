@@ -13,7 +13,7 @@
 //!
 //! Invariant: nobody gets anything of a fleet by these but what `system:authenticated` is given here.
 
-use super::{AUTHENTICATED, MASTERS, PolicyRule, RBAC_GROUP, RoleRef, Subject, ungranted};
+use crate::access::{AUTHENTICATED, MASTERS, PolicyRule, RBAC_GROUP, RoleRef, Subject, ungranted};
 use crate::kinds::{
     ClusterRole, ClusterRoleBinding, DATA_GROUP, FLUVIAL_GROUP, IdentityProvider, JoinToken, KINDS, Quota, User,
     UserToken,

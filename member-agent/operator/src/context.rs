@@ -1,0 +1,157 @@
+//! ⑤ The state, timings and helpers that the controllers share.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use fluvial_model::kinds::{Dataset, OperationKind};
+use fluvial_model::offer::Offer;
+use fluvial_model::resource::Resource as _;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, PatchParams};
+use kube::runtime::controller::Action;
+use kube::runtime::reflector::ObjectRef;
+use kube::{Client, ResourceExt as _};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::Service;
+use crate::agent::{Agent, DatasetState, Named};
+use crate::dataset::{Binding, MANAGER};
+use crate::error::Error;
+use crate::follow::Informer;
+
+/// Datasets reconciled concurrently.
+pub(crate) const AT_ONCE: u16 = 16;
+/// Interval for re-registering an unchanged dataset.
+pub(crate) const REREGISTER_INTERVAL: Duration = Duration::from_secs(600);
+/// Retry delay after a hub or API server error.
+pub(crate) const RETRY: Duration = Duration::from_secs(5);
+/// How often a cause that no watch reports is checked again: a refusal, a claim in use, a dataset that the hub has lost.
+pub(crate) const RECHECK: Duration = Duration::from_secs(15);
+
+/// The last registration and its result.
+pub(crate) struct Offered {
+    pub(crate) offer: Offer,
+    pub(crate) name: String,
+    pub(crate) at: Instant,
+}
+
+/// State shared by the controllers.
+pub(crate) struct Context {
+    pub(crate) client: Client,
+    pub(crate) agent: Arc<dyn Agent>,
+    /// The name of the CSI driver.
+    pub(crate) driver: String,
+    pub(crate) service: Service,
+    pub(crate) kind: ApiResource,
+    pub(crate) datasets: Informer<DynamicObject>,
+    pub(crate) runtimes: Vec<(ApiResource, Informer<DynamicObject>)>,
+    pub(crate) operations: Operations,
+    pub(crate) volumes: Informer<PersistentVolume>,
+    pub(crate) claims: Informer<PersistentVolumeClaim>,
+    /// Dataset status by hub name; `None` before the first contact with a hub.
+    pub(crate) standings: watch::Sender<Option<Arc<BTreeMap<Named, DatasetState>>>>,
+    /// Registrations by the Dataset's name in the cluster.
+    pub(crate) offers: Mutex<HashMap<Named, Offered>>,
+    /// Each Dataset's exporter Deployment, and when it was applied.
+    pub(crate) givers: Mutex<HashMap<Named, (Value, Instant)>>,
+    /// Datasets that reference others, with their targets.
+    pub(crate) showings: Mutex<BTreeMap<Named, DatasetReference>>,
+    /// Recent status writes by uid, which the informer cache may not show yet.
+    pub(crate) said: Mutex<HashMap<String, (Value, Instant)>>,
+    /// Wakes the controller.
+    pub(crate) news: mpsc::Sender<ObjectRef<DynamicObject>>,
+    /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
+    /// deregister something in flight.
+    pub(crate) offering: tokio::sync::RwLock<()>,
+}
+
+/// Converts a cluster object into the model's Dataset.
+pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
+    Ok(Dataset::from_value(&serde_json::to_value(object)?)?)
+}
+
+/// When a Dataset is reconciled again whose claim is in this state.
+pub(crate) fn check_again(binding: &Binding) -> Duration {
+    match binding {
+        Binding::Bound => REREGISTER_INTERVAL,
+        Binding::Pending => Duration::from_secs(1),
+        Binding::Terminating | Binding::Refused(_) => RECHECK,
+    }
+}
+
+/// The current time in whole seconds, like Kubernetes timestamps.
+pub(crate) fn now() -> Timestamp {
+    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default()
+}
+
+/// Forced server-side apply with our field manager.
+#[must_use]
+pub fn apply_params() -> PatchParams {
+    PatchParams::apply(MANAGER).force()
+}
+
+/// Namespace and name of the claim that a volume is for.
+pub(crate) fn claimed_by(volume: &PersistentVolume) -> Option<(&String, &String)> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    claim.namespace.as_ref().zip(claim.name.as_ref())
+}
+
+/// The error policy: logs the error and requeues the object.
+pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, Arc<Context>) -> Action {
+    move |object, error, _| {
+        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        tracing::warn!(
+            kind,
+            namespace,
+            name,
+            error = error as &dyn std::error::Error,
+            "reconcile failed; the object is waiting for a retry"
+        );
+        let may_pass = matches!(error, Error::Api { .. }) && error.refusal().is_none();
+        Action::requeue(if may_pass { RETRY } else { RECHECK * 2 })
+    }
+}
+
+/// The informer caches of the installed operation kinds.
+#[derive(Default)]
+pub(crate) struct Operations(BTreeMap<OperationKind, Informer<DynamicObject>>);
+
+impl Operations {
+    pub(crate) fn add(&mut self, kind: OperationKind, operations: Informer<DynamicObject>) {
+        self.0.insert(kind, operations);
+    }
+
+    pub(crate) fn of(&self, kind: OperationKind) -> Option<&Informer<DynamicObject>> {
+        self.0.get(&kind)
+    }
+
+    /// The kinds that the hub runs: all except processes, which run in the cluster.
+    pub(crate) fn offered(&self) -> impl Iterator<Item = &Informer<DynamicObject>> {
+        self.0.iter().filter(|(kind, _)| **kind != OperationKind::DataProcess).map(|(_, operations)| operations)
+    }
+}
+
+/// A reference's target, and whether it is served.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DatasetReference {
+    pub(crate) of: Named,
+    pub(crate) is_served: bool,
+}
+
+/// Deletes an object that may be gone already.
+pub(crate) async fn delete<K: Clone + DeserializeOwned + Debug>(
+    api: &Api<K>,
+    name: &str,
+    op: &'static str,
+) -> Result<(), Error> {
+    match api.delete(name, &DeleteParams::default()).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        gone => gone.map(drop).map_err(Error::api(op)),
+    }
+}

@@ -1,0 +1,40 @@
+//! ⑤ Errors of reconciling an object.
+
+use fluvial_model::resource::DecodeError;
+use thiserror::Error;
+
+/// Why reconciling an object failed.
+#[derive(Debug, Error)]
+pub enum Error {
+    #[error("{op}")]
+    Api {
+        op: &'static str,
+        #[source]
+        source: Box<kube::Error>,
+    },
+    #[error("the Dataset cannot be read")]
+    Decode(#[from] DecodeError),
+    #[error("the object does not match what its definition specifies")]
+    Json(#[from] serde_json::Error),
+}
+
+impl Error {
+    pub(crate) fn api(op: &'static str) -> impl Fn(kube::Error) -> Self {
+        move |source| Self::Api { op, source: Box::new(source) }
+    }
+
+    /// The result of a write, for which it is no error that the object has changed, exists already or is gone.
+    pub(crate) fn unless_stale<T>(written: kube::Result<T>, op: &'static str) -> Result<(), Self> {
+        match written {
+            Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
+            written => written.map(drop).map_err(Self::api(op)),
+        }
+    }
+
+    /// The API server's message, if it will refuse the same request again.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let Self::Api { op, source } = self else { return None };
+        let kube::Error::Api(status) = &**source else { return None };
+        [400, 403, 422].contains(&status.code).then(|| format!("cannot {op}: {}", status.message))
+    }
+}

@@ -1,0 +1,50 @@
+//! ① Dataset settings that are given as annotations or labels: periodic scans, and prefetching before pods start.
+
+use jiff::SignedDuration;
+
+use super::Dataset;
+use crate::field::{FieldErrors, Path};
+use crate::kinds::LoadTier;
+
+/// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
+pub const EVERY: &str = "fluvial.io/rescan-every";
+/// The minimum interval between scans.
+pub const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
+/// The maximum interval for periodic scans.
+pub const MAX_INTERVAL: SignedDuration = SignedDuration::from_hours(366 * 24);
+
+/// Checks the annotations of a dataset.
+pub(crate) fn validate_rescan(dataset: &Dataset, errors: &mut FieldErrors) {
+    let Some(text) = dataset.metadata.annotations.get(EVERY) else { return };
+    if every(dataset).is_none() {
+        let at = Path::root("metadata").key("annotations").key(EVERY);
+        errors.invalid(&at, text, "must be a duration from 5s to 366 days, such as 10m or 1h 30m");
+    }
+}
+
+/// The interval for periodic scans, if set and valid.
+#[must_use]
+pub fn every(dataset: &Dataset) -> Option<SignedDuration> {
+    let every: SignedDuration = dataset.metadata.annotations.get(EVERY)?.trim().parse().ok()?;
+    (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
+}
+
+/// The Dataset label that prefetches it before its pods start: `disk`, or `page-cache` to also load it into the node's memory.
+pub const LOAD_FIRST: &str = "fluvial.io/load-first";
+
+/// The tier that the dataset must be loaded into before its pods start, if any.
+#[must_use]
+pub fn load_first(dataset: &Dataset) -> Option<LoadTier> {
+    match dataset.metadata.labels.get(LOAD_FIRST)?.as_str() {
+        "disk" => Some(LoadTier::Disk),
+        "page-cache" => Some(LoadTier::PageCache),
+        _ => None,
+    }
+}
+
+/// Rejects an unknown label value.
+pub(crate) fn validate_load_first(dataset: &Dataset, errors: &mut FieldErrors) {
+    if let Some(said) = dataset.metadata.labels.get(LOAD_FIRST).filter(|_| load_first(dataset).is_none()) {
+        errors.invalid(&Path::root("metadata").key("labels").key(LOAD_FIRST), said, "must be disk or page-cache");
+    }
+}
