@@ -18,7 +18,9 @@ use std::time::Duration;
 use fluvial_model::desired::Work;
 use fluvial_model::engines::NodeReport;
 use fluvial_model::kinds::NodeUsage;
-use fluvial_model::report::{AgentReport, CacheReport, LoadReport, Report, StoredReport, merge, merge_loads};
+use fluvial_model::report::{
+    AgentReport, CachePhase, CacheReport, LoadReport, Report, StoredReport, merge, merge_loads,
+};
 use fluvial_model::share::Node;
 use fluvial_transfer::BlockStore;
 use tokio::sync::watch;
@@ -34,8 +36,6 @@ use crate::workers::Workers;
 
 /// Time after startup within which all previous sessions have reconnected: maximum backoff plus session setup.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(25);
-/// The phase of a cache that is not complete yet.
-pub(crate) const FILLING: &str = "Filling";
 
 /// The state of a connected node.
 struct NodeState {
@@ -316,9 +316,9 @@ impl Table {
         });
         own.written = self.written.get(id).cloned().unwrap_or_default();
         let mut others = others.peekable();
-        if !caches && own.problem.is_none() && own.phase == FILLING && others.peek().is_some() {
+        if !caches && own.problem.is_none() && own.phase == CachePhase::Filling && others.peek().is_some() {
             // This machine does not cache, so it must not delay readiness.
-            own.phase = "Ready".to_owned();
+            own.phase = CachePhase::Ready;
         }
         merge(own, others)
     }

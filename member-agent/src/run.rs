@@ -303,7 +303,7 @@ impl Agent {
                 services,
                 awaited: ReverseConnections::new(port.is_some()),
             };
-            let peers = work::Peers {
+            let peers = work::TaskEnvironment {
                 dialler: dialler.clone(),
                 relays,
                 front: front.clone(),

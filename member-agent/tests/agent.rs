@@ -14,7 +14,7 @@ use std::time::Duration;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, RunningAgent, StartError, UplinkState, join};
 use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, MigrateWork, RemoveWork, ScanWork, Work};
 use fluvial_model::kinds::MigrateVerify;
-use fluvial_model::report::{MigratePhase, Report, Version};
+use fluvial_model::report::{CachePhase, MigratePhase, Report, Version};
 use fluvial_model::uri::Uri;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, ReadFile};
@@ -184,7 +184,7 @@ async fn a_dataset_is_scanned_then_cached_then_evicted() {
     let cache =
         CacheWork { dataset: dataset(), root: found.root.clone(), sources, pinned: true, ..CacheWork::default() };
     let id = bed.hub.assign(Work::Cache(cache));
-    let ready = |report: &Report| matches!(report, Report::Cache(cache) if cache.phase == "Ready");
+    let ready = |report: &Report| matches!(report, Report::Cache(cache) if cache.phase == CachePhase::Ready);
     let (_, Report::Cache(report)) = bed.hub.report(&id, "a filled cache", ready).await else { unreachable!() };
     let media: u64 = report.nodes.iter().flat_map(|node| &node.media).map(|medium| medium.cached_bytes).sum();
     assert_eq!((report.root, report.cached_bytes, media), (found.root, found.totals.bytes, found.totals.bytes));
@@ -453,7 +453,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
         })
     };
     let held = [cache("known", &version.root.to_string()), cache("unknown", &version.root.to_string())];
-    let ready = |report: &Report| matches!(report, Report::Cache(cache) if cache.phase == "Ready");
+    let ready = |report: &Report| matches!(report, Report::Cache(cache) if cache.phase == CachePhase::Ready);
     for work in &held {
         let id = bed.hub.assign(work.clone());
         bed.hub.report(&id, "a full cache", ready).await;

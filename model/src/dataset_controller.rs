@@ -19,7 +19,7 @@ use crate::kinds::{
 };
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::placement::Decision;
-use crate::report::{CacheReport, Report, ScanReport, StoredReport};
+use crate::report::{CachePhase, CacheReport, Report, ScanReport, StoredReport};
 use crate::uri::Uri;
 use crate::{offer, route};
 
@@ -407,12 +407,12 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
 pub fn cache_status(said: &CacheReport, now: Timestamp) -> CacheLocationStatus {
     CacheLocationStatus {
         engine: if said.engine.is_empty() { NATIVE.to_owned() } else { said.engine.clone() },
-        phase: said.phase.clone(),
+        phase: said.phase.as_str().to_owned(),
         cached_bytes: said.cached_bytes,
         total_bytes: said.total_bytes,
         cached_files: said.cached_files,
         total_files: said.total_files,
-        cached_fraction: fraction(said.cached_bytes, said.total_bytes, said.phase == "Ready"),
+        cached_fraction: fraction(said.cached_bytes, said.total_bytes, said.phase == CachePhase::Ready),
         nodes: said.nodes.clone(),
         root: Some(said.root.clone()).filter(|root| !root.is_empty()),
         message: said.problem.as_ref().map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),

@@ -122,14 +122,40 @@ pub struct ProcessReport {
 /// The limit of a container's termination message in Kubernetes.
 pub const MAX_RESULT_BYTES: u64 = 4096;
 
+/// The state of a cache, ordered from worst to best.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CachePhase {
+    Failed,
+    /// Filling ended with files missing, for example because they do not fit.
+    Partial,
+    #[default]
+    #[serde(alias = "")]
+    Filling,
+    /// Files are fetched when they are read.
+    OnDemand,
+    Ready,
+}
+
+impl CachePhase {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Failed => "Failed",
+            Self::Partial => "Partial",
+            Self::Filling => "Filling",
+            Self::OnDemand => "OnDemand",
+            Self::Ready => "Ready",
+        }
+    }
+}
+
 /// What the cache holds of a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct CacheReport {
     /// The cache engine, such as `alluxio`; empty for the native engine.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub engine: String,
-    /// `Filling`, `Ready`, `Partial` or `Failed`.
-    pub phase: String,
+    pub phase: CachePhase,
     pub root: String,
     pub cached_bytes: u64,
     pub total_bytes: u64,
@@ -148,10 +174,8 @@ pub struct CacheReport {
 /// much as its fullest node; the workers of a distributed engine add up. The phase is that of the least advanced node.
 #[must_use]
 pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
-    // The worst first.
-    let rank = |phase: &str| ["Failed", "Partial", "Filling", "OnDemand", "Ready"].iter().position(|p| *p == phase);
     let mut merged = own;
-    for other in others.filter(|other| other.phase == "Failed" || !other.root.is_empty()) {
+    for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
         if !other.written.is_empty() {
             // Hashing keeps the token's length fixed for any number of nodes.
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
@@ -159,16 +183,14 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
         merged.nodes.extend(other.nodes.iter().cloned());
         // A node that holds another version contributes only its space usage, and why it does not get this one.
         if other.root != merged.root {
-            if other.phase == "Failed" {
-                merged.phase.clone_from(&other.phase);
+            if other.phase == CachePhase::Failed {
+                merged.phase = other.phase;
             }
             merged.problem = merged.problem.or_else(|| other.problem.clone());
-            merged.phase = if merged.phase == "Ready" { "Filling".to_owned() } else { merged.phase };
+            merged.phase = if merged.phase == CachePhase::Ready { CachePhase::Filling } else { merged.phase };
             continue;
         }
-        if rank(&other.phase) < rank(&merged.phase) {
-            merged.phase.clone_from(&other.phase);
-        }
+        merged.phase = merged.phase.min(other.phase);
         if engines::definition(&other.engine).is_some_and(|engine| engine.distributed) {
             merged.cached_bytes = merged.cached_bytes.saturating_add(other.cached_bytes);
             merged.cached_files = merged.cached_files.max(other.cached_files);
@@ -398,33 +420,38 @@ pub struct AgentReport {
 mod tests {
     use super::*;
 
-    fn says(node: &str, phase: &str, root: &str, cached_bytes: u64) -> CacheReport {
+    fn says(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) -> CacheReport {
         let nodes = vec![NodeUsage { node: node.to_owned(), ..NodeUsage::default() }];
-        let (phase, root) = (phase.to_owned(), root.to_owned());
+        let root = root.to_owned();
         CacheReport { phase, root, cached_bytes, total_bytes: 100, nodes, ..CacheReport::default() }
     }
 
     #[test]
     fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
-        let (ready, filling) = (says("a", "Ready", "r", 100), says("b", "Filling", "r", 40));
+        let (ready, filling) = (says("a", CachePhase::Ready, "r", 100), says("b", CachePhase::Filling, "r", 40));
         let merged = merge(ready.clone(), [&filling].into_iter());
-        assert_eq!((merged.phase.as_str(), merged.cached_bytes, merged.nodes.len()), ("Filling", 100, 2));
+        assert_eq!((merged.phase, merged.cached_bytes, merged.nodes.len()), (CachePhase::Filling, 100, 2));
         let merged = merge(filling, [&ready].into_iter());
-        assert_eq!((merged.phase.as_str(), merged.cached_bytes, merged.nodes.len()), ("Filling", 100, 2));
-        let older = says("b", "Ready", "before", 300);
+        assert_eq!((merged.phase, merged.cached_bytes, merged.nodes.len()), (CachePhase::Filling, 100, 2));
+        let older = says("b", CachePhase::Ready, "before", 300);
         let merged = merge(ready.clone(), [&older].into_iter());
-        assert_eq!((merged.phase.as_str(), merged.cached_bytes), ("Filling", 100), "it holds another version");
+        assert_eq!((merged.phase, merged.cached_bytes), (CachePhase::Filling, 100), "it holds another version");
         let problem = Some(Problem { reason: "AccessDenied".into(), message: "no".into(), retrying: false });
-        let stuck = CacheReport { problem: problem.clone(), ..says("b", "Failed", "before", 300) };
+        let stuck = CacheReport { problem: problem.clone(), ..says("b", CachePhase::Failed, "before", 300) };
         let merged = merge(ready.clone(), [&stuck].into_iter());
-        assert_eq!((merged.phase.as_str(), merged.cached_bytes, merged.problem), ("Failed", 100, problem));
+        assert_eq!((merged.phase, merged.cached_bytes, merged.problem), (CachePhase::Failed, 100, problem));
         assert_eq!(merge(ready.clone(), std::iter::empty()), ready);
     }
 
     #[test]
     fn merged_write_token_changes_when_any_node_writes() {
-        let wrote = |node: &str, written: &str| CacheReport { written: written.into(), ..says(node, "Ready", "r", 1) };
-        let of = |a: &str, b: &str| merge(says("own", "Ready", "r", 1), [wrote("a", a), wrote("b", b)].iter()).written;
+        let wrote = |node: &str, written: &str| CacheReport {
+            written: written.into(),
+            ..says(node, CachePhase::Ready, "r", 1)
+        };
+        let of = |a: &str, b: &str| {
+            merge(says("own", CachePhase::Ready, "r", 1), [wrote("a", a), wrote("b", b)].iter()).written
+        };
         assert_eq!(of("", ""), "");
         let all = BTreeSet::from([of("1", ""), of("2", ""), of("", "1"), of("1", "1"), of("1", "2"), of("2", "1")]);
         // The token need not identify the node: two nodes do not write at the same instant.

@@ -22,7 +22,7 @@ use fluvial_member_agent::connect::connect;
 use fluvial_member_agent::uplink::backoff;
 use fluvial_model::desired::Work;
 use fluvial_model::liveness::HEARTBEAT;
-use fluvial_model::report::{AgentReport, CacheReport, Report, ScanReport, Totals, Version};
+use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report, ScanReport, Totals, Version};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as Said;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
@@ -385,7 +385,7 @@ fn done(work: &Work) -> Option<Report> {
             top_mode: None,
         })),
         Work::Cache(cache) => Some(Report::Cache(CacheReport {
-            phase: "Ready".to_owned(),
+            phase: CachePhase::Ready,
             root: cache.root.clone(),
             cached_bytes: totals.bytes,
             total_bytes: totals.bytes,

@@ -286,17 +286,22 @@ fn without_progress(report: &Report) -> Report {
 
 #[cfg(test)]
 mod tests {
+    use fluvial_model::report::CachePhase;
+
     use super::*;
 
-    fn filling(cached_bytes: u64, phase: &str) -> StoredReport {
-        let report = CacheReport { phase: phase.to_owned(), cached_bytes, ..CacheReport::default() };
+    fn filling(cached_bytes: u64, phase: CachePhase) -> StoredReport {
+        let report = CacheReport { phase, cached_bytes, ..CacheReport::default() };
         StoredReport { generation: 1, sequence: 0, report: Report::Cache(report) }
     }
 
     #[test]
     fn progress_can_wait_and_a_change_of_state_cannot() {
-        assert!(!is_news(&filling(1, "Filling"), &filling(2, "Filling")));
-        assert!(is_news(&filling(2, "Filling"), &filling(2, "Ready")));
-        assert!(is_news(&filling(2, "Filling"), &StoredReport { generation: 2, ..filling(2, "Filling") }));
+        assert!(!is_news(&filling(1, CachePhase::Filling), &filling(2, CachePhase::Filling)));
+        assert!(is_news(&filling(2, CachePhase::Filling), &filling(2, CachePhase::Ready)));
+        assert!(is_news(
+            &filling(2, CachePhase::Filling),
+            &StoredReport { generation: 2, ..filling(2, CachePhase::Filling) }
+        ));
     }
 }

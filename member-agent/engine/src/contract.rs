@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use fluvial_model::desired::DatasetKey;
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder};
-use fluvial_model::report::CacheReport;
+use fluvial_model::report::{CachePhase, CacheReport};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{BlockStore, Location};
 use tempfile::TempDir;
@@ -115,7 +115,7 @@ async fn fill(engine: &Arc<dyn Engine>, request: &CacheRequest) -> Result<Loaded
 }
 
 /// The cache status: phase, cached and total bytes and files, and bytes across all media.
-async fn held(engine: &Arc<dyn Engine>, name: &str) -> Option<(String, [u64; 5])> {
+async fn held(engine: &Arc<dyn Engine>, name: &str) -> Option<(CachePhase, [u64; 5])> {
     let report: CacheReport = engine.status(&format!("uid-{name}")).await.expect("the engine can look")?;
     let media = report.nodes.iter().flat_map(|node| &node.media).map(|medium| medium.cached_bytes).sum();
     let numbers = [report.cached_bytes, report.total_bytes, report.cached_files, report.total_files, media];
@@ -131,8 +131,8 @@ fn complete(loaded: Result<Loaded, EngineError>, when: &str) {
     assert!(matches!(loaded, Ok(Loaded::Complete)), "{when}: {loaded:?}");
 }
 
-fn ready(bytes: u64, files: u64) -> Option<(String, [u64; 5])> {
-    Some(("Ready".to_owned(), [bytes, bytes, files, files, bytes]))
+fn ready(bytes: u64, files: u64) -> Option<(CachePhase, [u64; 5])> {
+    Some((CachePhase::Ready, [bytes, bytes, files, files, bytes]))
 }
 
 /// Runs every check.
@@ -173,7 +173,7 @@ async fn a_dataset_is_cached_and_reported_exactly(open: Open) {
         assert_eq!(held(&engine, "set").await, None);
         engine.prepare(&request).await.expect("the blocks are at hand");
         let total = 5 + (9 << 20);
-        assert_eq!(held(&engine, "set").await, Some(("Filling".to_owned(), [0, total, 0, 3, 0])));
+        assert_eq!(held(&engine, "set").await, Some((CachePhase::Filling, [0, total, 0, 3, 0])));
         complete(engine.load(&request).await, "first load");
         assert_eq!(held(&engine, "set").await, ready(total, 3));
         assert_eq!(used(&engine).await, total);
@@ -239,7 +239,7 @@ async fn a_dataset_that_does_not_fit_is_partial(open: Open) {
     let loaded = fill(&engine, &request).await;
     assert!(matches!(loaded, Ok(Loaded::Partial(_))), "{loaded:?}");
     let (phase, [cached, total, files, all, media]) = held(&engine, "set").await.expect("it was prepared");
-    assert_eq!((phase.as_str(), total, all), ("Partial", 160, 3));
+    assert_eq!((phase, total, all), (CachePhase::Partial, 160, 3));
     assert!(cached <= 100 && cached == media && files < all, "{cached} bytes, {media} on media, {files} files");
     assert_eq!(used(&engine).await, cached);
     // Once there is space, the rest is fetched.
@@ -278,7 +278,7 @@ async fn a_digest_mismatch_is_refused(open: Open) {
     let engine = bed.engine(AMPLE);
     let loaded = fill(&engine, &request).await;
     assert!(matches!(&loaded, Err(EngineError::DigestMismatch { path, .. }) if path == "bad"), "{loaded:?}");
-    assert_eq!(held(&engine, "set").await, Some(("Filling".to_owned(), [3, 8, 1, 2, 3])), "the good file is held");
+    assert_eq!(held(&engine, "set").await, Some((CachePhase::Filling, [3, 8, 1, 2, 3])), "the good file is held");
     bed.write("bad", b"12345", 1);
     complete(engine.load(&request).await, "the right contents");
 }
@@ -359,7 +359,7 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
         let request = on_demand(bed.request("set", bed.version(&["dir/large", "empty", "other"], digested)));
         complete(fill(&engine, &request).await, "nothing is wanted beforehand");
         let total = contents.len() as u64 + 3;
-        assert_eq!(held(&engine, "set").await, Some(("OnDemand".to_owned(), [0, total, 0, 3, 0])));
+        assert_eq!(held(&engine, "set").await, Some((CachePhase::OnDemand, [0, total, 0, 3, 0])));
 
         let file = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("it is in the version");
         assert_eq!(file.size, contents.len() as u64);
@@ -373,7 +373,7 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
         assert_eq!((empty.size, read(&empty, 0, 9).await.expect("nothing to read")), (0, Vec::new()));
         drop((file, again, empty));
         let (phase, [cached, _, files, ..]) = held(&engine, "set").await.expect("it is held");
-        assert_eq!((phase.as_str(), cached, files), ("OnDemand", contents.len() as u64, 2));
+        assert_eq!((phase, cached, files), (CachePhase::OnDemand, contents.len() as u64, 2));
 
         // The file is still complete after a restart without the source.
         bed.remove("dir/large");
@@ -557,7 +557,7 @@ async fn a_partial_download_survives_a_restart(open: Open) {
         engine.prepare(&request).await.expect("the blocks are at hand");
         let file = engine.open("uid-set", request.root, &relative("large")).await.expect("it is in the version");
         read(&file, 2 * MIB as u64, 3 * MIB).await.expect("the source is there");
-        let half = Some(("OnDemand".to_owned(), [3 << 20, contents.len() as u64, 0, 1, 3 << 20]));
+        let half = Some((CachePhase::OnDemand, [3 << 20, contents.len() as u64, 0, 1, 3 << 20]));
         assert_eq!((held(&engine, "set").await, used(&engine).await), (half.clone(), 3 << 20), "while it is open");
         drop(file);
         assert_eq!(held(&engine, "set").await, half, "closed");

@@ -44,7 +44,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::kinds::NodeUsage;
 use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_model::report::CacheReport;
+use fluvial_model::report::{CachePhase, CacheReport};
 use fluvial_transfer::BlockStore;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{Semaphore, watch};
@@ -343,13 +343,13 @@ impl Engine for NodeCache {
             let Some(held) = held else { return Ok(None) };
             let complete = held.cached_files == held.total_files;
             let phase = match (complete, held.on_demand, partial) {
-                (true, ..) => "Ready",
-                (false, true, _) => "OnDemand",
-                (false, false, true) => "Partial",
-                (false, false, false) => "Filling",
+                (true, ..) => CachePhase::Ready,
+                (false, true, _) => CachePhase::OnDemand,
+                (false, false, true) => CachePhase::Partial,
+                (false, false, false) => CachePhase::Filling,
             };
             Ok(Some(CacheReport {
-                phase: phase.to_owned(),
+                phase,
                 cached_bytes: held.cached_bytes,
                 total_bytes: held.total_bytes,
                 cached_files: held.cached_files,

@@ -25,8 +25,8 @@ use fluvial_engine::Engine;
 use fluvial_model::desired::{PausedWork, RestoreWork, ScanWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::report::{
-    BackupReport, CacheReport, LeaveReport, MigratePhase, MigrateReport, MountReport, Problem, RemoveReport, Report,
-    RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport, Version,
+    BackupReport, CachePhase, CacheReport, LeaveReport, MigratePhase, MigrateReport, MountReport, Problem,
+    RemoveReport, Report, RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport, Version,
 };
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Access, BlockStore, Journal, TransferError};
@@ -70,7 +70,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// The tasks' environment: other agents, resource limits and the platform.
 #[derive(Clone)]
-pub struct Peers {
+pub struct TaskEnvironment {
     /// Connects to other agents.
     pub dialler: Dialler,
     /// Sources served to other agents.
@@ -110,7 +110,7 @@ pub struct WorkContext {
     link: HubLink,
     mounts: Mounts,
     volumes: Volumes,
-    pub(super) peers: Peers,
+    pub(super) peers: TaskEnvironment,
     scans: Semaphore,
     copies: Semaphore,
     loads: Semaphore,
@@ -128,7 +128,7 @@ impl WorkContext {
         engine: Arc<dyn Engine>,
         link: HubLink,
         (mounts, volumes): (Mounts, Volumes),
-        peers: Peers,
+        peers: TaskEnvironment,
     ) -> Self {
         let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
         let followed = Arc::default();
@@ -315,8 +315,8 @@ impl WorkContext {
             Work::Cache(cache) => {
                 let held = self.engine.status(&cache.dataset.uid).await.ok().flatten();
                 let held = held.unwrap_or_else(|| CacheReport { root: cache.root.clone(), ..CacheReport::default() });
-                let phase = if problem.retrying { "Filling" } else { "Failed" };
-                Report::Cache(CacheReport { phase: phase.to_owned(), problem: Some(problem), ..held })
+                let phase = if problem.retrying { CachePhase::Filling } else { CachePhase::Failed };
+                Report::Cache(CacheReport { phase, problem: Some(problem), ..held })
             }
             Work::Engine(engine) => self.engine_failed(id, engine, problem),
             Work::Migrate(_) | Work::Restore(_) => {

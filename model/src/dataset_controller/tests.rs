@@ -435,7 +435,7 @@ fn cache_report_sets_the_location_status_and_totals() {
     world.scanned();
     world.place_in(&["a"]);
     let said = CacheReport {
-        phase: "Filling".into(),
+        phase: CachePhase::Filling,
         root: "r".into(),
         cached_bytes: 1024,
         total_bytes: 4096,

@@ -16,7 +16,7 @@ use fluvial_member_agent::ledger::{Assignment, Entry, Error, Ledger};
 use fluvial_member_agent::processes::Processes;
 use fluvial_member_agent::rates::Rates;
 use fluvial_member_agent::uplink::{Logs, Uplink};
-use fluvial_model::report::{AgentReport, CacheReport, Report};
+use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -201,12 +201,13 @@ impl Worker {
         }
         let last = self.ledger.last_report(&id).filter(|last| last.generation == generation);
         // No report follows the final one, so its loss cannot be masked.
-        let over =
-            last.as_ref().is_some_and(|last| matches!(&last.report, Report::Cache(said) if said.phase == "Ready"));
+        let over = last
+            .as_ref()
+            .is_some_and(|last| matches!(&last.report, Report::Cache(said) if said.phase == CachePhase::Ready));
         if last.is_none() || !(over || self.stage.stopping()) {
-            let phase = if self.stage.below(3) == 0 { "Ready" } else { "Filling" };
+            let phase = if self.stage.below(3) == 0 { CachePhase::Ready } else { CachePhase::Filling };
             let cached_bytes = self.stage.value();
-            let report = Report::Cache(CacheReport { phase: phase.into(), cached_bytes, ..CacheReport::default() });
+            let report = Report::Cache(CacheReport { phase, cached_bytes, ..CacheReport::default() });
             self.ledger.call(move |ledger| ledger.report(&id, generation, &report)).await?;
             self.stage.figures.count("reports");
         }

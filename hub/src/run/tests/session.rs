@@ -12,7 +12,7 @@ use fluvial_certs::Identity;
 use fluvial_model::desired::{CacheWork, DatasetKey, Endpoint, Work, assignment_key};
 use fluvial_model::kinds::{Cluster, Dataset, DatasetSpec, DatasetStatus, Mount, Secret, SecretKeySelector};
 use fluvial_model::manifest::{BlockHash, Digest, Entry, File, RelativePath, TreeBuilder};
-use fluvial_model::report::{AgentReport, CacheReport, Report, StoredReport, report_key};
+use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report, StoredReport, report_key};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::uri::Uri;
 use fluvial_proto::v1;
@@ -229,7 +229,7 @@ async fn reports_are_stored_and_acknowledged_and_never_outlive_their_assignment(
     agent.welcome().await;
 
     let filling =
-        |cached_bytes| Report::Cache(CacheReport { phase: "Filling".into(), cached_bytes, ..Default::default() });
+        |cached_bytes| Report::Cache(CacheReport { phase: CachePhase::Filling, cached_bytes, ..Default::default() });
     let said = |id: &str, sequence, report: &Report| {
         let report = serde_json::to_vec(report).unwrap().into();
         FromAgent::Report(v1::WorkReport { id: id.to_owned(), generation, sequence, report })

@@ -6,7 +6,7 @@ use std::time::Duration;
 use fluvial_engine::{CacheRequest, Loaded};
 use fluvial_model::desired::{CacheWork, Work};
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::report::{CacheReport, Problem, Report};
+use fluvial_model::report::{CachePhase, CacheReport, Problem, Report};
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::place::readonly::ReadOnly;
 use tokio::time::Instant;
@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use super::super::report::{self, WorkError};
 use super::{WorkContext, ticker};
 use crate::ledger::Secrets;
-use crate::nodes::FILLING;
 use crate::share::NodesBackend;
 use crate::{blocks, locate};
 
@@ -68,7 +67,7 @@ impl WorkContext {
         let uid = &work.dataset.uid;
         if !self.peers.caches {
             let held = self.engine.status(uid).await?.unwrap_or_default();
-            let phase = if work.on_demand { held.phase } else { FILLING.to_owned() };
+            let phase = if work.on_demand { held.phase } else { CachePhase::Filling };
             return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..held }));
         }
         let load = async {

@@ -8,7 +8,7 @@ use fluvial_model::desired::{CacheWork, ExternalCache};
 use fluvial_model::engines::{self, Access};
 use fluvial_model::kinds::cachelocation::MediumUsage;
 use fluvial_model::manifest::RelativePath;
-use fluvial_model::report::{CacheReport, Problem, Report};
+use fluvial_model::report::{CachePhase, CacheReport, Problem, Report};
 use tokio::sync::watch;
 
 use super::engine::not_ready;
@@ -35,9 +35,9 @@ impl WorkContext {
         let has_objects = engines::definition(&external.engine).is_some_and(|engine| engine.access == Access::Socket);
         let is_worker = external.workers.contains(&self.peers.node);
         let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
-            (true, _) => ("OnDemand", None),
-            (false, true) => ("Filling", None),
-            (false, false) => ("Ready", None),
+            (true, _) => (CachePhase::OnDemand, None),
+            (false, true) => (CachePhase::Filling, None),
+            (false, false) => (CachePhase::Ready, None),
         };
         let progress = watch::Sender::default();
         let mut load = Box::pin(self.load_engine(uid, external, paths, &progress));
@@ -55,7 +55,7 @@ impl WorkContext {
             let cached_files = if cached_bytes >= totals.total_bytes { totals.total_files } else { 0 };
             let report = CacheReport {
                 engine: external.engine.clone(),
-                phase: phase.to_owned(),
+                phase,
                 nodes: nodes.collect(),
                 cached_bytes,
                 cached_files: usage.and_then(|usage| usage.objects).unwrap_or(cached_files),
@@ -67,10 +67,10 @@ impl WorkContext {
                 last = Some(report);
             }
             tokio::select! {
-                loaded = &mut load, if is_worker && phase == "Filling" => {
+                loaded = &mut load, if is_worker && phase == CachePhase::Filling => {
                     let no_space = |message| Problem { reason: "NoSpace".to_owned(), message, retrying: false };
                     problem = loaded?.without_room.map(no_space);
-                    phase = if problem.is_some() { "Partial" } else { "Ready" };
+                    phase = if problem.is_some() { CachePhase::Partial } else { CachePhase::Ready };
                 }
                 changed = state.changed() => changed.map_err(|_| WorkError::Cancelled)?,
             }

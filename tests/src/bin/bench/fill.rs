@@ -19,7 +19,7 @@ use fluvial_model::kinds::{
     PlacementSpec,
 };
 use fluvial_model::placement::{Decision, place};
-use fluvial_model::report::{CacheReport, Report, ScanReport, StoredReport, Totals, Version, report_key};
+use fluvial_model::report::{CachePhase, CacheReport, Report, ScanReport, StoredReport, Totals, Version, report_key};
 use fluvial_model::resource::Resource;
 use fluvial_model::selector::LabelSelector;
 use fluvial_model::store::{Compare, Op, Txn};
@@ -194,7 +194,7 @@ impl Filler {
                 next.assignments.iter().filter(|(c, w)| !reports.contains_key(&(c.clone(), w.0.id()))).collect();
             for (cluster, work) in &missing {
                 let report = Report::Cache(CacheReport {
-                    phase: "Ready".to_owned(),
+                    phase: CachePhase::Ready,
                     root: version.root.clone(),
                     cached_bytes: bytes,
                     total_bytes: bytes,

@@ -7,7 +7,7 @@ use fluvial_certs::{Bundle, Identity, KeyPair};
 use fluvial_model::desired::{assignment_key, split_assignment_key};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::manifest::BlockHash;
-use fluvial_model::report::{AgentReport, CacheReport, Report, StoredReport, report_key};
+use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report, StoredReport, report_key};
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
@@ -115,7 +115,7 @@ async fn report_on_another_clusters_work_is_ignored() {
     let before = state().await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("beta"))), "j", 0, 0).await;
     agent.welcome().await;
-    let report = Report::Cache(CacheReport { phase: "Ready".into(), ..CacheReport::default() });
+    let report = Report::Cache(CacheReport { phase: CachePhase::Ready, ..CacheReport::default() });
     let report = Bytes::from(serde_json::to_vec(&report).unwrap());
     let ids = [id.clone(), format!("../alpha/{id}"), format!("/assignments/alpha/{id}"), String::new(), "..".into()];
     for id in &ids {
