@@ -11,10 +11,11 @@ default:
 
 # Formatting, lints and documentation, without changing anything.
 check:
-    tests/bed/install ruff mypy
+    tests/bed/install ruff mypy python-sdk
     ruff check .
     ruff format --check .
     mypy --strict deploy/release.py
+    sdk/python/tools/check
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --locked -- -D warnings
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --locked
@@ -28,6 +29,7 @@ fix:
     tests/bed/install ruff
     ruff check --fix .
     ruff format .
+    sdk/python/tools/unasync.py
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
@@ -61,11 +63,14 @@ cluster:
 
 # Install what the benchmarks of an area compare with; of all, if none is given.
 bench-setup AREA='all':
-    case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; bind|place) tests/bed/install kubernetes ;; *) tests/bed/install benches ;; esac
+    case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; python) tests/bed/install minio python-sdk ;; bind|place) tests/bed/install kubernetes ;; *) tests/bed/install benches ;; esac
 
-# Measure one area against its peers: hub, fleet, catalog, mount, transfer, backup, bind or place. BENCH_SIZE=small|full
+# Measure one area against its peers: hub, fleet, catalog, mount, transfer, backup, bind, place or python. BENCH_SIZE=small|full
 bench AREA: (bench-setup AREA)
-    cargo run --release -p fluvial-tests --bin bench -- {{AREA}}
+    if [[ {{AREA}} == python ]]; then \
+      cargo build --release --locked -p fluvial; \
+      FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/release/fluvial PYTHONPATH=sdk/python/src python-sdk sdk/python/tests/bench.py; \
+    else cargo run --release -p fluvial-tests --bin bench -- {{AREA}}; fi
 
 # Simulate hubs and agents: seeds to run again, `--minutes 30` for fresh ones, `SEED --trace` for the whole story.
 simulate *ARGS:

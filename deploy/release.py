@@ -3,7 +3,7 @@
 
     deploy/release.py [--program FILE] [--out FOLDER]
 
-Without --program it builds one with the profile `dist`, which takes long. It needs cargo and Python 3.10 or newer.
+Without --program it builds one with the profile `dist`, which takes long. It needs cargo and Python 3.11 or newer.
 The program needs glibc (the version is in the wheel's name) and libgcc where it runs; the image has both.
 """
 
@@ -14,15 +14,18 @@ import io
 import json
 import platform
 import re
+import runpy
 import shutil
 import subprocess
 import sys
 import tarfile
+import tomllib
 import zipfile
 from collections.abc import Iterable
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+SDK = ROOT / "sdk/python"
 BILL = "fluvial.spdx.json"
 LICENCE_FILES = re.compile(r"^(licen[cs]e|copying|notice|copyright|unlicense)", re.IGNORECASE)
 
@@ -97,19 +100,41 @@ def add_to_tar(archive: tarfile.TarFile, name: str, content: bytes, mode: int = 
     archive.addfile(header, io.BytesIO(content))
 
 
+def sdk_metadata(version: str) -> tuple[str, str]:
+    """The wheel's METADATA and entry points, from the SDK's pyproject.toml."""
+    if (own := runpy.run_path(str(SDK / "src/fluvial/_version.py"))["__version__"]) != version:
+        sys.exit(f"the program is version {version} and the SDK {own}: update sdk/python/src/fluvial/_version.py")
+    project = tomllib.loads((SDK / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    fields = [
+        "Metadata-Version: 2.4",
+        f"Name: {project['name']}",
+        f"Version: {version}",
+        f"Summary: {project['description']}",
+        f"License-Expression: {project['license']}",
+        f"Requires-Python: {project['requires-python']}",
+        "Description-Content-Type: text/markdown",
+        *(f"Requires-Dist: {requirement}" for requirement in project["dependencies"]),
+    ]
+    for extra, requirements in project["optional-dependencies"].items():
+        fields += [f"Provides-Extra: {extra}", *(f'Requires-Dist: {one}; extra == "{extra}"' for one in requirements)]
+    entry_points = ""
+    for group, entries in project["entry-points"].items():
+        entry_points += f"[{group}]\n" + "".join(f"{name} = {target}\n" for name, target in entries.items())
+    return "\n".join(fields) + "\n\n", entry_points
+
+
 def wheel(path: Path, version: str, tag: str, program: bytes, documents: Iterable[tuple[str, bytes]]) -> None:
-    """A wheel that puts the program on the PATH of its environment (PyPA's binary distribution format)."""
+    """A wheel of the SDK that also puts the program on its environment's PATH (PyPA's binary distribution format)."""
     info = f"fluvial-{version}.dist-info"
-    summary = "One hub over every place where your datasets live"
-    metadata = (
-        f"Metadata-Version: 2.4\nName: fluvial\nVersion: {version}\nSummary: {summary}\n"
-        "License-Expression: Apache-2.0\nRequires-Python: >=3.10\nDescription-Content-Type: text/markdown\n\n"
-    )
+    metadata, entry_points = sdk_metadata(version)
     about = f"Wheel-Version: 1.0\nGenerator: fluvial\nRoot-Is-Purelib: false\nTag: {tag}\n"
+    sources = sorted(file for file in (SDK / "src").rglob("*") if file.suffix in (".py", ".typed"))
     files = [
+        *((file.relative_to(SDK / "src").as_posix(), file.read_bytes(), 0o644) for file in sources),
         (f"fluvial-{version}.data/scripts/fluvial", program, 0o755),
         *((f"{info}/licenses/{name}", content, 0o644) for name, content in documents),
         (f"{info}/METADATA", metadata.encode() + (ROOT / "README.md").read_bytes(), 0o644),
+        (f"{info}/entry_points.txt", entry_points.encode(), 0o644),
         (f"{info}/WHEEL", about.encode(), 0o644),
     ]
     record = ""

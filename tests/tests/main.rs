@@ -46,6 +46,7 @@ mod nodes;
 mod notifications;
 mod operation_faults;
 mod processes;
+mod python;
 mod reads;
 mod relay;
 mod release;

@@ -54,9 +54,15 @@ fn released_binary_runs_the_demo_without_rust() {
     assert!(licences.contains("tokio 1.") && unpacked.join("LICENSE").is_file());
 
     let environment = folder.path().join("environment");
-    let python = bed_bin("python-models").canonicalize().unwrap().parent().unwrap().join("../pip/bin/python");
-    said(Command::new(python).args(["-m", "venv"]).arg(&environment));
+    said(Command::new(bed_bin("python-sdk")).args(["-m", "venv"]).arg(&environment));
+    // The SDK's dependencies come from the test bed, so pip checks them without a network.
+    let packages = |python| said(Command::new(python).args(["-c", "import site; print(site.getsitepackages()[0])"]));
+    let link = Path::new(packages(environment.join("bin/python")).trim()).join("bed.pth");
+    fs::write(link, packages(bed_bin("python-sdk"))).unwrap();
     said(Command::new(environment.join("bin/pip")).args(["install", "--no-index"]).arg(find(&files, ".whl")));
+    let mut python = Command::new(environment.join("bin/python"));
+    python.arg(repo_root().join("sdk/python/tests/installed.py"));
+    said(python.env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path()));
     let mut demo = Command::new(environment.join("bin/fluvial"));
     assert_whole(&said(demo.arg("demo").env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path())));
 

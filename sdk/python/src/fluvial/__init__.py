@@ -1,0 +1,100 @@
+"""Datasets, flows and files across clusters and clouds.
+
+    client = fluvial.Client()
+    run = client.get_dataset("images").migrate(to="cloud").preload("/train").process(train).run()
+    accuracy = run.wait(progress=True).result()
+
+`AsyncClient` has the same names. `LocalFleet` starts a hub on this machine, and every library that uses fsspec reads
+`fluvial://NAMESPACE/DATASET/PATH`.
+"""
+
+from ._async.client import AsyncClient, AsyncEvent
+from ._async.dataset import AsyncDataset
+from ._async.flow import AsyncFlow
+from ._async.infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
+from ._async.objects import AsyncObjects
+from ._async.resource import AsyncResource
+from ._async.run import AsyncRun
+from ._fleet import LocalFleet
+from ._fs.agent import S3Access
+from ._fs.filesystem import FluvialFileSystem
+from ._progress import Progress
+from ._query import QueryResult
+from ._steps import StepOptions
+from ._sync.client import Client, Event
+from ._sync.dataset import Dataset
+from ._sync.flow import Flow
+from ._sync.infrastructure import Cluster, Mount, Placement, Repository, Storage
+from ._sync.objects import Objects
+from ._sync.resource import Resource
+from ._sync.run import Run
+from ._version import __version__
+from .errors import (
+    AlreadyExists,
+    ApiError,
+    ConfigError,
+    Conflict,
+    FluvialError,
+    FluvialWarning,
+    Forbidden,
+    Invalid,
+    NotFound,
+    NotReady,
+    OperationCancelled,
+    OperationFailed,
+    Timeout,
+    Unauthorized,
+    Unavailable,
+)
+from .triggers import Cron, OnEvent
+
+__all__ = [
+    "AlreadyExists",
+    "ApiError",
+    "AsyncClient",
+    "AsyncCluster",
+    "AsyncDataset",
+    "AsyncEvent",
+    "AsyncFlow",
+    "AsyncMount",
+    "AsyncObjects",
+    "AsyncPlacement",
+    "AsyncRepository",
+    "AsyncResource",
+    "AsyncRun",
+    "AsyncStorage",
+    "Client",
+    "Cluster",
+    "ConfigError",
+    "Conflict",
+    "Cron",
+    "Dataset",
+    "Event",
+    "Flow",
+    "FluvialError",
+    "FluvialFileSystem",
+    "FluvialWarning",
+    "Forbidden",
+    "Invalid",
+    "LocalFleet",
+    "Mount",
+    "NotFound",
+    "NotReady",
+    "Objects",
+    "OnEvent",
+    "OperationCancelled",
+    "OperationFailed",
+    "Placement",
+    "Progress",
+    "QueryResult",
+    "Repository",
+    "Resource",
+    "Run",
+    "S3Access",
+    "StepOptions",
+    "Storage",
+    "Timeout",
+    "Unauthorized",
+    "Unavailable",
+    "__version__",
+]

@@ -1,0 +1,416 @@
+"""The entry point: one user's connection to a hub."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import AsyncGenerator, Iterable, Mapping
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+
+import yaml
+
+from .. import _kinds as kinds
+from .._config import Options
+from .._query import Parameter, QueryResult, bind
+from .._specs import Backend, BackendOptions, Named, Selector, location_uri, mounts, name_of, selector_text
+from .._util import Json, StrPath, as_list, compact, merged
+from ..errors import Forbidden, NotFound
+from .dataset import AsyncDataset
+from .flow import AsyncFlow
+from .infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
+from .resource import AsyncResource
+from .run import AsyncRun
+from .transport import AsyncTransport
+from .watch import EventType, changes
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+_QUERY = f"/apis/{kinds.FLUVIAL}/query"
+_CLASSES: dict[kinds.Kind, type[AsyncResource]] = {
+    kinds.CLUSTER: AsyncCluster,
+    kinds.DATASET: AsyncDataset,
+    kinds.MOUNT: AsyncMount,
+    kinds.PLACEMENT: AsyncPlacement,
+    kinds.REPOSITORY: AsyncRepository,
+    kinds.STORAGE: AsyncStorage,
+    **dict.fromkeys(kinds.OPERATIONS.values(), AsyncRun),
+}
+
+
+class AsyncEvent(NamedTuple):
+    """A change that a watch has seen."""
+
+    type: EventType
+    resource: AsyncResource
+
+
+class AsyncClient:
+    """A connection to a hub. It can be pickled, and used after a fork.
+
+    Without arguments it uses `$FLUVIAL_KUBECONFIG`, else `$FLUVIAL_SERVER`, else a pod's
+    `/var/run/secrets/fluvial.io/kubeconfig`, else `~/.config/fluvial/kubeconfig`.
+
+    Methods that list or watch take `namespace="*"` for all namespaces, and `labels` as a dict or as a selector such as
+    `"team in (a, b)"`. With `exist_ok`, methods that create return an object that already exists with these settings,
+    and leave its credentials as they are.
+
+    Args:
+        kubeconfig: The file that `fluvial up` or `fluvial user create` wrote.
+        context: A context in it. Default: the current one.
+        server: The hub's URL.
+        token: A user's token, or one from an identity provider.
+        token_file: A file with a token, which may be replaced at any time.
+        ca_file: The fleet's CA certificate.
+        namespace: The default namespace. Default: the context's, else `default`.
+        timeout: Seconds to wait for each response.
+
+    """
+
+    def __init__(
+        self,
+        kubeconfig: StrPath | None = None,
+        *,
+        context: str | None = None,
+        server: str | None = None,
+        token: str | None = None,
+        token_file: StrPath | None = None,
+        ca_file: StrPath | None = None,
+        namespace: str | None = None,
+        timeout: float = 60,
+    ) -> None:
+        self._hub = AsyncTransport(Options.resolve(kubeconfig, context, server, token, token_file, ca_file), timeout)
+        self.server = self._hub.config.server
+        self.namespace = namespace or self._hub.config.namespace
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.server} namespace={self.namespace!r}>"
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes its connections."""
+        await self._hub.close()
+
+    async def get_dataset(self, name: str, namespace: str | None = None) -> AsyncDataset:
+        """Raises `NotFound` if there is none."""
+        return await AsyncDataset._get(self._hub, kinds.DATASET, namespace or self.namespace, name)
+
+    async def list_datasets(
+        self, namespace: str | None = None, *, labels: Selector | None = None
+    ) -> list[AsyncDataset]:
+        """The datasets, by name."""
+        return await AsyncDataset._list(self._hub, kinds.DATASET, namespace or self.namespace, labels)
+
+    async def create_dataset(
+        self,
+        name: str,
+        source: StrPath | Mapping[str, StrPath] | None = None,
+        *,
+        options: BackendOptions | None = None,
+        writable: bool = False,
+        labels: Mapping[str, str] | None = None,
+        rescan_every: str | None = None,
+        spec: Mapping[str, Any] | None = None,
+        namespace: str | None = None,
+        exist_ok: bool = False,
+        wait: bool = True,
+        timeout: float = 600,
+    ) -> AsyncDataset:
+        """Registers files as a dataset. Nothing is copied.
+
+        Args:
+            name: Lower-case letters, digits and hyphens.
+            source: A directory on a member's machine, a URI such as `s3://bucket/prefix`, or several by their path in
+                the dataset. A dataset for Vineyard objects has none.
+            options: Such as `endpoint` and `access_key_id`. Credentials go into a Secret.
+            writable: Mounts and processes may write to the source.
+            labels: For selectors.
+            rescan_every: An interval such as `10m`.
+            spec: More fields of the spec, as in YAML.
+            namespace: Default: the client's.
+            exist_ok: Return the dataset if it exists with these settings.
+            wait: Wait for the first scan. Turn it off for a source that only a runtime can read.
+            timeout: Seconds to wait.
+
+        Raises:
+            NotReady: The source cannot be read. The dataset is removed again.
+
+        """
+        backend = Backend(f"{name}-options", options)
+        fields = compact(mounts=mounts(source, backend), accessModes=["ReadWriteMany"] if writable else None)
+        manifest = kinds.DATASET.manifest(
+            namespace or self.namespace,
+            name,
+            merged(fields, spec or {}),
+            labels=dict(labels or {}),
+            annotations=compact(**{"fluvial.io/rescan-every": rescan_every}),
+        )
+        return await AsyncDataset._create(
+            self._hub, kinds.DATASET, manifest, backend, exist_ok=exist_ok, wait=timeout if wait else None
+        )
+
+    async def get_cluster(self, name: str) -> AsyncCluster:
+        """Raises `NotFound` if there is none."""
+        return await AsyncCluster._get(self._hub, kinds.CLUSTER, "", name)
+
+    async def list_clusters(self, *, labels: Selector | None = None) -> list[AsyncCluster]:
+        """The members of the fleet."""
+        return await AsyncCluster._list(self._hub, kinds.CLUSTER, "", labels)
+
+    async def get_storage(self, name: str) -> AsyncStorage:
+        """Raises `NotFound` if there is none."""
+        return await AsyncStorage._get(self._hub, kinds.STORAGE, "", name)
+
+    async def list_storages(self, *, labels: Selector | None = None) -> list[AsyncStorage]:
+        """The targets for migrations."""
+        return await AsyncStorage._list(self._hub, kinds.STORAGE, "", labels)
+
+    async def create_storage(
+        self,
+        name: str,
+        location: StrPath,
+        *,
+        cluster: str | Named | None = None,
+        options: BackendOptions | None = None,
+        capacity: int | None = None,
+        check: bool = True,
+        exist_ok: bool = False,
+    ) -> AsyncStorage:
+        """Registers a directory or bucket as a target for migrations.
+
+        Args:
+            name: Unique in the fleet.
+            location: A directory, or a URI such as `s3://bucket/prefix`.
+            cluster: The cluster that it belongs to. Optional if there is only one.
+            options: As for `create_dataset`.
+            capacity: The most bytes to keep there.
+            check: Write a test file. If that fails, `NotReady` is raised and the storage is removed again.
+            exist_ok: Return the storage if it exists with these settings.
+
+        """
+        backend = Backend(f"{name}-storage-options", options, "default")
+        spec = compact(uri=location_uri(location), cluster=await self._cluster(cluster), capacityBytes=capacity)
+        manifest = kinds.STORAGE.manifest("", name, spec | backend.fields())
+        return await AsyncStorage._create(
+            self._hub, kinds.STORAGE, manifest, backend, exist_ok=exist_ok, wait=self._hub.timeout if check else None
+        )
+
+    async def get_repository(self, name: str) -> AsyncRepository:
+        """Raises `NotFound` if there is none."""
+        return await AsyncRepository._get(self._hub, kinds.REPOSITORY, "", name)
+
+    async def list_repositories(self, *, labels: Selector | None = None) -> list[AsyncRepository]:
+        """The targets for backups."""
+        return await AsyncRepository._list(self._hub, kinds.REPOSITORY, "", labels)
+
+    async def create_repository(
+        self,
+        name: str,
+        location: StrPath,
+        *,
+        password: str,
+        cluster: str | Named | None = None,
+        options: BackendOptions | None = None,
+        keep: Mapping[Literal["last", "hourly", "daily", "weekly", "monthly", "yearly"], int] | None = None,
+        exist_ok: bool = False,
+        timeout: float = 600,
+    ) -> AsyncRepository:
+        """Opens a restic repository for backups, and initializes it if it is new.
+
+        Args:
+            name: Unique in the fleet.
+            location: A directory, or a URI such as `s3://bucket/prefix`.
+            password: Encrypts the backups. They are lost without it.
+            cluster: The cluster that reaches it. A directory needs one, unless there is only one.
+            options: As for `create_dataset`.
+            keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
+            exist_ok: Return the repository if it exists with these settings.
+            timeout: Seconds to wait.
+
+        """
+        backend, uri = Backend(f"{name}-repository-options", options, "default"), location_uri(location)
+        spec = backend.fields() | compact(
+            uri=uri,
+            cluster=await self._cluster(cluster) if cluster or uri.startswith("file://") else None,
+            create=True,
+            passwordSecretRef=backend.reference("repository-password"),
+            retention={f"keep{period.title()}": count for period, count in (keep or {}).items()},
+        )
+        backend.credentials["repository-password"] = password
+        manifest = kinds.REPOSITORY.manifest("", name, spec)
+        return await AsyncRepository._create(
+            self._hub, kinds.REPOSITORY, manifest, backend, exist_ok=exist_ok, wait=timeout
+        )
+
+    async def get_placement(self, name: str, namespace: str | None = None) -> AsyncPlacement:
+        """Raises `NotFound` if there is none."""
+        return await AsyncPlacement._get(self._hub, kinds.PLACEMENT, namespace or self.namespace, name)
+
+    async def list_placements(
+        self, namespace: str | None = None, *, labels: Selector | None = None
+    ) -> list[AsyncPlacement]:
+        """The rules for where datasets are cached."""
+        return await AsyncPlacement._list(self._hub, kinds.PLACEMENT, namespace or self.namespace, labels)
+
+    async def create_placement(
+        self,
+        name: str,
+        *,
+        datasets: str | Iterable[str | Named] | Mapping[str, str],
+        clusters: str | Iterable[str | Named] | Mapping[str, str],
+        count: int | None = None,
+        spread_by: str | None = None,
+        paths: str | Iterable[str] = (),
+        pinned: bool = False,
+        failover_after: str | None = None,
+        namespace: str | None = None,
+        exist_ok: bool = False,
+    ) -> AsyncPlacement:
+        """Keeps datasets cached in clusters. `Placement.wait` waits for the caches.
+
+        Args:
+            name: Unique in the namespace.
+            datasets: Names, or a dict of labels to match.
+            clusters: Names, or a dict of labels to match.
+            count: How many of those clusters to use. Default: all.
+            spread_by: `cloud`, `region`, `zone` or a label, over whose values to spread them.
+            paths: The parts to cache. Default: everything.
+            pinned: Never evict.
+            failover_after: How long a cluster may be unreachable before another replaces it, such as `5m`.
+            namespace: Default: the client's.
+            exist_ok: Return the placement if it exists with these settings.
+
+        """
+
+        def choice(given: str | Iterable[str | Named] | Mapping[str, str]) -> Json:
+            if isinstance(given, Mapping):
+                return {"selector": {"matchLabels": dict(given)}}
+            return {"names": [given] if isinstance(given, str) else [name_of(one) for one in given]}
+
+        spec = compact(
+            datasets=choice(datasets),
+            clusters=choice(clusters) | compact(count=count, spreadBy=spread_by),
+            paths=as_list(paths),
+            pinned=pinned,
+            failoverAfter=failover_after,
+        )
+        manifest = kinds.PLACEMENT.manifest(namespace or self.namespace, name, spec)
+        return await AsyncPlacement._create(self._hub, kinds.PLACEMENT, manifest, exist_ok=exist_ok)
+
+    def flow(self, dataset: str, namespace: str | None = None) -> AsyncFlow:
+        """Begins a flow on a dataset that need not exist yet, such as one to restore."""
+        return AsyncFlow(self._hub, namespace or self.namespace, name_of(dataset))
+
+    async def get_run(self, name: str, namespace: str | None = None) -> AsyncRun:
+        """The flow or operation of this name, whatever its kind."""
+        namespace, refusal = namespace or self.namespace, None
+        for kind in kinds.OPERATIONS.values():
+            try:
+                with suppress(NotFound):
+                    return await AsyncRun._get(self._hub, kind, namespace, name)
+            except Forbidden as error:
+                refusal = error
+        raise refusal or NotFound(f"there is no operation {name!r} in namespace {namespace!r}", "NotFound", 404)
+
+    async def list_runs(self, namespace: str | None = None, *, labels: Selector | None = None) -> list[AsyncRun]:
+        """The flows and operations of all kinds, oldest first."""
+        runs = []
+        for kind in kinds.OPERATIONS.values():
+            runs += await AsyncRun._list(self._hub, kind, namespace or self.namespace, labels)
+        return sorted(runs, key=lambda run: run.manifest["metadata"]["creationTimestamp"])
+
+    async def query(self, sql: str, *parameters: Parameter, stale: bool = False) -> QueryResult:
+        """Runs one SQLite `SELECT` over the catalog, which describes the fleet and not the files' contents.
+
+        Args:
+            sql: The statement. `tables` shows what there is.
+            parameters: A value for each `?`.
+            stale: Accept an answer that may lag, which also works without a quorum.
+
+        """
+        body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
+        return QueryResult(await self._hub.request("POST", _QUERY, body))
+
+    async def tables(self) -> dict[str, dict[str, str]]:
+        """The catalog's tables, with the type of each column."""
+        tables = (await self._hub.request("GET", f"{_QUERY}/schema"))["tables"]
+        return {table["name"]: {column["name"]: column["type"] for column in table["columns"]} for table in tables}
+
+    async def get_resource(self, kind: str, name: str, namespace: str | None = None) -> AsyncResource:
+        """An object of any kind, such as `Link` or `AlluxioRuntime`."""
+        found = await self._hub.kind(kind)
+        return await _class(found)._get(self._hub, found, namespace or self.namespace, name)
+
+    async def list_resources(
+        self, kind: str, namespace: str | None = None, *, labels: Selector | None = None
+    ) -> list[AsyncResource]:
+        """The objects of any kind."""
+        found = await self._hub.kind(kind)
+        return await _class(found)._list(self._hub, found, namespace or self.namespace, labels)
+
+    async def apply(self, manifests: Mapping[str, Any] | Iterable[Mapping[str, Any]] | StrPath) -> list[AsyncResource]:
+        """Creates objects from dicts, YAML text or a `Path`, and merges them into those that exist."""
+        if isinstance(manifests, os.PathLike):
+            manifests = Path(manifests).read_text(encoding="utf-8")
+        if isinstance(manifests, str):
+            manifests = filter(None, yaml.load_all(manifests, _Loader))
+        documents = [manifests] if isinstance(manifests, Mapping) else list(manifests)
+        if not all(isinstance(one, Mapping) and one.get("kind") and one.get("metadata") for one in documents):
+            raise ValueError("each manifest needs a kind and metadata; to read a file, pass a pathlib.Path")
+        return [await self._apply(document) for document in documents]
+
+    async def watch(
+        self,
+        kind: str,
+        name: str | None = None,
+        *,
+        namespace: str | None = None,
+        labels: Selector | None = None,
+        timeout: float = math.inf,
+    ) -> AsyncGenerator[AsyncEvent, None]:
+        """Yields `ADDED` for each existing object, then every change.
+
+        It reconnects by itself, and never ends silently: it raises `Timeout` after `timeout` seconds, or the reason why
+        it cannot go on. After a very long outage, several changes of one object may arrive as one.
+        """
+        found = await self._hub.kind(kind)
+        path = found.collection(namespace or self.namespace)
+        selectors = compact(labelSelector=selector_text(labels), fieldSelector=name and f"metadata.name={name}")
+        async with aclosing(changes(self._hub, path, selectors, timeout)) as events:
+            async for change, manifest in events:
+                yield AsyncEvent(change, _class(found)(self._hub, found, manifest))
+
+    async def _apply(self, document: Mapping[str, Any]) -> AsyncResource:
+        kind = await self._hub.kind(document["kind"])
+        manifest = merged(kind.manifest(self.namespace, None), document)
+        if name := manifest["metadata"].get("name"):
+            with suppress(NotFound):
+                path = kind.path(manifest["metadata"].get("namespace", ""), name)
+                return _class(kind)(self._hub, kind, await self._hub.request("PATCH", path, manifest))
+        return await _class(kind)._create(self._hub, kind, manifest)
+
+    async def _cluster(self, given: str | Named | None) -> str:
+        if given:
+            return name_of(given)
+        names = [cluster.name for cluster in await self.list_clusters()]
+        if len(names) != 1:
+            raise ValueError(f"the fleet has {len(names)} clusters: pass cluster=, such as one of {names[:10]}")
+        return names[0]
+
+
+def _class(kind: kinds.Kind) -> type[AsyncResource]:
+    return _CLASSES.get(kind, AsyncResource)
+
+
+class _Loader(yaml.SafeLoader):
+    """Keeps timestamps as text, as Kubernetes does."""
+
+
+_Loader.add_constructor("tag:yaml.org,2002:timestamp", lambda _, node: node.value)

@@ -1,0 +1,194 @@
+"""Clusters, storages, backup repositories, placements and mounts."""
+
+from __future__ import annotations
+
+import os
+import time
+import warnings
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from .. import _host
+from .. import _kinds as kinds
+from .._fs.session import expire_views
+from .._specs import selects
+from .._util import Json, async_sleep
+from ..errors import FluvialWarning, NotFound, Timeout, Unavailable
+from .objects import SOCKET_NAME
+from .resource import AsyncResource
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class AsyncCluster(AsyncResource):
+    """A member of the fleet: a Kubernetes cluster or plain machines."""
+
+    _shown = ("state",)
+
+    @property
+    def state(self) -> str:
+        """`Pending`, `Ready`, `Suspect`, `Unreachable` or `Leaving`."""
+        return str(self.status.get("state", "Pending"))
+
+    async def drain(self, drained: bool = True) -> Self:
+        """Stops new work here and moves caches elsewhere. `False` undoes it."""
+        return await self.patch({"spec": {"drain": drained}})
+
+
+class AsyncStorage(AsyncResource):
+    """A directory or bucket that datasets can be migrated to."""
+
+    _shown = ("uri", "cluster")
+
+    @property
+    def uri(self) -> str:
+        """Its location."""
+        return str(self.spec["uri"])
+
+    @property
+    def cluster(self) -> str:
+        """The cluster that it belongs to."""
+        return str(self.spec["cluster"])
+
+    async def check(self) -> None:
+        """Has its cluster write and delete a test file. Raises `NotReady` if that fails."""
+        answer = await self._hub.request("POST", f"{self._path}/check")
+        if answer.get("writable") is None:
+            raise Unavailable(f"Storage {self.name!r} was not checked: {answer['message']}")
+        if not answer["writable"]:
+            raise self._not_ready(answer["message"], "NotWritable")
+
+    async def _until_usable(self, timeout: float) -> None:
+        try:
+            await self.check()
+        except Unavailable as error:
+            warnings.warn(str(error), FluvialWarning, stacklevel=4)
+
+
+class AsyncRepository(AsyncResource):
+    """A restic repository for backups."""
+
+    async def snapshots(self, *, timeout: float = 600) -> list[Json]:
+        """The newest 200 snapshots, newest first, each with `id`, `time`, `dataset`, `files` and `bytes`."""
+        await self._maintain("list", timeout)
+        return list(self.status.get("snapshots", []))
+
+    async def check(self, *, read_data: bool = False, timeout: float = 86400) -> list[str]:
+        """Checks its structure, and all contents with `read_data`. Returns the problems."""
+        await self._maintain("check", timeout, "data " if read_data else "")
+        return list(self.status["lastCheck"].get("problems", []))
+
+    async def prune(self, *, timeout: float = 86400) -> None:
+        """Applies the retention rules and frees unused space."""
+        await self._maintain("prune", timeout)
+
+    async def _maintain(self, task: str, timeout: float, prefix: str = "") -> None:
+        request = await self._request_work(f"{task}-requested", prefix)
+        async for _ in self._poll(f"{task.removesuffix('e')}ed", timeout):
+            if self.status.get(f"{task}Handled", "").endswith(request):
+                break
+        self._is_ready(tolerate="Damaged")
+
+    async def _until_usable(self, timeout: float) -> None:
+        async for _ in self._poll("open", timeout):
+            if self._is_ready(tolerate="Locked"):
+                return
+
+    def _is_ready(self, tolerate: str) -> bool:
+        ready = self._condition("Ready")
+        if ready.get("status") == "False" and ready["reason"] != tolerate:
+            raise self._not_ready(ready["message"], ready["reason"])
+        return ready.get("status") == "True"
+
+
+class AsyncPlacement(AsyncResource):
+    """A rule for which clusters cache which datasets. Deleting it removes the caches."""
+
+    _shown = ("clusters",)
+    _missing = ""
+
+    @property
+    def clusters(self) -> list[str]:
+        """The chosen clusters. `status["reasons"]` explains the choice."""
+        return list(self.status.get("clusters", []))
+
+    async def wait(self, *, timeout: float = 86400) -> Self:
+        """Waits until every chosen cluster has cached the data. Raises `NotReady` if it does not fit."""
+        async for _ in self._poll("filled", timeout):
+            try:
+                self._missing = await self._first_missing()
+            except (NotFound, Unavailable) as error:
+                self._missing = str(error)
+            if not self._missing:
+                break
+        expire_views()
+        return self
+
+    def _waiting_for(self) -> str:
+        return self._missing
+
+    async def _first_missing(self) -> str:
+        if not (self._observed and self.clusters and self.status.get("datasets")):
+            return f"no cluster or no dataset is chosen: {self.status.get('reasons', {})}"
+        choice = self.spec["datasets"]
+        names = choice.get("names", [])
+        if choice.get("selector") is not None:
+            datasets = await AsyncResource._list(self._hub, kinds.DATASET, self.namespace)
+            names = [dataset.name for dataset in datasets if selects(choice, dataset.name, dataset.labels)]
+        for name in names:
+            for cluster in self.clusters:
+                cache = await AsyncResource._get(self._hub, kinds.CACHE, self.namespace, f"{name}.{cluster}")
+                if (phase := cache.status.get("phase", "Pending")) != "Ready":
+                    problem = f"{name} in {cluster} is {phase} {cache._waiting_for()}".strip()
+                    if phase == "Partial":
+                        raise self._not_ready(problem, "NoSpace")
+                    return problem
+        return ""
+
+
+class AsyncMount(AsyncResource):
+    """A mounted dataset. As a context manager it gives its path, and unmounts at the end."""
+
+    _shown = ("path",)
+
+    @property
+    def path(self) -> Path:
+        """The directory, on the machine of the cluster that mounts it."""
+        return Path(self.spec["directory"])
+
+    def __fspath__(self) -> str:
+        return str(self.path)
+
+    async def __aenter__(self) -> Path:
+        return self.path
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.delete()
+
+    async def delete(self, *, wait: bool = True, timeout: float = 60) -> None:
+        """Unmounts the dataset. Open files stay usable."""
+        deadline = time.monotonic() + timeout
+        await super().delete(wait=wait, timeout=timeout)
+        while wait and self._is_mounted_here():
+            if time.monotonic() > deadline:
+                raise Timeout(f"{self.path} is still mounted after {timeout:g} s: its agent may be down")
+            await async_sleep(0.05)
+        expire_views()
+
+    def _is_mounted_here(self) -> bool:
+        if self.uid in _host.dataset_mounts(self.namespace, self.spec["dataset"]).values():
+            return True
+        return self.status.get("phase") == "Mounted" and os.path.exists(self.path / SOCKET_NAME)
+
+    async def _until_usable(self, timeout: float) -> None:
+        try:
+            async for _ in self._poll("mounted", timeout):
+                if self.status.get("phase") == "Mounted":
+                    return
+                if self.status.get("phase") == "Failed":
+                    raise self._not_ready(self._waiting_for(), "Failed")
+                self._require_mount_privileges()
+        except Timeout as error:
+            # An agent retries forever, and the caller has no handle to stop it with.
+            raise self._not_ready(self._waiting_for() or str(error), "Timeout") from None

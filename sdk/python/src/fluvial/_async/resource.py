@@ -1,0 +1,230 @@
+"""What all objects on the hub have in common."""
+
+from __future__ import annotations
+
+import re
+import time
+import uuid
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from .._kinds import SECRET, Kind
+from .._specs import Backend, Selector, contains, selector_text
+from .._util import Json, async_sleep, backoff
+from ..errors import AlreadyExists, ApiError, Conflict, NotFound, NotReady, Timeout, Unavailable
+from .transport import AsyncTransport
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+# The command line finds an object's credentials by the same label.
+OPTIONS_OF = "fluvial.io/options-of"
+_MOUNT_DENIED = re.compile(r"\bMount: .*\(os error (1|13)\)")
+
+
+class AsyncResource:
+    """An object on the hub, as it was last read. Properties make no requests; `refresh` updates them.
+
+    Attributes:
+        manifest: The whole object, with the field names of its YAML.
+
+    """
+
+    _shown: tuple[str, ...] = ()
+
+    def __init__(self, hub: AsyncTransport, kind: Kind, manifest: Json) -> None:
+        self._hub, self._kind, self.manifest = hub, kind, manifest
+
+    def __repr__(self) -> str:
+        details = "".join(f" {name}={getattr(self, name)!r}" for name in self._shown)
+        return f"<{self.kind} {f'{self.namespace}/{self.name}'.lstrip('/')}{details}>"
+
+    @property
+    def kind(self) -> str:
+        """Such as `Dataset`."""
+        return self._kind.name
+
+    @property
+    def name(self) -> str:
+        """Unique within its kind and namespace."""
+        return str(self.manifest["metadata"]["name"])
+
+    @property
+    def namespace(self) -> str:
+        """Empty for clusters, storages and repositories."""
+        return str(self.manifest["metadata"].get("namespace", ""))
+
+    @property
+    def uid(self) -> str:
+        """Tells this object from earlier and later ones of the same name."""
+        return str(self.manifest["metadata"]["uid"])
+
+    @property
+    def labels(self) -> Mapping[str, str]:
+        """Change them with `label`."""
+        return self.manifest["metadata"].get("labels") or {}
+
+    @property
+    def spec(self) -> Mapping[str, Any]:
+        """The desired state. Change it with `patch`."""
+        return self.manifest.get("spec") or {}
+
+    @property
+    def status(self) -> Mapping[str, Any]:
+        """The observed state."""
+        return self.manifest.get("status") or {}
+
+    async def refresh(self) -> Self:
+        """Reads the object again. Raises `NotFound` if it was deleted, even if another has taken its name."""
+        return self._update(await self._hub.request("GET", self._path))
+
+    async def patch(self, changes: Mapping[str, Any]) -> Self:
+        """Applies a JSON merge patch, such as `{"spec": {"drain": True}}`. `None` removes a field."""
+        metadata = {**changes.get("metadata", {}), "uid": self.uid}
+        return self._update(await self._hub.request("PATCH", self._path, {**changes, "metadata": metadata}))
+
+    async def label(self, labels: Mapping[str, str | None]) -> Self:
+        """Sets labels. `None` removes one."""
+        return await self.patch({"metadata": {"labels": dict(labels)}})
+
+    async def delete(self, *, wait: bool = True, timeout: float = 600) -> None:
+        """Deletes the object, if it still exists. A dataset's sources and its copies in storages stay."""
+        with suppress(NotFound):
+            await self.refresh()
+            await self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})
+            if wait:
+                async for _ in self._poll("deleted", timeout):
+                    pass
+
+    @property
+    def _path(self) -> str:
+        return self._kind.path(self.namespace, self.name)
+
+    @property
+    def _observed(self) -> bool:
+        """Whether the status describes the current spec."""
+        return bool(self.status.get("observedGeneration") == self.manifest["metadata"].get("generation"))
+
+    @property
+    def _as_owner(self) -> list[Json]:
+        return [{"apiVersion": self._kind.api_version, "kind": self.kind, "name": self.name, "uid": self.uid}]
+
+    def _is_left_by_predecessor_of(self, other: AsyncResource) -> bool:
+        """Whether a deleted object of the same name owns this one. The hub takes some seconds to collect those."""
+        owners = self.manifest["metadata"].get("ownerReferences", [])
+        return any((one["kind"], one["name"]) == (other.kind, other.name) and one["uid"] != other.uid for one in owners)
+
+    def _condition(self, name: str) -> Json:
+        return next((found for found in self.status.get("conditions", []) if found["type"] == name), {})
+
+    def _waiting_for(self) -> str:
+        unmet = [found.get("message", "") for found in self.status.get("conditions", []) if found["status"] != "True"]
+        return self.status.get("message") or "; ".join(unmet)
+
+    def _not_ready(self, message: str, reason: str = "") -> NotReady:
+        return NotReady(f"{self.kind} {self.name!r} cannot be used: {message}", reason)
+
+    def _require_mount_privileges(self) -> None:
+        """An agent without them retries forever, which a silent wait would hide."""
+        if _MOUNT_DENIED.search(message := self._waiting_for()):
+            raise self._not_ready(f"{message}; its agent must run as root to mount datasets", "MountDenied")
+
+    def _update(self, manifest: Json) -> Self:
+        if manifest["metadata"]["uid"] != self.uid:
+            raise NotFound(f"{self.kind} {self.name!r} was deleted, and another has its name now", "NotFound", 404)
+        self.manifest = manifest
+        return self
+
+    async def _request_work(self, annotation: str, prefix: str = "") -> str:
+        """Sets an annotation that controllers act on. They echo the returned ID in the status."""
+        request = f"{prefix}{uuid.uuid4()}"
+        await self.patch({"metadata": {"annotations": {f"fluvial.io/{annotation}": request}}})
+        return request
+
+    async def _poll(self, goal: str, timeout: float) -> AsyncIterator[None]:
+        """Yields after each refresh, through outages, until it raises `Timeout`. Needs only the right to `get`."""
+        deadline = time.monotonic() + timeout
+        for pause in backoff(0.02, 1.0):
+            try:
+                patience = min(self._hub.timeout, max(deadline - time.monotonic(), 5))
+                self._update((await self._hub.send("GET", self._path, timeout=patience, retry=False)).json())
+            except Unavailable as error:
+                why = str(error)
+            else:
+                yield
+                why = self._waiting_for()
+            if (left := deadline - time.monotonic()) <= 0:
+                raise Timeout(f"{self.kind} {self.name!r} is not {goal} after {timeout:g} s: {why or 'in progress'}")
+            await async_sleep(min(pause, left))
+
+    @classmethod
+    async def _get(cls, hub: AsyncTransport, kind: Kind, namespace: str, name: str) -> Self:
+        return cls(hub, kind, await hub.request("GET", kind.path(namespace, name)))
+
+    @classmethod
+    async def _list(cls, hub: AsyncTransport, kind: Kind, namespace: str, labels: Selector | None = None) -> list[Self]:
+        items, _ = await hub.collect(kind.collection(namespace), labelSelector=selector_text(labels))
+        return [cls(hub, kind, item) for item in items]
+
+    @classmethod
+    async def _create(
+        cls,
+        hub: AsyncTransport,
+        kind: Kind,
+        manifest: Json,
+        backend: Backend | None = None,
+        *,
+        exist_ok: bool = False,
+        wait: float | None = None,
+    ) -> Self:
+        """Creates an object and waits until it is usable. If it is not, nothing stays, so the call can be corrected."""
+        namespace, name = manifest["metadata"].get("namespace", "default"), manifest["metadata"].get("name")
+        try:
+            resource, is_new = await cls._post(hub, kind, namespace, manifest, backend), True
+        except AlreadyExists as error:
+            if not exist_ok:
+                raise
+            resource, is_new = await cls._get(hub, kind, namespace, name), False
+            if not contains(resource.spec, manifest["spec"]):
+                message = f"{error} with other settings: delete it, or change it with patch()"
+                raise AlreadyExists(message, error.reason, error.code) from None
+        try:
+            if wait is not None:
+                await resource._until_usable(wait)
+        except NotReady:
+            if is_new:
+                with suppress(ApiError):
+                    await resource.delete()
+            raise
+        return resource
+
+    async def _until_usable(self, timeout: float) -> None:
+        """Overridden by the kinds that can tell. Raises `NotReady` if waiting will not help."""
+
+    @classmethod
+    async def _post(
+        cls, hub: AsyncTransport, kind: Kind, namespace: str, manifest: Json, backend: Backend | None
+    ) -> Self:
+        """Stores an object, and its credentials in a Secret that is deleted with it."""
+        collection = kind.collection(namespace)
+        if not backend or not backend.credentials:
+            return cls(hub, kind, await hub.request("POST", collection, manifest))
+        await hub.request("POST", collection, manifest, dryRun="All")
+        owner = f"{kind.name.lower().removeprefix('backup')}.{manifest['metadata']['name']}"[:63].rstrip(".-")
+        with suppress(NotFound):
+            leftover = await AsyncResource._get(hub, SECRET, namespace, backend.secret)
+            if leftover.labels.get(OPTIONS_OF) != owner:
+                raise Conflict(f"Secret {backend.secret!r} is in the way: delete or rename it", "Conflict", 409)
+            await leftover.delete()
+        body = SECRET.manifest(namespace, backend.secret, labels={OPTIONS_OF: owner})
+        secret = await AsyncResource._create(hub, SECRET, body | {"stringData": backend.credentials})
+        try:
+            resource = cls(hub, kind, await hub.request("POST", collection, manifest))
+        except ApiError as error:
+            # After these two, an object that needs the Secret may exist.
+            if not isinstance(error, Unavailable | AlreadyExists):
+                await secret.delete()
+            raise
+        await secret.patch({"metadata": {"ownerReferences": resource._as_owner}})
+        return resource

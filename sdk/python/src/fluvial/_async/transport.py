@@ -1,0 +1,176 @@
+"""Requests to the hub.
+
+Every request has a timeout. A write is sent again only if it is known to have changed nothing. A forked child never
+uses its parent's connections.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+import time
+import warnings
+from collections.abc import AsyncGenerator, Mapping
+from contextlib import aclosing
+from typing import Any
+
+import httpx2
+
+from .._config import Config, Options
+from .._kinds import Kind, api_path
+from .._util import Json, async_call, async_sleep, backoff, compact
+from .._version import __version__
+from ..errors import ApiError, ConfigError, FluvialWarning, NotFound, Unavailable, from_response
+
+# Long enough for a few elections.
+RETRY_SECONDS = 15.0
+PAGE_SIZE = 500
+
+
+class AsyncTransport:
+    def __init__(self, options: Options, timeout: float = 60) -> None:
+        self.config = Config(options)
+        self.timeout = timeout
+        self._pools: dict[int, httpx2.AsyncClient] = {}
+        self._verified = False
+        self._kinds: dict[str, Kind] = {}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.config.options, self.timeout)
+
+    def _pool(self) -> httpx2.AsyncClient:
+        if (pid := os.getpid()) not in self._pools:
+            pool = httpx2.AsyncClient(
+                base_url=self.config.server,
+                verify=self.config.tls,
+                proxy=self.config.proxy,
+                trust_env=False,
+                headers={"User-Agent": f"fluvial-python/{__version__}", "Accept": "application/json, */*"},
+            )
+            self._pools.setdefault(pid, pool)
+        return self._pools[pid]
+
+    async def close(self) -> None:
+        if pool := self._pools.pop(os.getpid(), None):
+            await pool.aclose()
+
+    async def _verify(self) -> None:
+        """A Kubernetes API server would accept most of our calls, deletions included."""
+        try:
+            version = (await self.send("GET", "/version")).text
+        except NotFound:
+            version = ""
+        if "+fluvial" not in version:
+            raise ConfigError(
+                f"{self.config.server} is not a Fluvial hub: use the kubeconfig that `fluvial up`, "
+                "`fluvial hub init` or `fluvial user create` wrote"
+            )
+        self._verified = True
+
+    async def send(
+        self,
+        method: str,
+        path: str,
+        body: Mapping[str, Any] | None = None,
+        query: Mapping[str, Any] | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+        stream: bool = False,
+        timeout: float | None = None,
+        retry: bool = True,
+    ) -> httpx2.Response:
+        """Returns a successful response, or raises."""
+        if not self._verified and path != "/version":
+            await self._verify()
+        timeout = timeout or self.timeout
+        media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        pool = self._pool()
+        request = pool.build_request(
+            method,
+            path,
+            content=None if body is None else json.dumps(body, allow_nan=False),
+            params=compact(**query or {}),
+            headers={"Content-Type": media_type, **(headers or {}), **await async_call(self.config.headers)},
+            timeout=httpx2.Timeout(timeout, connect=min(timeout, 10)),
+            extensions=compact(sni_hostname=self.config.server_name),
+        )
+        deadline, pauses = time.monotonic() + min(RETRY_SECONDS, timeout), backoff()
+        while True:
+            error: ApiError
+            try:
+                response = await pool.send(request, stream=stream)
+                if response.is_success:
+                    if texts := [one.partition('"')[2][:-1] for one in response.headers.get_list("Warning")]:
+                        warnings.warn("; ".join(texts).replace('\\"', '"'), FluvialWarning, stacklevel=4)
+                    return response
+                error = from_response(response.status_code, await response.aread())
+                safe = error.code in (429, 503) or (method == "GET" and isinstance(error, Unavailable))
+            except httpx2.TransportError as cause:
+                if _is_untrusted(cause):
+                    raise ConfigError(f"{self.config.server} is not trusted ({cause}): check the CA") from None
+                error = self._unreachable(cause)
+                unsent = isinstance(cause, httpx2.ConnectError | httpx2.ConnectTimeout)
+                # A hub that never answered is more likely a wrong address than a restart.
+                safe = self._verified and (unsent or method == "GET")
+            pause = next(pauses)
+            if not (retry and safe) or time.monotonic() + pause > deadline:
+                raise error
+            await async_sleep(pause)
+
+    def _unreachable(self, cause: Exception) -> Unavailable:
+        why = str(cause) or type(cause).__name__
+        return Unavailable(f"no answer from the hub at {self.config.server}: {why}; is it running?", "Unreachable")
+
+    async def request(self, method: str, url: str, body: Mapping[str, Any] | None = None, /, **query: Any) -> Json:
+        if method in ("POST", "PUT", "PATCH"):
+            query["fieldValidation"] = "Strict"
+        answer: Json = (await self.send(method, url, body, query)).json()
+        return answer
+
+    async def lines(self, path: str, timeout: float, **query: Any) -> AsyncGenerator[str, None]:
+        """Streams lines with their ends. Only a line feed ends one: JSON strings may hold other separators."""
+        response = await self.send("GET", path, query=query, stream=True, timeout=timeout, retry=False)
+        pending: list[str] = []
+        try:
+            async with aclosing(response):
+                async for text in response.aiter_text():
+                    *ends, rest = text.split("\n")
+                    for end in ends:
+                        yield "".join([*pending, end, "\n"])
+                        pending.clear()
+                    pending.append(rest)
+        except httpx2.TransportError as cause:
+            raise self._unreachable(cause) from None
+        if any(pending):
+            yield "".join(pending)
+
+    async def collect(self, path: str, **query: Any) -> tuple[list[Json], str]:
+        """All pages of a list, and its revision."""
+        items: list[Json] = []
+        while True:
+            page = await self.request("GET", path, limit=PAGE_SIZE, **query)
+            items += page["items"]
+            query["continue"] = page["metadata"].get("continue")
+            if not query["continue"]:
+                return items, page["metadata"]["resourceVersion"]
+
+    async def kind(self, name: str) -> Kind:
+        """Finds a kind by its name or plural, in any case."""
+        if name.lower() not in self._kinds:
+            groups = (await self.request("GET", "/apis"))["groups"]
+            for version in ["v1", *(group["preferredVersion"]["groupVersion"] for group in groups)]:
+                for found in (await self.request("GET", api_path(version)))["resources"]:
+                    if "/" not in found["name"]:
+                        kind = Kind(version, found["kind"], found["name"], found["namespaced"])
+                        self._kinds = {kind.name.lower(): kind, kind.plural: kind} | self._kinds
+        if name.lower() not in self._kinds:
+            known = ", ".join(sorted({kind.name for kind in self._kinds.values()}))
+            raise ValueError(f"the hub has no kind {name!r}, only {known}")
+        return self._kinds[name.lower()]
+
+
+def _is_untrusted(error: BaseException | None) -> bool:
+    while error and not isinstance(error, ssl.SSLCertVerificationError):
+        error = error.__cause__ or error.__context__
+    return error is not None

@@ -1,0 +1,5 @@
+"""Reading files.
+
+`filesystem` adapts fsspec to a `session`, which gives a `view` of each dataset: a local mount, or a version on the hub.
+A version is read through the `agent` that is nearest, and through the hub if none can be reached.
+"""

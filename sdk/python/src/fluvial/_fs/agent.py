@@ -1,0 +1,204 @@
+"""Reads straight from an agent: open files over its Unix socket, and byte ranges over its S3 endpoint.
+
+A failure is never raised here. The caller falls back to the hub, whose error is the one to show.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import http.client
+import json
+import logging
+import os
+import socket
+import time
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Generic, TypeVar
+from urllib.parse import quote, urlsplit
+
+from .._util import Json, T
+
+CONNECT_SECONDS = 2
+READ_SECONDS = 60
+FETCH_SECONDS = 3600
+# How long an unreachable agent is left alone. A laptop may never reach one.
+AVOID_SECONDS = 300
+MAX_IDLE = 32
+
+Connection = TypeVar("Connection", socket.socket, http.client.HTTPConnection)
+
+log = logging.getLogger("fluvial")
+
+
+@dataclass(frozen=True)
+class S3Access:
+    """Read-only S3 access to a dataset, for Polars, Spark and others that do not use fsspec. Use path-style URLs."""
+
+    url: str
+    endpoint: str
+    region: str
+    expires_at: str
+    access_key_id: str = field(repr=False)
+    secret_access_key: str = field(repr=False)
+
+    @classmethod
+    def _parse(cls, answer: Json, item: Json) -> S3Access:
+        url = f"s3://{answer['bucket']}/{answer['prefix']}".rstrip("/")
+        return cls(
+            url, item["url"], answer["region"], answer["expiresAt"], item["accessKeyId"], item["secretAccessKey"]
+        )
+
+    @property
+    def storage_options(self) -> dict[str, str]:
+        """The settings under the names that Polars uses."""
+        return {
+            "aws_endpoint_url": self.endpoint,
+            "aws_region": self.region,
+            "aws_access_key_id": self.access_key_id,
+            "aws_secret_access_key": self.secret_access_key,
+            "aws_allow_http": str(self.endpoint.startswith("http:")).lower(),
+        }
+
+
+class Pool(Generic[Connection]):
+    """Connections to one address, each used by one thread at a time."""
+
+    def __init__(self, address: str, connect: Callable[[str], Connection]) -> None:
+        self._address = address
+        self._connect: Callable[[str], Connection] = connect
+        self._idle: list[Connection] = []
+        self._avoid_until, self._avoid_for = 0.0, 1.0
+        weakref.finalize(self, _close_all, self._idle)
+
+    def disconnect(self) -> None:
+        _close_all(self._idle)
+
+    def use(self, exchange: Callable[[Connection], T]) -> T | None:
+        while time.monotonic() >= self._avoid_until:
+            connection = None
+            with suppress(IndexError):
+                connection = self._idle.pop()
+            reused = connection is not None
+            try:
+                connection = connection or self._connect(self._address)
+                result = exchange(connection)
+                if len(self._idle) < MAX_IDLE:
+                    self._idle.append(connection)
+                    connection = None
+                self._avoid_for = 1.0
+                return result
+            except (OSError, http.client.HTTPException) as error:
+                # The agent closes idle connections, so only the failure of a new one says something.
+                if not reused or isinstance(error, TimeoutError):
+                    log.info("not reading from the agent at %s for %g s: %s", self._address, self._avoid_for, error)
+                    self._avoid_until = time.monotonic() + self._avoid_for
+                    self._avoid_for = min(self._avoid_for * 8, AVOID_SECONDS)
+            finally:
+                if connection:
+                    connection.close()
+        return None
+
+
+def _close_all(connections: list[Connection]) -> None:
+    while connections:
+        connections.pop().close()
+
+
+def _connect_socket(name: str) -> socket.socket:
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    try:
+        connection.settimeout(CONNECT_SECONDS)
+        connection.connect(f"\0{name[1:]}" if name.startswith("@") else name)
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
+def _connect_http(endpoint: str) -> http.client.HTTPConnection:
+    # The standard library's client costs much less per request and per byte than the one for the hub.
+    url = urlsplit(endpoint)
+    kind = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
+    connection = kind(url.netloc, timeout=CONNECT_SECONDS)
+    connection.connect()
+    connection.timeout = READ_SECONDS
+    connection.sock.settimeout(READ_SECONDS)
+    return connection
+
+
+class Pools:
+    """A process's connections. They outlast the keys, which are renewed often."""
+
+    def __init__(self) -> None:
+        self.sockets: dict[str, Pool[socket.socket]] = {}
+        self.http: dict[str, Pool[http.client.HTTPConnection]] = {}
+
+    def disconnect(self) -> None:
+        for pools in (self.sockets, self.http):
+            for pool in pools.values():
+                pool.disconnect()
+
+
+class Agent:
+    """One agent, with the user's keys for one dataset."""
+
+    def __init__(self, answer: Json, item: Json, pools: Pools) -> None:
+        self._access = access = S3Access._parse(answer, item)
+        self._host = urlsplit(access.endpoint).netloc
+        self._http = pools.http.setdefault(access.endpoint, Pool(access.endpoint, _connect_http))
+        name = item.get("socket")
+        self._socket = pools.sockets.setdefault(name, Pool(name, _connect_socket)) if name else None
+        identity = {
+            "accessKeyId": access.access_key_id,
+            "secretAccessKey": access.secret_access_key,
+            "namespace": answer["bucket"],
+            "dataset": answer["prefix"].rstrip("/"),
+        }
+        # Encoded once, since this is paid for every small file.
+        self._request_start = json.dumps(identity).removesuffix("}")
+
+    def open(self, root: str, path: str, fetch: bool) -> tuple[int, int | None] | None:
+        """A file's size, and a descriptor if the agent has all of it. With `fetch`, the agent caches it first."""
+
+        def exchange(connection: socket.socket) -> tuple[int, int | None] | None:
+            if connection.gettimeout() != (timeout := FETCH_SECONDS if fetch else READ_SECONDS):
+                connection.settimeout(timeout)
+            rest = f',"root":"{root}","path":{json.dumps(path)},"fetch":{"true" if fetch else "false"}}}'
+            connection.send((self._request_start + rest).encode())
+            packet, descriptors, _, _ = socket.recv_fds(connection, 65536, 1)
+            if not packet:
+                raise ConnectionResetError("the agent closed the connection")
+            for descriptor in descriptors:
+                os.set_inheritable(descriptor, False)
+            reply = json.loads(packet.decode())
+            return (reply["size"], next(iter(descriptors), None)) if "size" in reply else None
+
+        return self._socket.use(exchange) if self._socket else None
+
+    def read(self, root: str, path: str, headers: dict[str, str]) -> bytes | None:
+        target, query = quote(f"{self._access.url.removeprefix('s3:/')}/{path}"), f"versionId={quote(root, safe='')}"
+
+        def exchange(connection: http.client.HTTPConnection) -> bytes | None:
+            connection.request("GET", f"{target}?{query}", headers=headers | self._sign(target, query))
+            response = connection.getresponse()
+            body = response.read()
+            return body if response.status == (206 if "Range" in headers else 200) else None
+
+        return self._http.use(exchange)
+
+    def _sign(self, target: str, query: str) -> dict[str, str]:
+        """The headers of AWS Signature Version 4."""
+        now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+        scope = f"{now[:8]}/{self._access.region}/s3/aws4_request"
+        headers = {"host": self._host, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
+        names, lines = ";".join(headers), "".join(f"{name}:{value}\n" for name, value in headers.items())
+        request = hashlib.sha256(f"GET\n{target}\n{query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD".encode()).hexdigest()
+        key = f"AWS4{self._access.secret_access_key}".encode()
+        for part in [*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{request}"]:
+            key = hmac.digest(key, part.encode(), "sha256")
+        fields = f"Credential={self._access.access_key_id}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
+        return headers | {"authorization": f"AWS4-HMAC-SHA256 {fields}"}

@@ -1,0 +1,140 @@
+"""What a process knows about the datasets that it reads: their versions, mounts and agents.
+
+All file systems of a process with the same options share a session. A forked child keeps the knowledge, so that
+the workers of each epoch start at once, but none of the connections and locks.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
+from typing import Generic
+
+from .. import _host
+from .._config import Options
+from .._kinds import DATASET, MOUNT
+from .._sync.transport import Transport
+from .._util import Json, T
+from ..errors import Forbidden, NotFound, Unavailable
+from .agent import Agent, Pools
+from .view import Mounted, Version, as_os_errors
+
+VIEW_SECONDS = 5
+AGENTS_SECONDS = 60
+# How long readers are held up by a hub that is down, and then left in peace.
+RENEWAL_TIMEOUT, OUTAGE_SECONDS = 5, 30
+MAX_AGENTS = 3
+MAX_DATASETS = 256
+
+_sessions: dict[Options, Session] = {}
+
+
+def _after_fork() -> None:
+    for known in _sessions.values():
+        known.after_fork()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
+
+
+def session(options: Options) -> Session:
+    return _sessions.get(options) or _sessions.setdefault(options, Session(options))
+
+
+def expire_views() -> None:
+    """Lets this process see a change that it has made at once."""
+    for known in list(_sessions.values()):
+        known.expire()
+
+
+class _Renewed(Generic[T]):
+    """A value for each dataset that is loaded again when it is old, and kept while the hub is unavailable."""
+
+    def __init__(self, seconds: float, load: Callable[[str, str, T | None], T]) -> None:
+        self._seconds, self._load = seconds, load
+        self._values: dict[tuple[str, str], tuple[float, T]] = {}
+        self.lock = threading.Lock()
+
+    def __call__(self, namespace: str, name: str) -> T:
+        key = (namespace, name)
+        if (known := self._values.get(key)) and time.monotonic() < known[0]:
+            return known[1]
+        with self.lock, as_os_errors(f"fluvial://{namespace}/{name}"):
+            if (known := self._values.get(key)) and time.monotonic() < known[0]:
+                return known[1]
+            try:
+                seconds, value = self._seconds, self._load(namespace, name, known[1] if known else None)
+            except Unavailable:
+                if not known:
+                    raise
+                seconds, value = OUTAGE_SECONDS, known[1]
+            if not known and len(self._values) >= MAX_DATASETS:
+                self._values.pop(next(iter(self._values)))
+            self._values[key] = (time.monotonic() + seconds, value)
+            return value
+
+    def expire(self) -> None:
+        self._values = {key: (0, value) for key, (_, value) in self._values.copy().items()}
+
+
+class Session:
+    def __init__(self, options: Options) -> None:
+        self._options, self._pools = options, Pools()
+        self.view: _Renewed[Mounted | Version] = _Renewed(VIEW_SECONDS, self._load_view)
+        self.agents: _Renewed[list[Agent]] = _Renewed(AGENTS_SECONDS, self._load_agents)
+
+    @cached_property
+    def hub(self) -> Transport:
+        """Made on first use: reading a pod's volume needs no credentials."""
+        return Transport(self._options)
+
+    def expire(self) -> None:
+        self.view.expire()
+        self.agents.expire()
+
+    def after_fork(self) -> None:
+        self.view.lock, self.agents.lock = threading.Lock(), threading.Lock()
+        self._pools.disconnect()
+
+    def _ask(self, method: str, path: str, renewal: bool, **query: object) -> Json:
+        timeout = RENEWAL_TIMEOUT if renewal else None
+        return dict(self.hub.send(method, path, query=query, timeout=timeout, retry=not renewal).json())
+
+    def _load_view(self, namespace: str, name: str, old: Mounted | Version | None) -> Mounted | Version:
+        if volume := _host.volume(namespace, name):
+            return Mounted(volume)
+        status = self._ask("GET", DATASET.path(namespace, name), old is not None).get("status", {})
+        if not (root := status.get("root")):
+            why = "".join(f": {one['message']}" for one in status.get("conditions", []) if one["type"] == "Scanned")
+            raise OSError(errno.ENODATA, f"the dataset is not scanned yet{why}", f"fluvial://{namespace}/{name}")
+        if mounted := self._mount(namespace, name, root):
+            return mounted
+        if isinstance(old, Version) and old.root == root:
+            return old
+        return Version(self.hub, lambda: self.agents(namespace, name), namespace, name, root)
+
+    def _mount(self, namespace: str, name: str, root: str) -> Mounted | None:
+        """A mount that belongs to this fleet and is up to date. A writable one comes first."""
+        if not (here := {uid: path for path, uid in _host.dataset_mounts(namespace, name).items()}):
+            return None
+        shown = {}
+        with suppress(Forbidden):
+            for mount in self.hub.collect(MOUNT.collection(namespace))[0]:
+                status, path = mount.get("status", {}), here.get(mount["metadata"]["uid"])
+                if path and status.get("phase") == "Mounted" and os.access(path, os.R_OK | os.X_OK):
+                    shown[status.get("root")] = Mounted(path)
+        return shown.get(None) or shown.get(root)
+
+    def _load_agents(self, namespace: str, name: str, old: list[Agent] | None) -> list[Agent]:
+        path = f"{DATASET.path(namespace, name)}/access"
+        try:
+            answer = self._ask("POST", path, old is not None, machine=_host.machine() or None)
+        except NotFound:
+            return []
+        return [Agent(answer, item, self._pools) for item in answer["items"][:MAX_AGENTS]]

@@ -1,0 +1,56 @@
+"""What this machine has: its identity as agents report it, and mounted datasets."""
+
+import os
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+
+class MountPoint(NamedTuple):
+    directory: Path
+    subtree: str
+    fs_type: str
+    source: str
+
+
+def machine() -> str:
+    """Equal for processes that see the same mounts. Empty where there is no /proc."""
+    try:
+        return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {os.readlink('/proc/self/ns/mnt')}"
+    except OSError:
+        return ""
+
+
+def mount_points() -> list[MountPoint]:
+    try:
+        table = os.fsdecode(Path("/proc/self/mountinfo").read_bytes())
+    except OSError:
+        return []
+    found = {}
+    for line in filter(None, table.split("\n")):
+        fields = [re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), field) for field in line.split(" ")]
+        rest = fields.index("-", 6)
+        # A later mount hides an earlier one.
+        found[fields[4]] = MountPoint(Path(fields[4]), fields[3], fields[rest + 1], fields[rest + 2])
+    return list(found.values())
+
+
+def dataset_mounts(namespace: str, name: str) -> dict[Path, str]:
+    """Where a whole dataset of this name is mounted, in any fleet, with the ID of each mount."""
+    prefix = f"{namespace}/{name}@"
+    return {
+        mount.directory: mount.source.removeprefix(prefix)
+        for mount in mount_points()
+        if mount.fs_type == "fuse.fluvial" and mount.subtree == "/" and mount.source.startswith(prefix)
+    }
+
+
+def socket_mount(dataset_uid: str) -> Path | None:
+    """A mount or volume of a dataset whose engine serves objects: the directory with its socket."""
+    return next((one.directory for one in mount_points() if f"/{dataset_uid}/mount" in one.subtree), None)
+
+
+def volume(namespace: str, name: str) -> Path | None:
+    """The dataset's volume, if this is a pod or a process step. The hub has no object for such a mount."""
+    inside = "KUBERNETES_SERVICE_HOST" in os.environ or "FLUVIAL_RESULT" in os.environ
+    return next(reversed(dataset_mounts(namespace, name)), None) if inside else None

@@ -1,0 +1,107 @@
+"""Turns arguments into parts of manifests."""
+
+import os
+import re
+from collections.abc import Mapping
+from typing import Any, Protocol, TypeAlias
+
+from ._util import Json, StrPath, compact
+
+BackendOptions: TypeAlias = Mapping[str, str | int | bool]
+Selector: TypeAlias = str | Mapping[str, str]
+
+# Wider than the hub's list on purpose: any option may be kept in a Secret.
+_SECRET = re.compile(r"key|secret|token|password|credential|delegation|^access$", re.IGNORECASE)
+_URI = re.compile(r"[a-zA-Z][a-zA-Z0-9+.-]*://")
+
+
+class Named(Protocol):
+    @property
+    def name(self) -> str: ...
+
+
+def name_of(value: str | Named) -> str:
+    """Lets callers pass an object or its name."""
+    if isinstance(value, str):
+        return value
+    if isinstance(value, os.PathLike) or not hasattr(value, "name"):
+        raise TypeError(f"expected a name or an object from the client, not {value!r}")
+    return value.name
+
+
+def is_uri(value: object) -> bool:
+    return isinstance(value, str) and _URI.match(value) is not None
+
+
+def location_uri(location: StrPath) -> str:
+    """A URI as it is, and a path as `file://`."""
+    text = os.fspath(location)
+    if not text:
+        raise ValueError("the location is empty: give a directory or a URI such as s3://bucket/prefix")
+    return text if is_uri(text) else f"file://{os.path.abspath(os.path.expanduser(text))}"
+
+
+class Backend:
+    """The options of a storage backend, with the credentials set apart for a Secret."""
+
+    def __init__(self, secret: str, options: BackendOptions | None, secret_namespace: str | None = None) -> None:
+        self.secret, self._namespace = secret, secret_namespace
+        self.plain: dict[str, str] = {}
+        self.credentials: dict[str, str] = {}
+        for key, value in (options or {}).items():
+            if not isinstance(value, str | int):
+                raise TypeError(f"the option {key!r} must be a string, not {type(value).__name__}")
+            text = str(value).lower() if isinstance(value, bool) else str(value)
+            (self.credentials if _SECRET.search(key) else self.plain)[key] = text
+
+    def reference(self, key: str) -> Json:
+        return compact(name=self.secret, key=key, namespace=self._namespace)
+
+    def fields(self) -> Json:
+        secret = [{"name": key, "valueFrom": {"secretKeyRef": self.reference(key)}} for key in sorted(self.credentials)]
+        return compact(options=self.plain, encryptOptions=secret)
+
+
+def mounts(source: StrPath | Mapping[str, StrPath] | None, backend: Backend) -> list[Json]:
+    """A dataset's sources. Options go to the remote ones, or to all if all are local."""
+    if source is None:
+        return []
+    if not isinstance(source, str | os.PathLike | Mapping):
+        raise TypeError(f"a source is a directory, a URI, or a dict of them by path in the dataset, not {source!r}")
+    sources = source if isinstance(source, Mapping) else {"/": source}
+    uris = {path.strip("/"): location_uri(location) for path, location in sources.items()}
+    configured = [path for path, uri in uris.items() if not uri.startswith("file://")] or list(uris)
+    return [
+        {"mountPoint": uri, "path": f"/{path}", **(backend.fields() if path in configured else {})}
+        for path, uri in uris.items()
+    ]
+
+
+def selector_text(selector: Selector | None) -> str | None:
+    if selector is None or isinstance(selector, str):
+        return selector
+    return ",".join(f"{key}={value}" for key, value in selector.items())
+
+
+def selects(choice: Json, name: str, labels: Mapping[str, str]) -> bool:
+    """Whether a Placement's choice of datasets includes one."""
+    if name in choice.get("names", []):
+        return True
+    if (selector := choice.get("selector")) is None:
+        return False
+
+    def holds(rule: Json) -> bool:
+        exists, among = rule["key"] in labels, labels.get(rule["key"]) in rule.get("values", [])
+        return {"In": among, "NotIn": not among, "Exists": exists, "DoesNotExist": not exists}[rule["operator"]]
+
+    equal = all(labels.get(key) == value for key, value in selector.get("matchLabels", {}).items())
+    return equal and all(map(holds, selector.get("matchExpressions", [])))
+
+
+def contains(actual: Any, wanted: Any) -> bool:
+    """Whether a stored spec has everything that was asked for. The hub adds defaults and omits empty values."""
+    if isinstance(wanted, dict):
+        return all(contains((actual or {}).get(key), value) for key, value in wanted.items())
+    if isinstance(wanted, list):
+        return len(actual or []) == len(wanted) and all(map(contains, actual or [], wanted))
+    return bool(actual == wanted) or (actual is None and not wanted)

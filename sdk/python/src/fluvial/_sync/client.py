@@ -1,0 +1,411 @@
+# Generated from _async/client.py by tools/unasync.py (`just fix`). Do not edit.
+"""The entry point: one user's connection to a hub."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Generator, Iterable, Mapping
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+
+import yaml
+
+from .. import _kinds as kinds
+from .._config import Options
+from .._query import Parameter, QueryResult, bind
+from .._specs import Backend, BackendOptions, Named, Selector, location_uri, mounts, name_of, selector_text
+from .._util import Json, StrPath, as_list, compact, merged
+from ..errors import Forbidden, NotFound
+from .dataset import Dataset
+from .flow import Flow
+from .infrastructure import Cluster, Mount, Placement, Repository, Storage
+from .resource import Resource
+from .run import Run
+from .transport import Transport
+from .watch import EventType, changes
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+_QUERY = f"/apis/{kinds.FLUVIAL}/query"
+_CLASSES: dict[kinds.Kind, type[Resource]] = {
+    kinds.CLUSTER: Cluster,
+    kinds.DATASET: Dataset,
+    kinds.MOUNT: Mount,
+    kinds.PLACEMENT: Placement,
+    kinds.REPOSITORY: Repository,
+    kinds.STORAGE: Storage,
+    **dict.fromkeys(kinds.OPERATIONS.values(), Run),
+}
+
+
+class Event(NamedTuple):
+    """A change that a watch has seen."""
+
+    type: EventType
+    resource: Resource
+
+
+class Client:
+    """A connection to a hub. It can be pickled, and used after a fork.
+
+    Without arguments it uses `$FLUVIAL_KUBECONFIG`, else `$FLUVIAL_SERVER`, else a pod's
+    `/var/run/secrets/fluvial.io/kubeconfig`, else `~/.config/fluvial/kubeconfig`.
+
+    Methods that list or watch take `namespace="*"` for all namespaces, and `labels` as a dict or as a selector such as
+    `"team in (a, b)"`. With `exist_ok`, methods that create return an object that already exists with these settings,
+    and leave its credentials as they are.
+
+    Args:
+        kubeconfig: The file that `fluvial up` or `fluvial user create` wrote.
+        context: A context in it. Default: the current one.
+        server: The hub's URL.
+        token: A user's token, or one from an identity provider.
+        token_file: A file with a token, which may be replaced at any time.
+        ca_file: The fleet's CA certificate.
+        namespace: The default namespace. Default: the context's, else `default`.
+        timeout: Seconds to wait for each response.
+
+    """
+
+    def __init__(
+        self,
+        kubeconfig: StrPath | None = None,
+        *,
+        context: str | None = None,
+        server: str | None = None,
+        token: str | None = None,
+        token_file: StrPath | None = None,
+        ca_file: StrPath | None = None,
+        namespace: str | None = None,
+        timeout: float = 60,
+    ) -> None:
+        self._hub = Transport(Options.resolve(kubeconfig, context, server, token, token_file, ca_file), timeout)
+        self.server = self._hub.config.server
+        self.namespace = namespace or self._hub.config.namespace
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.server} namespace={self.namespace!r}>"
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes its connections."""
+        self._hub.close()
+
+    def get_dataset(self, name: str, namespace: str | None = None) -> Dataset:
+        """Raises `NotFound` if there is none."""
+        return Dataset._get(self._hub, kinds.DATASET, namespace or self.namespace, name)
+
+    def list_datasets(self, namespace: str | None = None, *, labels: Selector | None = None) -> list[Dataset]:
+        """The datasets, by name."""
+        return Dataset._list(self._hub, kinds.DATASET, namespace or self.namespace, labels)
+
+    def create_dataset(
+        self,
+        name: str,
+        source: StrPath | Mapping[str, StrPath] | None = None,
+        *,
+        options: BackendOptions | None = None,
+        writable: bool = False,
+        labels: Mapping[str, str] | None = None,
+        rescan_every: str | None = None,
+        spec: Mapping[str, Any] | None = None,
+        namespace: str | None = None,
+        exist_ok: bool = False,
+        wait: bool = True,
+        timeout: float = 600,
+    ) -> Dataset:
+        """Registers files as a dataset. Nothing is copied.
+
+        Args:
+            name: Lower-case letters, digits and hyphens.
+            source: A directory on a member's machine, a URI such as `s3://bucket/prefix`, or several by their path in
+                the dataset. A dataset for Vineyard objects has none.
+            options: Such as `endpoint` and `access_key_id`. Credentials go into a Secret.
+            writable: Mounts and processes may write to the source.
+            labels: For selectors.
+            rescan_every: An interval such as `10m`.
+            spec: More fields of the spec, as in YAML.
+            namespace: Default: the client's.
+            exist_ok: Return the dataset if it exists with these settings.
+            wait: Wait for the first scan. Turn it off for a source that only a runtime can read.
+            timeout: Seconds to wait.
+
+        Raises:
+            NotReady: The source cannot be read. The dataset is removed again.
+
+        """
+        backend = Backend(f"{name}-options", options)
+        fields = compact(mounts=mounts(source, backend), accessModes=["ReadWriteMany"] if writable else None)
+        manifest = kinds.DATASET.manifest(
+            namespace or self.namespace,
+            name,
+            merged(fields, spec or {}),
+            labels=dict(labels or {}),
+            annotations=compact(**{"fluvial.io/rescan-every": rescan_every}),
+        )
+        return Dataset._create(
+            self._hub, kinds.DATASET, manifest, backend, exist_ok=exist_ok, wait=timeout if wait else None
+        )
+
+    def get_cluster(self, name: str) -> Cluster:
+        """Raises `NotFound` if there is none."""
+        return Cluster._get(self._hub, kinds.CLUSTER, "", name)
+
+    def list_clusters(self, *, labels: Selector | None = None) -> list[Cluster]:
+        """The members of the fleet."""
+        return Cluster._list(self._hub, kinds.CLUSTER, "", labels)
+
+    def get_storage(self, name: str) -> Storage:
+        """Raises `NotFound` if there is none."""
+        return Storage._get(self._hub, kinds.STORAGE, "", name)
+
+    def list_storages(self, *, labels: Selector | None = None) -> list[Storage]:
+        """The targets for migrations."""
+        return Storage._list(self._hub, kinds.STORAGE, "", labels)
+
+    def create_storage(
+        self,
+        name: str,
+        location: StrPath,
+        *,
+        cluster: str | Named | None = None,
+        options: BackendOptions | None = None,
+        capacity: int | None = None,
+        check: bool = True,
+        exist_ok: bool = False,
+    ) -> Storage:
+        """Registers a directory or bucket as a target for migrations.
+
+        Args:
+            name: Unique in the fleet.
+            location: A directory, or a URI such as `s3://bucket/prefix`.
+            cluster: The cluster that it belongs to. Optional if there is only one.
+            options: As for `create_dataset`.
+            capacity: The most bytes to keep there.
+            check: Write a test file. If that fails, `NotReady` is raised and the storage is removed again.
+            exist_ok: Return the storage if it exists with these settings.
+
+        """
+        backend = Backend(f"{name}-storage-options", options, "default")
+        spec = compact(uri=location_uri(location), cluster=self._cluster(cluster), capacityBytes=capacity)
+        manifest = kinds.STORAGE.manifest("", name, spec | backend.fields())
+        return Storage._create(
+            self._hub, kinds.STORAGE, manifest, backend, exist_ok=exist_ok, wait=self._hub.timeout if check else None
+        )
+
+    def get_repository(self, name: str) -> Repository:
+        """Raises `NotFound` if there is none."""
+        return Repository._get(self._hub, kinds.REPOSITORY, "", name)
+
+    def list_repositories(self, *, labels: Selector | None = None) -> list[Repository]:
+        """The targets for backups."""
+        return Repository._list(self._hub, kinds.REPOSITORY, "", labels)
+
+    def create_repository(
+        self,
+        name: str,
+        location: StrPath,
+        *,
+        password: str,
+        cluster: str | Named | None = None,
+        options: BackendOptions | None = None,
+        keep: Mapping[Literal["last", "hourly", "daily", "weekly", "monthly", "yearly"], int] | None = None,
+        exist_ok: bool = False,
+        timeout: float = 600,
+    ) -> Repository:
+        """Opens a restic repository for backups, and initializes it if it is new.
+
+        Args:
+            name: Unique in the fleet.
+            location: A directory, or a URI such as `s3://bucket/prefix`.
+            password: Encrypts the backups. They are lost without it.
+            cluster: The cluster that reaches it. A directory needs one, unless there is only one.
+            options: As for `create_dataset`.
+            keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
+            exist_ok: Return the repository if it exists with these settings.
+            timeout: Seconds to wait.
+
+        """
+        backend, uri = Backend(f"{name}-repository-options", options, "default"), location_uri(location)
+        spec = backend.fields() | compact(
+            uri=uri,
+            cluster=self._cluster(cluster) if cluster or uri.startswith("file://") else None,
+            create=True,
+            passwordSecretRef=backend.reference("repository-password"),
+            retention={f"keep{period.title()}": count for period, count in (keep or {}).items()},
+        )
+        backend.credentials["repository-password"] = password
+        manifest = kinds.REPOSITORY.manifest("", name, spec)
+        return Repository._create(self._hub, kinds.REPOSITORY, manifest, backend, exist_ok=exist_ok, wait=timeout)
+
+    def get_placement(self, name: str, namespace: str | None = None) -> Placement:
+        """Raises `NotFound` if there is none."""
+        return Placement._get(self._hub, kinds.PLACEMENT, namespace or self.namespace, name)
+
+    def list_placements(self, namespace: str | None = None, *, labels: Selector | None = None) -> list[Placement]:
+        """The rules for where datasets are cached."""
+        return Placement._list(self._hub, kinds.PLACEMENT, namespace or self.namespace, labels)
+
+    def create_placement(
+        self,
+        name: str,
+        *,
+        datasets: str | Iterable[str | Named] | Mapping[str, str],
+        clusters: str | Iterable[str | Named] | Mapping[str, str],
+        count: int | None = None,
+        spread_by: str | None = None,
+        paths: str | Iterable[str] = (),
+        pinned: bool = False,
+        failover_after: str | None = None,
+        namespace: str | None = None,
+        exist_ok: bool = False,
+    ) -> Placement:
+        """Keeps datasets cached in clusters. `Placement.wait` waits for the caches.
+
+        Args:
+            name: Unique in the namespace.
+            datasets: Names, or a dict of labels to match.
+            clusters: Names, or a dict of labels to match.
+            count: How many of those clusters to use. Default: all.
+            spread_by: `cloud`, `region`, `zone` or a label, over whose values to spread them.
+            paths: The parts to cache. Default: everything.
+            pinned: Never evict.
+            failover_after: How long a cluster may be unreachable before another replaces it, such as `5m`.
+            namespace: Default: the client's.
+            exist_ok: Return the placement if it exists with these settings.
+
+        """
+
+        def choice(given: str | Iterable[str | Named] | Mapping[str, str]) -> Json:
+            if isinstance(given, Mapping):
+                return {"selector": {"matchLabels": dict(given)}}
+            return {"names": [given] if isinstance(given, str) else [name_of(one) for one in given]}
+
+        spec = compact(
+            datasets=choice(datasets),
+            clusters=choice(clusters) | compact(count=count, spreadBy=spread_by),
+            paths=as_list(paths),
+            pinned=pinned,
+            failoverAfter=failover_after,
+        )
+        manifest = kinds.PLACEMENT.manifest(namespace or self.namespace, name, spec)
+        return Placement._create(self._hub, kinds.PLACEMENT, manifest, exist_ok=exist_ok)
+
+    def flow(self, dataset: str, namespace: str | None = None) -> Flow:
+        """Begins a flow on a dataset that need not exist yet, such as one to restore."""
+        return Flow(self._hub, namespace or self.namespace, name_of(dataset))
+
+    def get_run(self, name: str, namespace: str | None = None) -> Run:
+        """The flow or operation of this name, whatever its kind."""
+        namespace, refusal = namespace or self.namespace, None
+        for kind in kinds.OPERATIONS.values():
+            try:
+                with suppress(NotFound):
+                    return Run._get(self._hub, kind, namespace, name)
+            except Forbidden as error:
+                refusal = error
+        raise refusal or NotFound(f"there is no operation {name!r} in namespace {namespace!r}", "NotFound", 404)
+
+    def list_runs(self, namespace: str | None = None, *, labels: Selector | None = None) -> list[Run]:
+        """The flows and operations of all kinds, oldest first."""
+        runs = []
+        for kind in kinds.OPERATIONS.values():
+            runs += Run._list(self._hub, kind, namespace or self.namespace, labels)
+        return sorted(runs, key=lambda run: run.manifest["metadata"]["creationTimestamp"])
+
+    def query(self, sql: str, *parameters: Parameter, stale: bool = False) -> QueryResult:
+        """Runs one SQLite `SELECT` over the catalog, which describes the fleet and not the files' contents.
+
+        Args:
+            sql: The statement. `tables` shows what there is.
+            parameters: A value for each `?`.
+            stale: Accept an answer that may lag, which also works without a quorum.
+
+        """
+        body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
+        return QueryResult(self._hub.request("POST", _QUERY, body))
+
+    def tables(self) -> dict[str, dict[str, str]]:
+        """The catalog's tables, with the type of each column."""
+        tables = (self._hub.request("GET", f"{_QUERY}/schema"))["tables"]
+        return {table["name"]: {column["name"]: column["type"] for column in table["columns"]} for table in tables}
+
+    def get_resource(self, kind: str, name: str, namespace: str | None = None) -> Resource:
+        """An object of any kind, such as `Link` or `AlluxioRuntime`."""
+        found = self._hub.kind(kind)
+        return _class(found)._get(self._hub, found, namespace or self.namespace, name)
+
+    def list_resources(
+        self, kind: str, namespace: str | None = None, *, labels: Selector | None = None
+    ) -> list[Resource]:
+        """The objects of any kind."""
+        found = self._hub.kind(kind)
+        return _class(found)._list(self._hub, found, namespace or self.namespace, labels)
+
+    def apply(self, manifests: Mapping[str, Any] | Iterable[Mapping[str, Any]] | StrPath) -> list[Resource]:
+        """Creates objects from dicts, YAML text or a `Path`, and merges them into those that exist."""
+        if isinstance(manifests, os.PathLike):
+            manifests = Path(manifests).read_text(encoding="utf-8")
+        if isinstance(manifests, str):
+            manifests = filter(None, yaml.load_all(manifests, _Loader))
+        documents = [manifests] if isinstance(manifests, Mapping) else list(manifests)
+        if not all(isinstance(one, Mapping) and one.get("kind") and one.get("metadata") for one in documents):
+            raise ValueError("each manifest needs a kind and metadata; to read a file, pass a pathlib.Path")
+        return [self._apply(document) for document in documents]
+
+    def watch(
+        self,
+        kind: str,
+        name: str | None = None,
+        *,
+        namespace: str | None = None,
+        labels: Selector | None = None,
+        timeout: float = math.inf,
+    ) -> Generator[Event, None, None]:
+        """Yields `ADDED` for each existing object, then every change.
+
+        It reconnects by itself, and never ends silently: it raises `Timeout` after `timeout` seconds, or the reason why
+        it cannot go on. After a very long outage, several changes of one object may arrive as one.
+        """
+        found = self._hub.kind(kind)
+        path = found.collection(namespace or self.namespace)
+        selectors = compact(labelSelector=selector_text(labels), fieldSelector=name and f"metadata.name={name}")
+        with closing(changes(self._hub, path, selectors, timeout)) as events:
+            for change, manifest in events:
+                yield Event(change, _class(found)(self._hub, found, manifest))
+
+    def _apply(self, document: Mapping[str, Any]) -> Resource:
+        kind = self._hub.kind(document["kind"])
+        manifest = merged(kind.manifest(self.namespace, None), document)
+        if name := manifest["metadata"].get("name"):
+            with suppress(NotFound):
+                path = kind.path(manifest["metadata"].get("namespace", ""), name)
+                return _class(kind)(self._hub, kind, self._hub.request("PATCH", path, manifest))
+        return _class(kind)._create(self._hub, kind, manifest)
+
+    def _cluster(self, given: str | Named | None) -> str:
+        if given:
+            return name_of(given)
+        names = [cluster.name for cluster in self.list_clusters()]
+        if len(names) != 1:
+            raise ValueError(f"the fleet has {len(names)} clusters: pass cluster=, such as one of {names[:10]}")
+        return names[0]
+
+
+def _class(kind: kinds.Kind) -> type[Resource]:
+    return _CLASSES.get(kind, Resource)
+
+
+class _Loader(yaml.SafeLoader):
+    """Keeps timestamps as text, as Kubernetes does."""
+
+
+_Loader.add_constructor("tag:yaml.org,2002:timestamp", lambda _, node: node.value)

@@ -1,0 +1,318 @@
+# Generated from _async/flow.py by tools/unasync.py (`just fix`). Do not edit.
+"""The chained style: `dataset.migrate(…).preload(…).process(…).run()`."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Literal
+
+from .. import _kinds as kinds
+from .._process import Work, script
+from .._specs import Named, is_uri, name_of, selects
+from .._steps import Step, StepOptions, append, assemble
+from .._util import Json, StrPath, as_list, compact
+from ..errors import Forbidden, NotFound, Unavailable
+from ..triggers import Cron, OnEvent
+from .resource import Resource
+from .run import Run
+from .transport import Transport
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+DRY_RUN_TTL_SECONDS = 600
+CHECKED_PATHS = 20
+# A Placement of a path that does not exist makes a cache that holds only what is loaded or read.
+ON_DEMAND = "/.fluvial-on-demand"
+
+
+class Steps:
+    """The steps that can follow a dataset or another step. Each also takes `StepOptions`, and returns a new flow."""
+
+    def _flow(self) -> Flow:
+        raise NotImplementedError
+
+    def migrate(
+        self,
+        to: str | Named,
+        *,
+        mode: Literal["copy", "move"] = "copy",
+        verify: Literal["checksum", "read-back"] = "checksum",
+        parallelism: int | None = None,
+        max_cost: float | None = None,
+        **options: Unpack[StepOptions],
+    ) -> Flow:
+        """Makes a verified copy of the dataset.
+
+        Args:
+            to: A storage or its name. A URI exports there instead, and the hub does not track that copy.
+            mode: `move` removes the copies in other storages afterwards. Sources are never deleted.
+            verify: Trust the store's checksums, or read every byte back.
+            parallelism: The number of streams. Default: 16.
+            max_cost: Fail without copying if the prices of the route's links add up to more.
+            options: See `StepOptions`.
+
+        """
+        flow = self._flow()
+        target = {"externalStorage": {"uri": to}} if is_uri(to) else {"storage": {"name": name_of(to)}}
+        spec = compact(to=target, mode=mode, verify=verify, parallelism=parallelism, maxCost=max_cost)
+        return flow._then("migrate", kinds.MIGRATE, {"from": {"dataset": flow._reference}, **spec}, options)
+
+    def preload(
+        self,
+        path: str | Iterable[str] = "/",
+        *,
+        cluster: str | Named | None = None,
+        page_cache: bool = False,
+        rescan: bool = False,
+        **options: Unpack[StepOptions],
+    ) -> Flow:
+        """Fetches files into the dataset's caches.
+
+        A dataset without a cache gets one: in `cluster`, else where the flow has migrated it, else at its source.
+
+        Args:
+            path: One or more files or directories.
+            cluster: Default: every cluster that caches the dataset.
+            page_cache: Also load the files into memory.
+            rescan: List the sources again first.
+            options: See `StepOptions`.
+
+        """
+        flow = self._flow()
+        if not (paths := as_list(path)):
+            raise ValueError("there are no paths to load: pass '/' for all of the dataset")
+        spec = compact(
+            dataset=flow._reference,
+            target=[{"path": f"/{one.strip('/')}"} for one in paths],
+            cluster=cluster and name_of(cluster),
+            tier="page-cache" if page_cache else None,
+            loadMetadata=rescan,
+        )
+        return flow._then("preload", kinds.LOAD, spec, options)
+
+    def process(
+        self,
+        work: Work,
+        *,
+        args: Sequence[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        include: Sequence[ModuleType] = (),
+        cluster: str | Named | None = None,
+        mount_path: StrPath | None = None,
+        sub_path: str | None = None,
+        volumes: Mapping[str, str | Named] | None = None,
+        env: Mapping[str, object] | None = None,
+        image: str | None = None,
+        interpreter: str | None = None,
+        resources: Mapping[str, str | float] | None = None,
+        **options: Unpack[StepOptions],
+    ) -> Flow:
+        """Runs code in the cluster that has the data. `Run.result` brings its result back.
+
+        Args:
+            work: A function, which is called with the dataset's `Path`; the text of a shell script; the path of a
+                script; or a command as a list. Scripts find the dataset at `$FLUVIAL_DATA`.
+            args: More arguments for the function.
+            kwargs: Its keyword arguments.
+            include: Modules of yours that the function uses, besides its own package, and that the cluster lacks.
+            cluster: Default: the one that has the dataset, or can get it soonest.
+            mount_path: Where the dataset is mounted, for this process only. Default for scripts: `/data`.
+            sub_path: Mount only this part of it.
+            volumes: More datasets by mount path, such as a writable one for the output.
+            env: Environment variables. Everybody who may read the operation can read them.
+            image: The image on Kubernetes. Default: the official one of this Python version.
+            interpreter: The program that runs the function or script.
+            resources: Limits, such as `{"cpu": 2, "memory": "4Gi"}`.
+            options: See `StepOptions`.
+
+        """
+        flow = self._flow()
+        # A function is told the path, so it gets one that hides nothing, such as an environment under /data.
+        mount_path = mount_path or ("/run/dataset" if callable(work) else "/data")
+        variables = {"FLUVIAL_DATA": os.fspath(mount_path), **(env or {})}
+        claims = [(f"volume-{n}", path, name_of(data)) for n, (path, data) in enumerate((volumes or {}).items())]
+        processor = script(work, args, kwargs or {}, include, interpreter) | compact(
+            image=image,
+            env=[{"name": name, "value": str(value)} for name, value in variables.items()],
+            volumes=[{"name": name, "persistentVolumeClaim": {"claimName": claim}} for name, _, claim in claims],
+            volumeMounts=[{"name": name, "mountPath": os.fspath(path)} for name, path, _ in claims],
+            resources=compact(limits={name: str(limit) for name, limit in (resources or {}).items()}),
+        )
+        mounted = compact(mountPath=os.fspath(mount_path), subPath=(sub_path or "").strip("/") or None)
+        spec = compact(
+            dataset=flow._reference | mounted, processor={"script": processor}, cluster=cluster and name_of(cluster)
+        )
+        return flow._then("process", kinds.PROCESS, spec, options)
+
+    def backup(self, repository: str | Named, *, check: bool = False, **options: Unpack[StepOptions]) -> Flow:
+        """Writes a snapshot to a repository, and with `check` verifies the repository's structure afterwards."""
+        flow = self._flow()
+        spec = {"dataset": flow._dataset, "repository": name_of(repository), "check": check}
+        return flow._then("backup", kinds.BACKUP, spec, options)
+
+    def restore(
+        self,
+        repository: str | Named,
+        *,
+        to: str | Named | None = None,
+        directory: StrPath | None = None,
+        cluster: str | Named | None = None,
+        snapshot: str | None = None,
+        from_dataset: str | None = None,
+        paths: str | Iterable[str] = (),
+        **options: Unpack[StepOptions],
+    ) -> Flow:
+        """Restores a snapshot. For a dataset that does not exist, begin with `client.flow(name)`.
+
+        Args:
+            repository: Where the snapshot is.
+            to: The storage that gets the dataset's restored copy.
+            directory: A new or empty directory to restore into instead.
+            cluster: The member that has `directory`.
+            snapshot: A snapshot's ID or its start. Default: the newest.
+            from_dataset: Use the newest snapshot of this `NAME` or `NAMESPACE/NAME`.
+            paths: The files and directories to restore. Default: all.
+            options: See `StepOptions`.
+
+        """
+        flow = self._flow()
+        if from_dataset and "/" not in from_dataset:
+            from_dataset = f"{flow._namespace}/{from_dataset}"
+        spec = compact(
+            dataset=flow._dataset,
+            repository=name_of(repository),
+            storage=to and name_of(to),
+            directory=compact(path=directory and os.path.abspath(directory), cluster=cluster and name_of(cluster)),
+            snapshot=snapshot,
+            fromDataset=from_dataset,
+            paths=as_list(paths),
+        )
+        return flow._then("restore", kinds.RESTORE, spec, options)
+
+
+class Flow(Steps):
+    """Steps that have not been started. A flow is immutable, so it can be extended and run many times."""
+
+    def __init__(self, hub: Transport, namespace: str, dataset: str, steps: tuple[Step, ...] = ()) -> None:
+        self._hub, self._namespace, self._dataset, self._steps = hub, namespace, dataset, steps
+
+    def __repr__(self) -> str:
+        return f"<Flow {', '.join(f'{step.name}({step.dataset})' for step in self._steps)}: start it with run()>"
+
+    def on(self, dataset: str | Named) -> Flow:
+        """Applies the steps that follow to another dataset of the namespace."""
+        if getattr(dataset, "namespace", self._namespace) != self._namespace:
+            raise ValueError(f"{dataset!r} is not in the flow's namespace {self._namespace!r}")
+        return Flow(self._hub, self._namespace, name_of(dataset), self._steps)
+
+    def to_manifest(self, name: str | None = None, *, parameters: Mapping[str, object] | None = None) -> Json:
+        """The object that `run` creates: the operation itself for one plain step, otherwise a DataFlow."""
+        kind, spec = assemble(self._steps, parameters or {})
+        # Short enough for the suffixes of runs, steps and attempts.
+        stem = re.sub(r"[^a-z0-9]", "-", self._steps[0].dataset)[:16].lstrip("0123456789-").rstrip("-") or "run"
+        return kind.manifest(self._namespace, name, dict(spec), generateName=None if name else f"{stem}-")
+
+    def run(
+        self,
+        name: str | None = None,
+        *,
+        trigger: Cron | OnEvent | None = None,
+        parameters: Mapping[str, object] | None = None,
+        priority: int | None = None,
+        ttl: int | None = None,
+        dry_run: bool = False,
+    ) -> Run:
+        """Hands the steps to the hub, and returns without waiting for them.
+
+        Args:
+            name: Default: one is generated.
+            trigger: Run on a schedule or on events, instead of once.
+            parameters: Values for `${parameters.NAME}` in the steps.
+            priority: Queued operations with a higher one start first.
+            ttl: Seconds to keep the run, with its log and result, after it ends. Default: until it is deleted.
+            dry_run: Only plan. The plan appears in the run's status.
+
+        """
+        if not isinstance(trigger, Cron | OnEvent | None):
+            raise TypeError(f"a trigger is a fluvial.Cron or a fluvial.OnEvent, not {trigger!r}")
+        manifest = self.to_manifest(name, parameters=parameters)
+        kind = kinds.OPERATIONS[manifest["kind"]]
+        ttl = DRY_RUN_TTL_SECONDS if dry_run and ttl is None else ttl
+        manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl, dryRun=dry_run or None)
+        manifest["spec"] |= trigger._spec() if trigger else {}
+        loads = self._check_names()
+        self._hub.request("POST", kind.collection(self._namespace), manifest, dryRun="All")
+        if not trigger:
+            self._check_paths()
+        for step, nearby in [] if dry_run else loads:
+            # Without these rights, or before a restore has made the dataset, the load's status says what it lacks.
+            with suppress(Forbidden, NotFound):
+                self._ensure_cache(step, nearby)
+        run = Run._create(self._hub, kind, manifest)
+        run._started_here = True
+        return run
+
+    @property
+    def _reference(self) -> Json:
+        return {"name": self._dataset, "namespace": self._namespace}
+
+    def _flow(self) -> Flow:
+        return self
+
+    def _then(self, verb: str, kind: kinds.Kind, spec: Json, options: StepOptions) -> Flow:
+        steps = append(self._steps, verb, kind, self._dataset, spec, options)
+        return Flow(self._hub, self._namespace, self._dataset, steps)
+
+    def _check_names(self) -> list[tuple[Step, str | None]]:
+        """Finds a typo now instead of hours into the flow. Returns each load, and where its data will be by then."""
+        loads, homes = [], dict[str, str]()
+        for step in self._steps:
+            storage = step.spec.get("storage") or step.spec.get("to", {}).get("storage", {}).get("name")
+            named = {kinds.CLUSTER: step.spec.get("cluster"), kinds.REPOSITORY: step.spec.get("repository")}
+            for kind, name in (named | {kinds.STORAGE: storage}).items():
+                if name and "${" not in name:
+                    with suppress(Forbidden):
+                        found = Resource._get(self._hub, kind, "", name)
+                        if kind == kinds.STORAGE:
+                            homes[step.dataset] = found.spec["cluster"]
+            if step.kind == kinds.LOAD and "${" not in step.spec.get("cluster", ""):
+                loads.append((step, homes.get(step.dataset)))
+        return loads
+
+    def _check_paths(self) -> None:
+        """Finds a misspelled path before the steps ahead of its load have run."""
+        for step in self._steps:
+            if step.kind in (kinds.PROCESS, kinds.RESTORE) or step.spec.get("loadMetadata"):
+                return  # From here on there may be new files.
+            for target in step.spec.get("target", [])[:CHECKED_PATHS]:
+                if target["path"] != "/" and "${" not in target["path"]:
+                    tree = f"{kinds.DATASET.path(self._namespace, step.dataset)}/tree"
+                    with suppress(Forbidden, Unavailable):
+                        self._hub.send("GET", tree, query={"path": target["path"], "stat": True}, retry=False)
+
+    def _ensure_cache(self, load: Step, nearby: str | None) -> None:
+        """The hub lets a load wait until somebody places or mounts the dataset."""
+        hub, namespace, wanted = self._hub, self._namespace, load.spec.get("cluster")
+        dataset = Resource._get(hub, kinds.DATASET, namespace, load.dataset)
+        holders = [cluster] if (cluster := dataset.labels.get("fluvial.io/cluster")) else []
+        holders += [engine["cluster"] for engine in dataset.status.get("engines", [])]
+        for mount in Resource._list(hub, kinds.MOUNT, namespace):
+            if mount.spec["dataset"] == dataset.name and mount.status.get("mode") != "read-write":
+                holders.append(mount.spec["cluster"])
+        for placement in Resource._list(hub, kinds.PLACEMENT, namespace):
+            if placement._is_left_by_predecessor_of(dataset):
+                continue
+            if selects(placement.spec["datasets"], dataset.name, dataset.labels):
+                holders += placement.status.get("clusters") or ["(not chosen yet)"]
+        cluster = wanted or nearby or dataset.status.get("sourceCluster")
+        if cluster and not (wanted in holders if wanted else holders):
+            spec = {"datasets": {"names": [dataset.name]}, "clusters": {"names": [cluster]}, "paths": [ON_DEMAND]}
+            manifest = kinds.PLACEMENT.manifest(
+                namespace, None, spec, generateName=f"{dataset.name[:40]}-preload-", ownerReferences=dataset._as_owner
+            )
+            Resource._create(hub, kinds.PLACEMENT, manifest)

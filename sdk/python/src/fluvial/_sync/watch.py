@@ -1,0 +1,73 @@
+# Generated from _async/watch.py by tools/unasync.py (`just fix`). Do not edit.
+"""Watches that survive lost connections, restarted hubs and compacted history."""
+
+import json
+import logging
+import math
+import time
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from typing import Literal, TypeAlias
+
+from .._util import Json, backoff, sleep
+from ..errors import ApiError, Timeout, Unavailable, from_response
+from .transport import Transport
+
+EventType: TypeAlias = Literal["ADDED", "MODIFIED", "DELETED"]
+
+# The hub ends each request after this time, so a longer silence means a dead connection.
+REQUEST_SECONDS = 60
+
+log = logging.getLogger("fluvial")
+
+
+def differences(known: dict[str, Json], current: dict[str, Json]) -> Iterator[tuple[EventType, Json]]:
+    """The events that lead from one set of objects, by uid, to another."""
+    yield from (("DELETED", item) for uid, item in known.items() if uid not in current)
+    for uid, item in current.items():
+        if uid not in known:
+            yield "ADDED", item
+        elif item["metadata"]["resourceVersion"] != known[uid]["metadata"]["resourceVersion"]:
+            yield "MODIFIED", item
+
+
+def changes(
+    hub: Transport, path: str, selectors: Json, timeout: float
+) -> Generator[tuple[EventType, Json], None, None]:
+    deadline, pauses = time.monotonic() + timeout, backoff()
+    known: dict[str, Json] = {}
+    revision, started = None, False
+    while (left := deadline - time.monotonic()) > 0:
+        try:
+            if revision is None:
+                items, revision = hub.collect(path, **selectors)
+                current = {item["metadata"]["uid"]: item for item in items}
+                for change, item in differences(known, current):
+                    yield change, item
+                known, started = current, True
+                continue
+            seconds = math.ceil(min(left, REQUEST_SECONDS))
+            query = {"watch": True, "allowWatchBookmarks": True, "resourceVersion": revision, "timeoutSeconds": seconds}
+            with closing(hub.lines(path, seconds + 10, **query, **selectors)) as lines:
+                for line in lines:
+                    event = json.loads(line)
+                    item = event["object"]
+                    if event["type"] == "ERROR":
+                        raise from_response(item["code"], json.dumps(item))
+                    revision, pauses = item["metadata"]["resourceVersion"], backoff()
+                    if event["type"] == "BOOKMARK":
+                        continue
+                    if event["type"] == "DELETED":
+                        known.pop(item["metadata"]["uid"], None)
+                    else:
+                        known[item["metadata"]["uid"]] = item
+                    yield event["type"], item
+        except ApiError as error:
+            # The revision is compacted, or is ahead of a restored hub.
+            if error.code in (410, 504):
+                revision = None
+            elif not (started and isinstance(error, Unavailable)):
+                raise
+            log.info("resuming the watch of %s: %s", path, error)
+        sleep(max(0, min(next(pauses), deadline - time.monotonic())))
+    raise Timeout(f"the watch of {path} reached its timeout of {timeout:g} s")

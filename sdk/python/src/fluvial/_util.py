@@ -1,0 +1,67 @@
+"""Small helpers. Each `async_NAME` has a blocking twin `NAME`, which the generated API calls instead."""
+
+import importlib
+import os
+import random
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import ModuleType
+from typing import Any, TypeAlias, TypeVar
+
+Json: TypeAlias = dict[str, Any]
+StrPath: TypeAlias = str | os.PathLike[str]
+T = TypeVar("T")
+
+sleep = time.sleep
+
+
+async def async_sleep(seconds: float) -> None:
+    import anyio
+
+    await anyio.sleep(seconds)
+
+
+def call(function: Callable[..., T], *args: Any) -> T:
+    return function(*args)
+
+
+async def async_call(function: Callable[..., T], *args: Any) -> T:
+    """Calls a blocking function without blocking the event loop."""
+    import anyio.to_thread
+
+    return await anyio.to_thread.run_sync(function, *args)
+
+
+def backoff(first: float = 0.1, longest: float = 2.0) -> Iterator[float]:
+    """Growing pauses with jitter. It leaves the global generator alone, which users seed."""
+    jitter = random.SystemRandom()
+    while True:
+        yield first * jitter.uniform(0.75, 1)
+        first = min(first * 1.4, longest)
+
+
+def require(module: str, extra: str) -> ModuleType:
+    """Imports an optional dependency."""
+    try:
+        return importlib.import_module(module)
+    except ModuleNotFoundError as error:
+        raise ImportError(f"this needs {module} ({error}): install fluvial with its extra [{extra}]") from error
+
+
+def compact(**fields: Any) -> Json:
+    """The fields that are set."""
+    return {name: value for name, value in fields.items() if value not in (None, [], {})}
+
+
+def as_list(value: str | Iterable[str]) -> list[str]:
+    """Takes one string for a list of one, not for its letters."""
+    return [value] if isinstance(value, str) else list(value)
+
+
+def merged(base: Mapping[str, Any], overrides: Mapping[str, Any]) -> Json:
+    """Merges mappings recursively. Other values are replaced."""
+    result = dict(base)
+    for key, value in overrides.items():
+        both = isinstance(value, Mapping) and isinstance(base.get(key), Mapping)
+        result[key] = merged(base[key], value) if both else value
+    return result

@@ -1,0 +1,82 @@
+"""One real fleet and one MinIO for all tests. Each test has a namespace of its own."""
+
+import os
+import socket
+import tempfile
+from pathlib import Path
+
+import pytest
+from support import Proxy, minio, optional, running, unique, until
+
+import fluvial
+
+
+@pytest.fixture(scope="session", autouse=True)
+def environment(tmp_path_factory):
+    """Keeps the user's settings out, and the libraries off the network."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in os.environ.keys() - {"FLUVIAL_BIN"}:
+            if name.startswith(("FLUVIAL_", "AWS_", "S3_", "VINEYARD_", "KUBERNETES_", "HF_", "XDG_", "JUPYTER")):
+                patch.delenv(name)
+        patch.setenv("HOME", str(tmp_path_factory.mktemp("home")))
+        patch.setenv("HF_HUB_OFFLINE", "1")
+        patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        patch.setenv("OMP_NUM_THREADS", "1")
+        patch.setattr("fluvial._config.POD_SECRETS", tmp_path_factory.mktemp("pod"))
+        yield
+
+
+@pytest.fixture(scope="session")
+def fleet(environment):
+    with fluvial.LocalFleet(members=["a", "b"]) as fleet:
+        yield fleet
+
+
+@pytest.fixture
+def client(fleet):
+    with fleet.client(unique("test")) as client:
+        client.apply({"kind": "Namespace", "metadata": {"name": client.namespace}})
+        yield client
+
+
+@pytest.fixture
+def source(tmp_path):
+    (tmp_path / "source/train").mkdir(parents=True)
+    (tmp_path / "source/train/numbers.txt").write_text("1\n2\n3\n")
+    (tmp_path / "source/readme").write_text("hello")
+    return tmp_path / "source"
+
+
+@pytest.fixture
+def dataset(client, source):
+    return client.create_dataset("numbers", source)
+
+
+@pytest.fixture
+def storage(client, tmp_path):
+    return client.create_storage(unique("storage"), tmp_path / "storage", cluster="b")
+
+
+@pytest.fixture(scope="session")
+def s3(tmp_path_factory):
+    with minio(tmp_path_factory.mktemp("minio")) as options:
+        yield options
+
+
+@pytest.fixture
+def proxy(fleet):
+    with Proxy(fleet.server) as proxy:
+        yield proxy
+        proxy.down = True
+        proxy.shutdown()
+
+
+@pytest.fixture
+def vineyard_socket():
+    program = Path(optional("vineyard.bdist").__path__[0], "vineyardd")
+    # A socket's path must be short.
+    with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX) as probe:
+        path = Path(directory, "vineyard.sock")
+        with running([program, "--meta=local", "--rpc=false", "--size=64Mi", f"--socket={path}"], f"{directory}/log"):
+            until(lambda: probe.connect_ex(str(path)) == 0)
+            yield path

@@ -1,0 +1,181 @@
+import asyncio
+import pickle
+from contextlib import aclosing
+
+import pytest
+from support import s3fs, unique
+
+import fluvial
+from fluvial._sync.watch import differences
+
+
+def test_a_datasets_life(client, dataset, source, monkeypatch):
+    assert (dataset.files, dataset.size) == (2, 11)
+    assert client.create_dataset("numbers", source, exist_ok=True).uid == dataset.uid
+    with pytest.raises(fluvial.AlreadyExists, match="other settings"):
+        client.create_dataset("numbers", source / "train", exist_ok=True)
+
+    odd = source / "year=2026 100%25 #ü?"
+    odd.mkdir()
+    (odd / "new").write_text("new")
+    before = dataset.version
+    assert dataset.rescan().version != before
+    assert client.create_dataset("two", {"a/b": odd, "/c": source / "train"}, labels={"team": "x"}).files == 2
+
+    monkeypatch.setattr("fluvial._sync.transport.PAGE_SIZE", 1)
+    assert [found.name for found in client.list_datasets()] == ["numbers", "two"]
+    assert [found.name for found in client.list_datasets("*", labels={"team": "x"})] == ["two"]
+
+    dataset.delete()
+    successor = client.create_dataset("numbers", source)
+    dataset.delete()
+    with pytest.raises(fluvial.ApiError):
+        dataset.label({"stale": "yes"})
+    assert successor.refresh().labels == {}
+
+
+def test_mistakes_are_typed_and_leave_nothing(client, source, monkeypatch):
+    monkeypatch.setattr("fluvial._sync.dataset.UNREADABLE_SECONDS", 0)
+    for error, message, call in [
+        (fluvial.NotFound, "missing", lambda: client.get_dataset("missing")),
+        (fluvial.NotFound, "missing", lambda: client.get_run("missing")),
+        (fluvial.NotReady, "typo", lambda: client.create_dataset("a", source / "typo")),
+        (fluvial.NotReady, "s4", lambda: client.create_dataset("a", "s4://bucket")),
+        (fluvial.Invalid, "mountz", lambda: client.create_dataset("a", spec={"mountz": []})),
+        (fluvial.Invalid, "nothing", lambda: client.query("select * from nothing")),
+        (ValueError, "no slash", lambda: client.get_dataset("default/numbers")),
+        (ValueError, "not the name", lambda: client.get_dataset("")),
+        (ValueError, "empty", lambda: client.create_dataset("a", "")),
+        (ValueError, "'a', 'b'", lambda: client.create_storage("s", source)),
+        (ValueError, "Dataset", lambda: client.list_resources("Datset")),
+        (ValueError, "Path", lambda: client.apply("dataset.yaml")),
+        (TypeError, "dict", lambda: client.create_dataset("a", [source])),
+        (TypeError, "endpoint", lambda: client.create_dataset("a", source, options={"endpoint": None})),
+    ]:
+        with pytest.raises(error, match=message):
+            call()
+    with pytest.raises(fluvial.Invalid) as caught:
+        client.create_dataset("My Data", source, options={"token": "x"})
+    copy = pickle.loads(pickle.dumps(caught.value))
+    assert (copy.code, copy.reason, "metadata.name" in copy.fields) == (422, "Invalid", True)
+    assert client.list_datasets() == client.list_resources("secrets") == []
+
+
+def test_keys_stay_in_a_secret_and_can_be_corrected(client, s3):
+    name = unique("cloud")
+    with pytest.raises(fluvial.NotReady) as caught:
+        client.create_storage(name, "s3://bucket/keys", cluster="a", options=s3 | {"secret_access_key": "hunter2"})
+    assert "hunter2" not in str(caught.value)
+    storage = client.create_storage(name, "s3://bucket/keys", cluster="a", options=s3)
+    s3fs(s3).pipe("bucket/one/file", b"x")
+    dataset = client.create_dataset("x" * 63, "s3://bucket/one", options=s3)
+    assert client.create_dataset("x" * 63, "s3://bucket/one", options=s3, exist_ok=True).files == 1
+    assert s3["secret_access_key"] not in f"{dataset.manifest}{storage.manifest}"
+    [secret] = client.list_resources("Secret")
+    assert secret.manifest["metadata"]["ownerReferences"][0]["uid"] == dataset.uid
+
+
+def test_placements(client, dataset):
+    assert dataset.place("a").wait().clusters == ["a"]
+    assert dataset.place("b").wait().clusters == ["b"]
+    assert dataset.caches()["b"]["cachedBytes"] == 11
+    with pytest.raises(fluvial.NotFound, match="typo"):
+        dataset.place("typo")
+    dataset.label({"hot": "yes"})
+    placement = client.create_placement("hot", datasets={"hot": "yes"}, clusters={client.namespace: "yes"})
+    with pytest.raises(TimeoutError, match="no cluster"):
+        placement.wait(timeout=0)
+    client.get_cluster("a").label({client.namespace: "yes"})
+    assert placement.wait().clusters == ["a"]
+
+
+def test_apply_creates_and_updates(client):
+    text = "---\nkind: Dataset\nmetadata: {name: a, labels: {day: 2026-01-0%d}}\nspec: {}\n---\n"
+    [first], [second] = client.apply(text % 1), client.apply(text % 2)
+    assert isinstance(second, fluvial.Dataset)
+    assert (second.uid, second.labels) == (first.uid, {"day": "2026-01-02"})
+
+
+@pytest.mark.parametrize("engine", ["alluxio", "JuiceFS", "VineyardRuntime", "thin"])
+def test_a_runtime_belongs_to_its_dataset(client, engine):
+    dataset = client.create_dataset("data")
+    runtime = dataset.create_runtime(engine, replicas=1, memory="64Mi")
+    assert client.get_resource(runtime.kind, "data").spec["tieredstore"]["levels"][0]["quota"] == "64Mi"
+    dataset.delete()
+    successor = client.create_dataset("data")
+    assert successor.create_runtime(engine, memory="32Mi").uid != runtime.uid
+    successor.delete()
+
+
+def test_queries(client, dataset):
+    assert "name" in client.tables()["datasets"]
+    assert client.query("select name from datasets where namespace = ?", client.namespace).scalar() == "numbers"
+    assert client.query("select '?', ?, 1-?, ? -- why?", "it's ?", -1, None).rows == [("?", "it's ?", 2, None)]
+    with pytest.raises(ValueError, match="takes 1"):
+        client.query("select ?")
+
+    result = client.query("select ? as n, 1 as x, '<b>' as t union all select null, 0.5, null", 2**60 + 1)
+    rows = [{"n": 2**60 + 1, "x": 1.0, "t": "<b>"}, {"n": None, "x": 0.5, "t": None}]
+    assert list(result) == result.arrow().to_pylist() == result.polars().to_dicts() == rows
+    assert result.pandas().to_dict("records") == rows
+    assert "<b>" in repr(result) and "&lt;b&gt;" in result._repr_html_()
+    empty = client.query("select name from datasets where 0")
+    assert empty.pandas().shape == empty.polars().shape == empty.arrow().shape == (0, 1)
+
+
+def test_a_watch_misses_nothing_during_an_outage(fleet, client, proxy):
+    def put(name):
+        return client.apply({"kind": "Secret", "metadata": {"name": name, "annotations": {"a": "\u2028"}}})[0]
+
+    first = put("first")
+    watch = fluvial.Client(fleet.kubeconfig, server=proxy.url).watch("Secret", namespace=client.namespace, timeout=90)
+    events = ((change, resource.name) for change, resource in watch)
+    assert next(events) == ("ADDED", "first")
+    first.label({"a": "b"})
+    assert next(events) == ("MODIFIED", "first")
+    proxy.outage()
+    first.delete()
+    put("second")
+    assert [next(events), next(events)] == [("DELETED", "first"), ("ADDED", "second")]
+    assert proxy.refused
+    watch.close()
+    with pytest.raises(fluvial.Timeout):
+        list(client.watch("Secret", "first", timeout=0.1))
+
+
+def test_a_new_list_is_turned_into_the_missed_events():
+    def objects(**versions):
+        return {uid: {"metadata": {"uid": uid, "resourceVersion": version}} for uid, version in versions.items()}
+
+    events = differences(objects(gone=1, same=2, changed=3), objects(same=2, changed=4, new=5))
+    expected = [("DELETED", "gone"), ("MODIFIED", "changed"), ("ADDED", "new")]
+    assert [(change, item["metadata"]["uid"]) for change, item in events] == expected
+
+
+def test_async_classes_have_the_same_names():
+    for name in fluvial.__all__:
+        if name.startswith("Async"):
+            twins = getattr(fluvial, name), getattr(fluvial, name.removeprefix("Async"))
+            assert len({frozenset(one for one in dir(twin) if one[0] != "_") for twin in twins}) == 1
+
+
+def test_async_client(client, source, storage):
+    async def migrate(hub, name):
+        dataset = await hub.create_dataset(name, source)
+        await (await dataset.migrate(to=storage).run()).wait()
+        async with aclosing(hub.watch("Dataset", name)) as events:
+            await anext(events)
+            await dataset.label({"seen": "yes"})
+            async for event in events:
+                if event.resource.labels:
+                    break
+        async with dataset.as_file("readme") as path:
+            return path.read_bytes(), await dataset.read_bytes("readme", -2)
+
+    async def main():
+        async with fluvial.AsyncClient(namespace=client.namespace) as hub:
+            with pytest.raises(fluvial.NotFound):
+                await hub.get_dataset("one")
+            return await asyncio.gather(migrate(hub, "one"), migrate(hub, "two"))
+
+    assert asyncio.run(main()) == [(b"hello", b"lo")] * 2

@@ -1,0 +1,59 @@
+"""The manual, the README and the notebook run as they are written."""
+
+import os
+import re
+from pathlib import Path
+
+import pandas as pd
+import psutil
+import pytest
+from support import needs_root, until
+
+ROOT = Path(__file__).parents[3]
+
+
+@pytest.fixture(autouse=True)
+def newcomer(s3, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("FLUVIAL_KUBECONFIG", "")
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setenv("S3_BUCKET", "bucket")
+    monkeypatch.setenv("S3_ENDPOINT", s3["endpoint"])
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3["access_key_id"])
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3["secret_access_key"])
+
+
+def run_page(page):
+    text, scope = (ROOT / page).read_text(), {"__name__": "__main__"}
+    blocks = list(re.finditer(r"```python\n(.*?)```", text, re.DOTALL))
+    assert blocks
+    for block in blocks:
+        exec(compile("\n" * text.count("\n", 0, block.start(1)) + block[1], ROOT / page, "exec"), scope)
+    return scope
+
+
+@needs_root
+def test_manual():
+    directory = run_page("docs/python.md")["fleet"].data_dir
+    assert not directory.exists()
+    until(lambda: not any(str(directory) in str(one.info) for one in psutil.process_iter(["cmdline", "cwd"])))
+
+
+def test_readme(capsys):
+    os.mkdir("trips")
+    pd.DataFrame({"fare": [12.5]}).to_parquet("trips/2026.parquet")
+    run_page("README.md")
+    assert "12.5" in capsys.readouterr().out
+
+
+def test_notebook():
+    import nbclient
+    import nbformat
+    from traitlets.config import Config
+
+    notebook = nbformat.read(ROOT / "sdk/python/examples/quickstart.ipynb", as_version=4)
+    # Unix sockets cannot collide with the ports of other tests.
+    nbclient.execute(notebook, timeout=200, startup_timeout=200, config=Config(KernelManager={"transport": "ipc"}))
+    output = str([cell.get("outputs") for cell in notebook.cells])
+    assert "s3://bucket/quickstart" in output and "100%" in output and "trained here: [3. 2.]" in output
+    assert os.geteuid() != 0 or "trained there: [3. 2.]" in output

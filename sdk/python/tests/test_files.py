@@ -1,0 +1,201 @@
+import errno
+import io
+import mmap
+import os
+import random
+from pathlib import Path
+
+import fsspec
+import numpy as np
+import pandas as pd
+import pytest
+from support import Files, needs_root, optional, s3fs, until
+
+import fluvial
+from fluvial._fs import agent, session
+from fluvial._fs.file import LocalFile, RemoteFile
+
+ODD = ["a b", "ü日本", "100%25", "a+b=c&d", "#?", "it's", "[1]", "back\\slash", "line\nfeed", "~;,:@"]
+LARGE = random.Random(0).randbytes(3 << 20)
+FRAME = pd.DataFrame(np.random.default_rng(0).random((20_000, 24)), columns=[f"c{n}" for n in range(24)])
+
+
+def connected(dataset):
+    """Its own file system keeps every way to read, whichever a test cuts off."""
+    dataset.read_bytes(dataset.ls()[0], 0, 1)
+    return dataset
+
+
+@pytest.fixture(scope="module")
+def folder(fleet, tmp_path_factory):
+    source = tmp_path_factory.mktemp("files")
+    (source / "odd").mkdir()
+    (source / "hollow").mkdir()
+    for name in ODD:
+        (source / "odd" / name).write_text(name)
+    (source / "large").write_bytes(LARGE)
+    (source / "empty").touch()
+    (source / "links").mkdir()
+    for name, target in {"file": "../large", "directory": "../odd", "dangling": "nothing"}.items():
+        (source / "links" / name).symlink_to(target)
+    return connected(fleet.client().create_dataset("folder", source))
+
+
+@pytest.fixture(scope="module")
+def bucket(fleet, s3):
+    from safetensors.numpy import save
+
+    files = {"table.parquet": FRAME.to_parquet(), "model.safetensors": save({"w": np.arange(500_000)})}
+    s3fs(s3).pipe({f"bucket/files/{name}": data for name, data in files.items()})
+    return connected(fleet.client().create_dataset("bucket", "s3://bucket/files", options=s3))
+
+
+def cut_off(monkeypatch, *connectors):
+    """Makes this process one on another machine, or behind a firewall."""
+
+    def refuse(address):
+        raise ConnectionRefusedError(address)
+
+    monkeypatch.setattr(session, "_sessions", {})
+    for name in connectors:
+        monkeypatch.setattr(agent, name, refuse)
+
+
+@pytest.fixture(params=[pytest.param("mount", marks=needs_root), "socket", "agent", "hub"])
+def way(request, folder, monkeypatch, tmp_path):
+    cut = {"agent": ["_connect_socket"], "hub": ["_connect_socket", "_connect_http"]}
+    cut_off(monkeypatch, *cut.get(request.param, []))
+    if request.param == "mount":
+        with folder.mount(tmp_path / "my mount"):
+            yield request.param
+    else:
+        yield request.param
+
+
+def test_every_way_gives_the_same_files(fleet, folder, way, proxy, tmp_path):
+    fs, top = fluvial.FluvialFileSystem(fleet.kubeconfig, server=proxy.url), "default/folder"
+    assert "default" in fs.ls("", detail=False) and top in fs.ls("default", detail=False)
+    assert folder.ls() == ["empty", "hollow", "large", "links", "odd"]
+    assert folder.ls("hollow") == [] and folder.ls("large") == ["large"]
+    assert fs.cat(f"{top}/odd/*") == {f"{top}/odd/{name}": name.encode() for name in ODD}
+    assert [entry["type"] for entry in fs.ls(f"{top}/links")] == ["link", "link", "file"]
+    assert fs.cat(f"{top}/links/file") == LARGE and fs.cat(f"{top}/links/directory/a b") == b"a b"
+    assert fs.cat(f"{top}/empty") == fs.cat_file(f"{top}/empty", 0, 10) == b""
+    for start, end in [(0, 1), (-8, None), (5, 5), (9, 2), (-9, -2), (len(LARGE) - 1, 2**40), (2**40, None)]:
+        assert fs.cat_file(f"{top}/large", start, end) == LARGE[start:end]
+    with fs.open(f"{top}/large") as file:
+        assert isinstance(file, LocalFile if way in ("mount", "socket") else RemoteFile)
+    with fs.as_file(f"{top}/large") as path, path.open("rb") as file:
+        assert path.is_relative_to(tmp_path) == (way == "mount")
+        mapped = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+    assert mapped[:] == LARGE
+    assert (proxy.received > len(LARGE)) == (way == "hub")
+    fs.get(f"{top}/odd", str(tmp_path / "copy"), recursive=True)
+    assert sorted(os.listdir(tmp_path / "copy")) == sorted(ODD)
+
+    for missing in (f"{top}/typo", f"{top}/typo/a", f"{top}/links/dangling", "default/typo/a"):
+        assert not fs.exists(missing)
+        for call in (fs.open, fs.cat_file, fs.ls):
+            with pytest.raises(FileNotFoundError):
+                call(missing)
+    assert not fs.exists(f"{top}/large/a")
+    for directory in (f"{top}/odd", top, "default"):
+        with pytest.raises(IsADirectoryError):
+            fs.cat_file(directory)
+    with pytest.raises(OSError, match=r"'\.\.'"):
+        fs.open(f"{top}/../folder/large")
+    with pytest.raises(OSError) as caught:
+        fs.open(f"{top}/new", "wb")
+    assert caught.value.errno == errno.EROFS
+
+
+def test_odd_names_are_signed_correctly(folder):
+    nearest = folder.fs._session.agents("default", "folder")[0]
+    version = folder.refresh().version
+    assert [nearest.read(version, f"odd/{name}", {}) for name in ODD] == [name.encode() for name in ODD]
+
+
+def test_remote_files_behave_like_local_ones():
+    rng, requests = random.Random(0), []
+    remote = RemoteFile(len(LARGE), lambda start, end: requests.append(start) or LARGE[start:end])
+    local = io.BytesIO(LARGE)
+    assert list(remote) == list(local) and len(requests) < 10
+    for _ in range(2000):
+        method = rng.choice(["read", "readline", "seek"])
+        argument = rng.choice([0, 1, rng.randrange(200_000), len(LARGE) + rng.randrange(-9, 9)])
+        assert getattr(remote, method)(argument) == getattr(local, method)(argument)
+        assert remote.tell() == local.tell()
+
+
+def test_two_columns_do_not_fetch_the_whole_file(fleet, bucket, proxy, monkeypatch):
+    cut_off(monkeypatch, "_connect_socket", "_connect_http")
+    options = bucket.storage_options | {"server": proxy.url}
+    frame = pd.read_parquet(bucket.url("table.parquet"), columns=["c3", "c17"], storage_options=options)
+    assert frame.equals(FRAME[["c3", "c17"]])
+    assert proxy.received < bucket.fs.size(bucket.url("table.parquet")) / 6
+
+
+def test_a_rescan_shows_at_once(dataset, source):
+    assert dataset.read_bytes("readme") == b"hello"
+    (source / "readme").write_text("changed")
+    with fsspec.open(dataset.rescan().url("readme"), "rt") as file:
+        assert file.read() == "changed"
+
+
+def test_reading_goes_on_without_the_hub(fleet, folder, proxy):
+    fs = fluvial.FluvialFileSystem(fleet.kubeconfig, server=proxy.url)
+    assert fs.cat_file(folder.url("empty")) == b""
+    proxy.down = True
+    fs.invalidate_cache()
+    assert fs.cat_file(folder.url("large")) == LARGE
+
+
+@needs_root
+def test_writing_through_a_mount(client, source, tmp_path):
+    dataset = client.create_dataset("output", source, writable=True)
+    with pytest.raises(FileExistsError):
+        dataset.mount(source)
+    with dataset.mount(tmp_path / "mount") as path:
+        assert dataset.path() == Path(dataset.mount(path)) == path
+        FRAME.head().to_parquet(dataset.url("new/table.parquet"))
+        dataset.fs.mv(dataset.url("readme"), dataset.url("new/readme"))
+        dataset.fs.rm(dataset.url("train"), recursive=True)
+    assert os.listdir(source) == ["new"] and pd.read_parquet(source / "new/table.parquet").equals(FRAME.head())
+    with pytest.raises(fluvial.NotReady, match="not mounted"):
+        dataset.path()
+
+
+@pytest.mark.parametrize("streaming", [False, True])
+def test_hugging_face_datasets(bucket, streaming, monkeypatch):
+    # Offline, `datasets` refuses every URL. Its client for the Hugging Face Hub stays offline.
+    monkeypatch.setattr(optional("datasets.config"), "HF_UPDATE_DOWNLOAD_COUNTS", False)
+    monkeypatch.setattr(optional("datasets.config"), "HF_HUB_OFFLINE", False)
+    rows = optional("datasets").load_dataset("parquet", data_files=bucket.url("*.parquet"), streaming=streaming)
+    assert next(iter(rows["train"]))["c5"] == FRAME.c5[0]
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*")
+@pytest.mark.parametrize(("start", "workers"), [("fork", 2), ("spawn", 1)])
+def test_pytorch_workers(folder, start, workers):
+    files = Files(folder.read_bytes, [f"odd/{name}" for name in ODD] * 20)
+    assert files[0] == b"a b"
+    loader = optional("torch.utils.data").DataLoader(
+        files, batch_size=None, num_workers=workers, multiprocessing_context=start, timeout=200
+    )
+    # The parent keeps using the connections that it had before the fork.
+    for index, data in enumerate(loader):
+        assert data == files[index] == ODD[index % len(ODD)].encode()
+
+
+def test_a_cached_model_is_mapped_without_a_copy(fleet, bucket, client, s3):
+    optional("torch")
+    from safetensors.torch import load_file
+
+    models = client.create_dataset("models", "s3://bucket/files", options=s3)
+    models.preload("model.safetensors").run().wait()
+
+    def load():
+        with models.as_file("model.safetensors") as path:
+            return path.resolve().is_relative_to(fleet.data_dir) and load_file(path)
+
+    assert until(load)["w"][-1] == 499_999
