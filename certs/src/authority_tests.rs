@@ -59,12 +59,12 @@ fn a_leaf_is_signed_by_the_authority_for_the_key_of_the_request() {
 #[test]
 fn a_request_cannot_choose_anything_but_its_key() {
     let key = rcgen::KeyPair::generate().unwrap();
-    let mut wishes = CertificateParams::new(vec!["evil.example".to_owned()]).unwrap();
-    wishes.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    wishes.distinguished_name.push(DnType::CommonName, "admin");
-    wishes.distinguished_name.push(DnType::OrganizationName, "system:masters");
-    wishes.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
-    let csr = Csr::from_pem(&wishes.serialize_request(&key).unwrap().pem().unwrap()).unwrap();
+    let mut params = CertificateParams::new(vec!["evil.example".to_owned()]).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "admin");
+    params.distinguished_name.push(DnType::OrganizationName, "system:masters");
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any];
+    let csr = Csr::from_pem(&params.serialize_request(&key).unwrap().pem().unwrap()).unwrap();
 
     let leaf = authority().issue(&csr, &cluster("a"), &[], at(0), DAY).unwrap();
     let bytes = der(&leaf.cert_pem);
@@ -79,11 +79,11 @@ fn a_request_cannot_choose_anything_but_its_key() {
 fn hubs_and_clusters_get_server_auth_and_users_only_client_auth() {
     let authority = authority();
     let reader = Identity::Reader { cluster: "a".into(), dataset: "u".into() };
-    let giver = Identity::Claims { cluster: "a".into(), namespace: "n".into() };
+    let exporter = Identity::Claims { cluster: "a".into(), namespace: "n".into() };
     for (identity, expected) in [
         (hub(1), (true, true)),
         (cluster("a"), (true, true)),
-        (giver, (true, true)),
+        (exporter, (true, true)),
         (reader, (true, false)),
         (user("ann", &[]), (true, false)),
     ] {

@@ -37,7 +37,7 @@ fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> 
             client.write_tls(&mut flight).unwrap();
         }
         let mut reply = Vec::new();
-        let said = flight.len();
+        let reported = flight.len();
         let mut rest = &flight[..];
         while !rest.is_empty() && server_end.is_ok() {
             server.read_tls(&mut rest).unwrap();
@@ -56,7 +56,7 @@ fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> 
             client.read_tls(&mut rest).unwrap();
             client_end = client.process_new_packets().map(|_| ());
         }
-        if said + answered == 0 {
+        if reported + answered == 0 {
             break;
         }
     }

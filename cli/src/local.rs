@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use fluvial_certs::TrustDomain;
-use fluvial_hub::data_dir::Home;
+use fluvial_hub::data_dir::DataDirectory;
 use fluvial_hub::run::Failure;
 use fluvial_hub::run::{self, Hub, HubConfig, InitOptions, JoinOptions, RunningHub};
 use fluvial_member_agent::metrics::endpoint::Config as MetricsConfig;
@@ -70,8 +70,8 @@ impl Federation {
     ///
     /// # Errors
     /// If a component fails to start; the others are then stopped.
-    pub(crate) async fn start(wish: FederationConfig) -> Result<Self> {
-        let FederationConfig { data_dir, hubs, members, engines, listen, metrics } = wish;
+    pub(crate) async fn start(config: FederationConfig) -> Result<Self> {
+        let FederationConfig { data_dir, hubs, members, engines, listen, metrics } = config;
         let names = members.unwrap_or_else(|| member_names(&data_dir));
         check_names(&names)?;
         let metrics = metrics.map(|first| metrics_ports(&first, &names)).transpose()?.unwrap_or_default();
@@ -107,7 +107,7 @@ impl Federation {
         if there == 0 {
             listener = Some(make_first(&data_dir, listen.unwrap_or(DEFAULT_LISTEN)).await?);
         } else if let Some(listen) = listen {
-            let record = Home::new(&hub_dir(&data_dir, 1)).record()?;
+            let record = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?;
             ensure!(
                 record.listen == listen,
                 "--listen {listen}: the hub in {} was made for {}: use that address",
@@ -365,8 +365,8 @@ async fn voters(hubs: &[RunningHub]) -> Result<()> {
         .map_err(|_| anyhow!("only {} of {} hubs became voters within {VOTERS_READY:?}", first.voters(), hubs.len()))
 }
 
-async fn token(client: &Client, wish: &Value) -> Result<SecretString> {
-    let answer = client::post(client, "/apis/fluvial.io/v1alpha1/tokens", wish).await?;
+async fn token(client: &Client, config: &Value) -> Result<SecretString> {
+    let answer = client::post(client, "/apis/fluvial.io/v1alpha1/tokens", config).await?;
     let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
     let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;
     Ok(SecretString::from(token))

@@ -12,7 +12,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use support::{DATASET, DEADLINE, Hub, first_hub, fluvial, said};
+use support::{DATASET, DEADLINE, Hub, first_hub, fluvial, stdout_of};
 
 /// A running hub and its kubeconfig.
 struct Bed {
@@ -36,7 +36,7 @@ impl Bed {
 
     /// What a command prints, or why it fails.
     fn run(&self, arguments: &[&str]) -> Result<String, String> {
-        said(self.output(arguments))
+        stdout_of(self.output(arguments))
     }
 
     fn json(&self, arguments: &[&str]) -> Value {
@@ -54,7 +54,7 @@ impl Bed {
             .spawn()
             .unwrap();
         child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-        said(child.wait_with_output().unwrap())
+        stdout_of(child.wait_with_output().unwrap())
     }
 }
 
@@ -178,9 +178,9 @@ fn delete_removes_objects_and_watch_reports_changes() {
     // Both watches must see the second dataset, whether they started before or after this.
     bed.run(&["delete", "dataset", "d", "--wait"]).unwrap();
     bed.apply(&DATASET.replace("name: d", "name: e")).unwrap();
-    let shown = said(lines.wait_with_output().unwrap()).unwrap();
+    let shown = stdout_of(lines.wait_with_output().unwrap()).unwrap();
     assert!(shown.contains("ADDED      dataset.data.fluid.io/e   generation=1"), "{shown}");
-    let shown = said(objects.wait_with_output().unwrap()).unwrap();
+    let shown = stdout_of(objects.wait_with_output().unwrap()).unwrap();
     let last: Value = serde_json::from_str(shown.lines().rfind(|line| line.contains("ADDED")).unwrap()).unwrap();
     assert_eq!((&last["type"], &last["object"]["metadata"]["name"]), (&json!("ADDED"), &json!("e")));
     assert_eq!(bed.run(&["delete", "dataset", "d"]).unwrap_err(), "error: datasets.data.fluid.io \"d\" not found\n");
@@ -250,7 +250,7 @@ fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
     ];
     let output = bed.output(&create);
     assert_not_printed("hunter", &output);
-    assert_eq!(said(output).unwrap(), "storage.fluvial.io/s created\n");
+    assert_eq!(stdout_of(output).unwrap(), "storage.fluvial.io/s created\n");
     let storage = bed.json(&["get", "storage", "s", "-o", "json"]);
     let reference = |key: &str| json!({ "name": key, "valueFrom": { "secretKeyRef": { "name": "s-storage-options", "key": key, "namespace": "default" } } });
     assert_eq!(
@@ -279,7 +279,7 @@ fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
     let bad = ["dataset", "create", "d", "--mount", "s3://B", "--secret-option", "token=hunter2"];
     let output = bed.output(&bad);
     assert_not_printed("hunter2", &output);
-    assert!(said(output).unwrap_err().contains("spec.mounts[0].mountPoint"));
+    assert!(stdout_of(output).unwrap_err().contains("spec.mounts[0].mountPoint"));
     assert!(bed.run(&["get", "secret", "d-options"]).is_err());
     for bad in [&["--secret-option", "hunter2"], &["--option", "hunter2"]] {
         let output = bed.output(&[&["dataset", "create", "d", "--mount", "s3://bucket"][..], bad].concat());
@@ -384,9 +384,9 @@ fn a_cluster_is_drained_used_again_and_removed() {
     bed.run(&["cluster", "drain", "a", "--undo"]).unwrap();
     assert_eq!(bed.json(&["cluster", "get", "a", "-o", "json"])["spec"], json!({}));
     let removed = bed.output(&["cluster", "remove", "a"]);
-    let told = String::from_utf8_lossy(&removed.stderr).into_owned();
-    assert_eq!(said(removed).unwrap(), "cluster \"a\" is removed: its certificates are revoked\n");
-    assert_eq!(told, "warning: storages that belong to \"a\" stay, with what is in them: s\n");
+    let message = String::from_utf8_lossy(&removed.stderr).into_owned();
+    assert_eq!(stdout_of(removed).unwrap(), "cluster \"a\" is removed: its certificates are revoked\n");
+    assert_eq!(message, "warning: storages that belong to \"a\" stay, with what is in them: s\n");
     assert!(bed.run(&["cluster", "get", "a"]).is_err());
 }
 
@@ -439,13 +439,13 @@ fn token_hub_and_kubeconfig_commands_work() {
     assert_eq!(mode & 0o777, 0o600);
     assert_eq!(bed.run(&["kubeconfig"]).unwrap(), std::fs::read_to_string(&bed.kubeconfig).unwrap());
     let by_flag = fluvial().arg("--kubeconfig").arg(&copy).args(["get", "ns", "-o", "name"]).output().unwrap();
-    assert_eq!(said(by_flag).unwrap(), "namespace/default\n");
+    assert_eq!(stdout_of(by_flag).unwrap(), "namespace/default\n");
 }
 
 #[test]
 fn every_shell_gets_a_script_that_knows_the_commands() {
     for shell in ["bash", "zsh", "fish"] {
-        let script = said(fluvial().args(["completion", shell]).output().unwrap()).unwrap();
+        let script = stdout_of(fluvial().args(["completion", shell]).output().unwrap()).unwrap();
         assert!(["fluvial", "migrate", "describe"].iter().all(|word| script.contains(word)), "{shell}");
     }
     assert_eq!(fluvial().args(["completion", "tcsh"]).output().unwrap().status.code(), Some(2));
@@ -468,7 +468,7 @@ fn unreachable_hub_gives_a_one_line_error() {
     );
     let broken = folder.path().join("broken");
     std::fs::write(&broken, "a: [").unwrap();
-    let error = said(get(&broken)).unwrap_err();
+    let error = stdout_of(get(&broken)).unwrap_err();
     assert!(error.starts_with("error: reading ") && error.contains("broken"), "{error}");
     for wrong in
         [&["get"][..], &["migrate", "d"], &["query"], &["dataset", "create", "d"], &["get", "dataset", "-o", "xml"]]

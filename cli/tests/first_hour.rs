@@ -13,12 +13,12 @@ use std::process::Stdio;
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
 
-use support::{DEADLINE, Hub, first_hub, fluvial, said};
+use support::{DEADLINE, Hub, first_hub, fluvial, stdout_of};
 
 fn start(folder: &Path) -> (Hub, impl Fn(&[&str]) -> Result<String, String>) {
     let (hub, kubeconfig) = first_hub(folder);
     let run = move |arguments: &[&str]| {
-        said(fluvial().env("FLUVIAL_KUBECONFIG", &kubeconfig).args(arguments).output().unwrap())
+        stdout_of(fluvial().env("FLUVIAL_KUBECONFIG", &kubeconfig).args(arguments).output().unwrap())
     };
     wait_for(DEADLINE, "a hub that answers", || run(&["get", "namespace", "default"]));
     (hub, run)
@@ -94,7 +94,7 @@ fn proxy_is_bypassed_for_a_local_hub() {
         wait_for(DEADLINE, "a hub that answers", || {
             let mut get = fluvial();
             get.env("FLUVIAL_KUBECONFIG", &kubeconfig).env(name, value).env_remove("NO_PROXY").env_remove("no_proxy");
-            said(get.args(["get", "namespace", "default"]).output().unwrap())
+            stdout_of(get.args(["get", "namespace", "default"]).output().unwrap())
         });
     }
 }

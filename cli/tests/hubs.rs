@@ -10,12 +10,12 @@ use std::process::Command;
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::wait::wait_for;
 
-use support::{DATASET, DEADLINE, Hub, first_hub, fluvial, said};
+use support::{DATASET, DEADLINE, Hub, first_hub, fluvial, stdout_of};
 
 fn kubectl(kubeconfig: &Path, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(bed_bin("kubectl"));
     command.arg("--kubeconfig").arg(kubeconfig).arg("--request-timeout=10s").args(arguments);
-    said(command.output().unwrap())
+    stdout_of(command.output().unwrap())
 }
 
 fn eventually(kubeconfig: &Path, arguments: &[&str]) -> String {
@@ -56,7 +56,7 @@ fn the_catalog_answers_sql_and_refuses_to_be_written() {
     eventually(&kubeconfig, &["get", "namespace", "default"]);
     apply(&kubeconfig, folder.path(), DATASET).unwrap();
     let query = |sql: &str| {
-        said(fluvial().arg("--kubeconfig").arg(&kubeconfig).args(["query", "-o", "csv", sql]).output().unwrap())
+        stdout_of(fluvial().arg("--kubeconfig").arg(&kubeconfig).args(["query", "-o", "csv", sql]).output().unwrap())
     };
     assert_eq!(
         query("select name, labels from datasets").unwrap().replace('\r', ""),
@@ -80,9 +80,10 @@ fn three_hubs_lose_nothing_acknowledged_when_one_is_killed_under_writes() {
     let mut hubs = Vec::new();
     let mut urls = vec![url.clone()];
     for n in [2, 3] {
-        let token =
-            said(fluvial().arg("--kubeconfig").arg(&kubeconfig).args(["token", "create", "--hub"]).output().unwrap())
-                .unwrap();
+        let token = stdout_of(
+            fluvial().arg("--kubeconfig").arg(&kubeconfig).args(["token", "create", "--hub"]).output().unwrap(),
+        )
+        .unwrap();
         let token = token.split_whitespace().skip_while(|word| *word != "--token").nth(1).unwrap().to_owned();
         let listen = format!("127.0.0.1:{}", free_port());
         let data_dir = folder.path().join(format!("hub-{n}"));
@@ -91,7 +92,7 @@ fn three_hubs_lose_nothing_acknowledged_when_one_is_killed_under_writes() {
             .arg(&data_dir)
             .output()
             .unwrap();
-        said(join).unwrap();
+        stdout_of(join).unwrap();
         hubs.push(Hub::run(data_dir));
         urls.push(format!("https://{listen}"));
     }

@@ -15,7 +15,7 @@ use etcd_client::{
 };
 use fluvial_model::store::Revision;
 use fluvial_raft::StoreError;
-use fluvial_raft::replica::{Change, Filling, Trail};
+use fluvial_raft::replica::{AuditBatch, Change, Filling};
 use tokio::time::{Instant, timeout};
 
 use crate::context::Inner;
@@ -90,8 +90,8 @@ pub(crate) fn went_back(from: Revision, to: Revision) -> StoreError {
 }
 
 async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision) -> Result<(), StoreError> {
-    let begun = inner.replica.revision();
-    let (mut requests, mut answers) = Box::pin(begin(inner, current, begun)).await?.split();
+    let started = inner.replica.revision();
+    let (mut requests, mut answers) = Box::pin(begin(inner, current, started)).await?.split();
     let mut feed = Feed { inner, pending: Vec::new() };
     let mut asked = inner.asked.subscribe();
     asked.mark_unchanged();
@@ -128,7 +128,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
         if answer.compact_revision() > 0 {
             let missed = revision(answer.compact_revision());
             tracing::warn!(
-                at = begun.0,
+                at = started.0,
                 begins = missed.0,
                 "etcd has forgotten what this hub missed: it reads all anew"
             );
@@ -191,7 +191,7 @@ impl Feed<'_> {
         let known = inner.meta.borrow().clone();
         let mut meta = known.clone();
         let mut changes = Vec::with_capacity(events.len());
-        let mut trail = Vec::new();
+        let mut audit_batches = Vec::new();
         let mut upto = Revision(0);
         for event in events {
             let Some(kv) = event.kv() else { continue };
@@ -206,7 +206,7 @@ impl Feed<'_> {
                 }),
                 Key::Audit => {
                     if let Some(kv) = written {
-                        trail.push(Trail { revision: at, entries: decode_audit(kv.value())? });
+                        audit_batches.push(AuditBatch { revision: at, entries: decode_audit(kv.value())? });
                     }
                 }
                 other if at > meta.at => meta.change(&other, written),
@@ -214,7 +214,7 @@ impl Feed<'_> {
             }
         }
         let forget = (meta.compacted > known.compacted).then_some(meta.compacted);
-        inner.replica.apply(changes, trail, upto, forget).await?;
+        inner.replica.apply(changes, audit_batches, upto, forget).await?;
         inner.meta.send_if_modified(|current| {
             let changed = *current != meta;
             *current = meta;
@@ -257,7 +257,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
             }
         }
     }
-    let filling = filling.order_trail(decode_audit).await?;
+    let filling = filling.order_audit(decode_audit).await?;
     inner.replica.install(filling, source, revision(at)).await?;
     tracing::info!(count, revision = at, took = ?started.elapsed(), "filled the catalog from etcd");
     Ok(())
@@ -265,11 +265,11 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
 
 /// Adds one page to the resync.
 async fn put(inner: &Inner, filling: Filling, page: &[KeyValue]) -> Result<Filling, StoreError> {
-    let (mut values, mut trail) = (Vec::new(), Vec::new());
+    let (mut values, mut audit_batches) = (Vec::new(), Vec::new());
     for kv in page {
         match inner.keys.read(kv.key())? {
             Key::Data(key) => values.push(key_value(key, kv)),
-            Key::Audit => trail.push((revision(kv.mod_revision()), kv.value().to_vec())),
+            Key::Audit => audit_batches.push((revision(kv.mod_revision()), kv.value().to_vec())),
             _ => {
                 return Err(StoreError::Corrupt {
                     what: format!("the key {:?} in etcd", String::from_utf8_lossy(kv.key())),
@@ -277,5 +277,5 @@ async fn put(inner: &Inner, filling: Filling, page: &[KeyValue]) -> Result<Filli
             }
         }
     }
-    filling.put(values).await?.put_trail(trail).await
+    filling.put(values).await?.put_audit(audit_batches).await
 }

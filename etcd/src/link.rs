@@ -268,30 +268,33 @@ pub(crate) fn status(error: Error) -> Status {
 /// Classifies an etcd error by its message, as etcd's own client does.
 fn fault(status: &Status, asked: Asked) -> Fault {
     let message = status.message();
-    let says = |text: &str| message.contains(text);
+    let mentions = |text: &str| message.contains(text);
     if never_sent(status) {
         return Fault::NotDone(fluvial_model::causes::chain(status).to_string());
     }
-    if status.code() == Code::Unauthenticated || says("user name is empty") || says("revision of auth store is old") {
+    if status.code() == Code::Unauthenticated
+        || mentions("user name is empty")
+        || mentions("revision of auth store is old")
+    {
         return Fault::Token(message.to_owned());
     }
-    if says("required revision has been compacted") {
+    if mentions("required revision has been compacted") {
         return Fault::Refused(StoreError::Compacted { oldest: Revision(0) });
     }
-    if says("decoded message length too large") {
+    if mentions("decoded message length too large") {
         return Fault::Refused(StoreError::TooLarge { what: "etcd's answer", size: MAX_ANSWER + 1, limit: MAX_ANSWER });
     }
     if let Asked::Write { ops, bytes } = asked {
-        if says("request is too large") || says("message larger than max") {
+        if mentions("request is too large") || mentions("message larger than max") {
             let what = "the transaction";
             return Fault::Refused(StoreError::TooLarge { what, size: bytes, limit: REQUEST_BYTES });
         }
-        if says("too many operations") {
+        if mentions("too many operations") {
             let what = "the number of compares or writes";
             return Fault::Refused(StoreError::TooLarge { what, size: ops, limit: REQUEST_OPS });
         }
     }
-    if says("too many requests") {
+    if mentions("too many requests") {
         return Fault::NotDone(message.to_owned());
     }
     match status.code() {

@@ -87,7 +87,7 @@ pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
     }
     let source = inner.replica.source();
     if !source.is_empty() && source != inner.source(header.cluster_id()) {
-        return Err(StoreError::unavailable("etcd became another one: this hub has not read it yet"));
+        return Err(StoreError::unavailable("the etcd cluster was replaced, and this hub has not resynced yet"));
     }
     Ok(newest)
 }

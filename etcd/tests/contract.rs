@@ -66,7 +66,7 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
         user: Some((name.to_owned(), password.to_owned().into())),
         ..settings(&etcd)
     };
-    for (wrong, says) in [
+    for (wrong, expected) in [
         (user("hub", "guessed"), "authentication failed"),
         (user("stranger", "stranger-password"), "permission denied"),
         (settings(&etcd), "user name is empty"),
@@ -80,7 +80,7 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
                 break;
             }
         }
-        assert!(text.contains(says) && !text.contains("guessed"), "{text}");
+        assert!(text.contains(expected) && !text.contains("guessed"), "{text}");
     }
     let store = EtcdStore::open(common_with(user("hub", "hub-password"), dir.path(), 20)).await.unwrap();
     led_by(&store, 1).await;

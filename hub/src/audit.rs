@@ -68,11 +68,11 @@ impl Origin {
     pub fn acts_as(&mut self, caller: &Caller) {
         let acting =
             caller.0.as_ref().filter(|identity| identity.path() != self.user || identity.groups() != self.groups);
-        let said = |other: &Identity| match other.groups() {
+        let describe = |other: &Identity| match other.groups() {
             [] => format!("as {}", other.path()),
             groups => format!("as {} of {}", other.path(), groups.join(", ")),
         };
-        self.acting = acting.map(said).unwrap_or_default();
+        self.acting = acting.map(describe).unwrap_or_default();
     }
 
     /// The origin of a hub component's own actions.

@@ -124,7 +124,7 @@ struct Pooled {
 pub struct QueryEngine {
     source: Arc<dyn CatalogSource>,
     limits: Limits,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<Pooled>>>,
 }
 
@@ -132,8 +132,8 @@ impl QueryEngine {
     /// An engine over the catalog of `source`. Files are opened when they are needed.
     #[must_use]
     pub fn open(source: Arc<dyn CatalogSource>, limits: Limits) -> Self {
-        let turns = Arc::new(Semaphore::new(limits.connections));
-        Self { source, limits, turns, idle: Arc::new(Mutex::new(Vec::new())) }
+        let permits = Arc::new(Semaphore::new(limits.connections));
+        Self { source, limits, permits, idle: Arc::new(Mutex::new(Vec::new())) }
     }
 
     /// The tables, and the names and types of their columns.
@@ -162,16 +162,16 @@ impl QueryEngine {
     ///
     /// # Errors
     /// See [`QueryError`].
-    pub async fn query(&self, sql: &str, format: Format, sight: &RowFilter) -> Result<Answer, QueryError> {
-        let turn = tokio::time::timeout(self.limits.wait, Arc::clone(&self.turns).acquire_owned()).await;
+    pub async fn query(&self, sql: &str, format: Format, row_filter: &RowFilter) -> Result<Answer, QueryError> {
+        let permit = tokio::time::timeout(self.limits.wait, Arc::clone(&self.permits).acquire_owned()).await;
         let busy = QueryError::Busy { running: self.limits.connections, waited: self.limits.wait };
-        let Ok(Ok(turn)) = turn else { return Err(busy) };
-        let (source, limits, idle, sql, sight) =
-            (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), sql.to_owned(), sight.clone());
+        let Ok(Ok(permit)) = permit else { return Err(busy) };
+        let (source, limits, idle, sql, row_filter) =
+            (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), sql.to_owned(), row_filter.clone());
         // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
         let task = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            if let RowFilter::Some(tables) = &sight {
+            let _permit = permit;
+            if let RowFilter::Some(tables) = &row_filter {
                 // Filtered connections are specific to the caller and never pooled.
                 let mut connection = GuardedConnection::open_for(&source.path(), &limits, tables)?;
                 return run(&mut connection, &sql, format, &limits);

@@ -148,11 +148,11 @@ fn first_format() -> u32 {
 
 /// A hub's data directory.
 #[derive(Debug, Clone)]
-pub struct Home {
+pub struct DataDirectory {
     directory: PathBuf,
 }
 
-impl Home {
+impl DataDirectory {
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         Self { directory: directory.to_owned() }

@@ -14,7 +14,7 @@ use crate::data_dir::DataDirError;
 #[derive(Debug, Error)]
 pub enum RunError {
     #[error("using the data directory")]
-    Home(#[from] DataDirError),
+    DataDirectory(#[from] DataDirError),
     #[error("listening on {address}")]
     Listen {
         address: String,
@@ -36,7 +36,7 @@ pub enum RunError {
     )]
     NoEtcd,
     #[error(
-        "this hub was made with the built-in store: create it anew with `hub init --store etcd`, or omit the etcd \
+        "this hub was made with the built-in store: recreate it with `hub init --store etcd`, or omit the etcd \
          options"
     )]
     NotOfEtcd,

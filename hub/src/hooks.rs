@@ -112,11 +112,11 @@ async fn notified(
     let first = changed.first().map(|object| format!("{}/{}", printable(&object.bucket), printable(&object.key)));
     let datasets = hooks.store(namespace, changed).await?;
     let about = first.unwrap_or_else(|| "no object".to_owned());
-    let said = match datasets.as_slice() {
+    let received = match datasets.as_slice() {
         [] => format!("about {about}: no dataset of the namespace is mounted there"),
         names => format!("about {about}: datasets {}", names.join(", ")),
     };
-    hooks.note(hook, &said).await;
+    hooks.note(hook, &received).await;
     Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": datasets })))
 }
 
@@ -181,8 +181,8 @@ impl Hooks {
     }
 
     /// Records the call in the hook's status. A conflict is ignored, since the next call will be recorded.
-    async fn note(&self, hook: Stored<SourceHook>, said: &str) {
-        let Some(status) = hook.object.called(self.clock.now(), said) else { return };
+    async fn note(&self, hook: Stored<SourceHook>, message: &str) {
+        let Some(status) = hook.object.called(self.clock.now(), message) else { return };
         let object = SourceHook { status: Some(status), ..hook.object };
         let written = match self.objects.encode(&object) {
             Ok(value) => self.objects.txn(Txn::replace(object.key(), hook.revision, value)).await.map(drop),

@@ -27,7 +27,7 @@ use zeroize::Zeroizing;
 
 use crate::audit::AuditAction;
 use crate::clock::SharedClock;
-use crate::data_dir::{DataDirError, Home, data_key_text, read_data_key};
+use crate::data_dir::{DataDirError, DataDirectory, data_key_text, read_data_key};
 use crate::objects::Objects;
 use crate::status::ApiError;
 use crate::vault::{DataKey, KEY_BYTES, Vault, key_id};
@@ -53,7 +53,7 @@ pub fn holding_key(hub: u64) -> String {
 #[derive(Debug, Error)]
 pub enum KeyError {
     #[error("cannot use the hub's data directory")]
-    Home(#[from] DataDirError),
+    DataDirectory(#[from] DataDirError),
     #[error("reading or writing the store")]
     Store(#[from] StoreError),
     #[error("the authority cannot be used")]
@@ -80,7 +80,7 @@ pub struct Trust {
 /// The active shared keys.
 #[derive(Debug)]
 pub struct Keys {
-    home: Home,
+    home: DataDirectory,
     trust: watch::Sender<Trust>,
     vault: Arc<Vault>,
     trust_domain: TrustDomain,
@@ -93,7 +93,7 @@ impl Keys {
     ///
     /// # Errors
     /// If a key is missing or corrupt.
-    pub fn open(home: Home) -> Result<Self, DataDirError> {
+    pub fn open(home: DataDirectory) -> Result<Self, DataDirError> {
         let issuing = Arc::new(home.authority()?);
         let trust_domain = issuing.trust_domain().clone();
         let trust = Trust { issuing, certificates: home.certificates()?.into() };
@@ -161,7 +161,7 @@ impl Keys {
     /// # Errors
     /// 409 if a rotation is in progress, or a store or disk error.
     pub async fn rotate(&self, key: SharedKey, objects: &Objects, clock: &SharedClock) -> Result<(), ApiError> {
-        let _turn = self.turn.lock().await;
+        let _guard = self.turn.lock().await;
         if stored(objects, key).await?.is_some() {
             return Err(ApiError::NotNow { message: format!("the {key} key is being replaced already") });
         }

@@ -201,24 +201,24 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
         builder = builder.tls_certs_only(roots.map_err(|error| format!("spec.caBundle: {error}"))?);
     }
     let client = builder.build().map_err(|error| chain(&error))?;
-    let place = format!("{}/.well-known/openid-configuration", spec.issuer.trim_end_matches('/'));
-    let discovery: Discovery = get(&client, &place).await?;
+    let url = format!("{}/.well-known/openid-configuration", spec.issuer.trim_end_matches('/'));
+    let discovery: Discovery = get(&client, &url).await?;
     if discovery.issuer != spec.issuer {
-        return Err(format!("{place} is about another issuer"));
+        return Err(format!("{url} is about another issuer"));
     }
     get(&client, &discovery.jwks_uri).await
 }
 
-async fn get<T: DeserializeOwned>(client: &reqwest::Client, place: &str) -> Result<T, String> {
+async fn get<T: DeserializeOwned>(client: &reqwest::Client, url: &str) -> Result<T, String> {
     let failed = |error: reqwest::Error| chain(&error);
-    let answer = client.get(place).send().await.map_err(failed)?.error_for_status().map_err(failed)?;
+    let answer = client.get(url).send().await.map_err(failed)?.error_for_status().map_err(failed)?;
     let mut bytes = Vec::new();
     let mut body = answer.bytes_stream();
     while let Some(part) = body.next().await {
         bytes.extend_from_slice(&part.map_err(failed)?);
         if bytes.len() > MAX_ANSWER {
-            return Err(format!("{place} answers with more than {MAX_ANSWER} bytes"));
+            return Err(format!("{url} answers with more than {MAX_ANSWER} bytes"));
         }
     }
-    serde_json::from_slice(&bytes).map_err(|error| format!("{place}: {error}"))
+    serde_json::from_slice(&bytes).map_err(|error| format!("{url}: {error}"))
 }

@@ -289,8 +289,8 @@ impl Peers {
     pub async fn send_beats_to_leader(&self, beats: Vec<v1::Beat>) -> Result<(), Status> {
         let Some(leader) = self.others().into_iter().find(|hub| hub.leader) else { return Ok(()) };
         let mut client = self.client(&leader).map_err(|error| Status::unavailable(error.to_string()))?;
-        let told = tokio::time::timeout(SHORT, client.beats(v1::BeatsRequest { beats })).await;
-        told.map_err(|_| Status::deadline_exceeded("telling the leader took too long"))?.map(|_| ())
+        let result = tokio::time::timeout(SHORT, client.beats(v1::BeatsRequest { beats })).await;
+        result.map_err(|_| Status::deadline_exceeded("telling the leader took too long"))?.map(|_| ())
     }
 }
 

@@ -98,7 +98,7 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
         let began = Instant::now();
         reconcile(context, &mut informer).await?;
         if all_new > 0 && informer.work_queue.backlog_len() == 0 {
-            info!(datasets = std::mem::take(&mut all_new), took = ?leading.elapsed(), "all datasets were looked at");
+            info!(datasets = std::mem::take(&mut all_new), took = ?leading.elapsed(), "all datasets were reconciled");
         }
         // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
         // make obsolete.

@@ -110,11 +110,11 @@ async fn once(objects: &Objects, clock: &SharedClock) -> Result<bool, StoreError
     }
     match step(&recovery, clock.now()) {
         Step::Wait => {}
-        Step::Begin(begun) => {
+        Step::Begin(started) => {
             let value =
-                serde_json::to_vec(&begun).map_err(|error| StoreError::Malformed { reason: error.to_string() })?;
+                serde_json::to_vec(&started).map_err(|error| StoreError::Malformed { reason: error.to_string() })?;
             objects.store.txn(Txn::replace(RECOVERY_KEY, revision, value)).await?;
-            tracing::warn!(until = ?begun.until, "restored from a snapshot: agents keep what they hold");
+            tracing::warn!(until = ?started.until, "restored from a snapshot: agents keep what they hold");
         }
         Step::End => {
             objects.store.txn(Txn::delete(RECOVERY_KEY, revision)).await?;
@@ -132,10 +132,10 @@ mod tests {
     fn recovery_starts_on_leadership_and_lasts_the_configured_time() {
         let at = |seconds: i64| Timestamp::from_second(1_800_000_000 + seconds).unwrap();
         let restored = Recovery { settle_seconds: 60, until: None };
-        let begun = Recovery { until: Some(at(60)), ..restored.clone() };
-        assert_eq!(step(&restored, at(0)), Step::Begin(begun.clone()));
-        assert_eq!(step(&begun, at(59)), Step::Wait);
-        assert_eq!(step(&begun, at(60)), Step::End);
+        let started = Recovery { until: Some(at(60)), ..restored.clone() };
+        assert_eq!(step(&restored, at(0)), Step::Begin(started.clone()));
+        assert_eq!(step(&started, at(59)), Step::Wait);
+        assert_eq!(step(&started, at(60)), Step::End);
         let endless = Recovery { settle_seconds: u64::MAX, until: None };
         let until_ended = Recovery { until: Some(Timestamp::MAX), ..endless.clone() };
         assert_eq!(step(&endless, at(0)), Step::Begin(until_ended));

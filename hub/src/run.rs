@@ -57,7 +57,7 @@ use crate::blocks::Blocks;
 use crate::blocks::keep::keep;
 use crate::catalog::{Limits, QueryEngine};
 use crate::clock::{SharedClock, SystemClock};
-use crate::data_dir::{EtcdOptions, Home, HubRecord};
+use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
 use crate::enrol::{Issuer, Joins, NodeCalls};
 use crate::error::RunError;
 use crate::hooks;
@@ -175,7 +175,7 @@ impl Hub {
         async move {
             let clock = config.clock.unwrap_or_else(|| Arc::new(SystemClock));
             let lifetime = config.certificate_lifetime;
-            let home = Home::new(&config.data_dir);
+            let home = DataDirectory::new(&config.data_dir);
             let record = home.record()?;
             let keys = Arc::new(Keys::open(home.clone())?);
             let certificate =
@@ -442,5 +442,5 @@ impl RunningHub {
 /// Whether a directory holds a hub.
 #[must_use]
 pub fn is_hub(data_dir: &Path) -> bool {
-    Home::new(data_dir).exists()
+    DataDirectory::new(data_dir).exists()
 }

@@ -49,7 +49,7 @@ pub fn serve(
     clock: SharedClock,
     grace_period: Duration,
 ) -> io::Result<RunningServer> {
-    let front = handler::RequestHandler {
+    let handler = handler::RequestHandler {
         guard: guard.clone(),
         services: Arc::new(services),
         rights,
@@ -58,5 +58,5 @@ pub fn serve(
         clock,
         grace_period,
     };
-    fluvial_certs::listen::serve(listener, guard, Arc::new(front), MAX_CONNECTIONS)
+    fluvial_certs::listen::serve(listener, guard, Arc::new(handler), MAX_CONNECTIONS)
 }

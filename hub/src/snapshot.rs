@@ -39,7 +39,7 @@ pub enum SnapshotError {
         #[source]
         source: io::Error,
     },
-    #[error("this is no snapshot of a Fluvial hub")]
+    #[error("this is not a snapshot of a Fluvial hub")]
     NotASnapshot,
     #[error(
         "the snapshot has format {found}, and this version of Fluvial reads formats up to {}: use the version that saved it, or a newer one",

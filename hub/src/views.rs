@@ -80,7 +80,7 @@ pub struct ViewsState {
     pub advertise: String,
     pub saver: Arc<Saver>,
     metrics: Arc<MetricSources>,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl ViewsState {
@@ -104,7 +104,7 @@ impl ViewsState {
             advertise,
             saver,
             metrics,
-            turns: Arc::new(Semaphore::new(MAX_TREES)),
+            permits: Arc::new(Semaphore::new(MAX_TREES)),
         }
     }
 }

@@ -63,7 +63,7 @@ impl Denials {
 
     /// Returns the full list in wire format.
     #[must_use]
-    pub fn told(&self) -> v1::Denied {
+    pub fn to_wire(&self) -> v1::Denied {
         let current = self.list.current();
         let identity = |(identity, before): (&String, &Timestamp)| v1::DeniedIdentity {
             identity: identity.clone(),
@@ -112,7 +112,7 @@ mod tests {
         denials.add(&denied("cluster/a", 3));
         assert!(!changed.has_changed().unwrap(), "an earlier time undoes nothing");
         let again = Denials::open(dir.path()).unwrap();
-        assert_eq!(again.told(), denied("cluster/a", 5));
+        assert_eq!(again.to_wire(), denied("cluster/a", 5));
         std::fs::write(dir.path().join("denied.json"), "{").unwrap();
         assert!(Denials::open(dir.path()).is_err());
     }

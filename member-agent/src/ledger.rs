@@ -219,8 +219,8 @@ impl Ledger {
         }
         rows::write(&mut connection, &changes).map_err(|fault| fault.during(op))?;
         let is_assigned = |change: &Change| matches!(change, Change::Assign(_) | Change::Forget(_));
-        let is_said = |change: &Change| matches!(change, Change::Say(..) | Change::SayAgain);
-        let (assigned, said) = (changes.iter().any(is_assigned), changes.iter().any(is_said));
+        let is_reported = |change: &Change| matches!(change, Change::StoreReport(..) | Change::Resend);
+        let (assigned, reported) = (changes.iter().any(is_assigned), changes.iter().any(is_reported));
         {
             let mut held = self.held();
             changes.into_iter().for_each(|change| held.apply(change));
@@ -228,7 +228,7 @@ impl Ledger {
         if assigned {
             self.inner.changes.send_replace(());
         }
-        if said {
+        if reported {
             self.inner.news.send_replace(());
         }
         Ok(answer)
@@ -313,10 +313,10 @@ impl Ledger {
         })
     }
 
-    /// Returns the changes after the cursor `mark` (0 for all). Unassigned entries are included until they are removed.
+    /// Returns the changes after the cursor `sequence` (0 for all). Unassigned entries are included until they are removed.
     #[must_use]
-    pub fn changed_since(&self, mark: u64) -> Changed {
-        self.held().changed_since(mark)
+    pub fn changed_since(&self, sequence: u64) -> Changed {
+        self.held().changed_since(sequence)
     }
 
     /// Returns an assignment with its latest report.
@@ -368,20 +368,20 @@ impl Ledger {
             let is_asked =
                 |entry: &&Entry| (entry.assignment.generation, entry.assignment.withdrawn) == (generation, false);
             let Some(entry) = held.get(id).filter(is_asked) else { return ((), None) };
-            let last = entry.said.as_deref();
+            let last = entry.last_report.as_deref();
             if last.is_some_and(|last| (last.generation, &last.report) == (generation, report)) {
                 return ((), None);
             }
             let sequence = last.map_or(now, |last| now.max(last.sequence + 1));
-            let said = StoredReport { generation, sequence, report: report.clone() };
-            ((), Some(Change::Say(id.to_owned(), said)))
+            let reported = StoredReport { generation, sequence, report: report.clone() };
+            ((), Some(Change::StoreReport(id.to_owned(), reported)))
         })
     }
 
     /// The last report of an assignment, whatever its generation.
     #[must_use]
     pub fn last_report(&self, id: &str) -> Option<StoredReport> {
-        self.held().get(id).and_then(|entry| entry.said.as_deref().cloned())
+        self.held().get(id).and_then(|entry| entry.last_report.as_deref().cloned())
     }
 
     /// Reports that the hub has not stored, in the order of their ids, at most `limit`, without those of `busy`.
@@ -389,8 +389,8 @@ impl Ledger {
     pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
         let held = self.held();
         let free = held.unsent().filter(|entry| !busy.contains(&entry.assignment.id));
-        let said = free.filter_map(|entry| Some((entry.assignment.id.clone(), entry.said.as_deref()?)));
-        let unsent = said.map(|(id, StoredReport { generation, sequence, report })| Unsent {
+        let reported = free.filter_map(|entry| Some((entry.assignment.id.clone(), entry.last_report.as_deref()?)));
+        let unsent = reported.map(|(id, StoredReport { generation, sequence, report })| Unsent {
             id,
             generation: *generation,
             sequence: *sequence,
@@ -405,8 +405,9 @@ impl Ledger {
     /// If the database write fails.
     pub fn stored(&self, id: &str, generation: u64, sequence: u64) -> Result<(), Error> {
         self.write("note stored report", |held| {
-            let said = held.get(id).and_then(|entry| entry.said.as_deref());
-            let is_it = said.is_some_and(|said| (said.generation, said.sequence) == (generation, sequence));
+            let reported = held.get(id).and_then(|entry| entry.last_report.as_deref());
+            let is_it =
+                reported.is_some_and(|reported| (reported.generation, reported.sequence) == (generation, sequence));
             ((), is_it.then(|| Change::Stored(id.to_owned())))
         })
     }
@@ -416,7 +417,7 @@ impl Ledger {
     /// # Errors
     /// If the database write fails.
     pub fn resend_reports(&self) -> Result<(), Error> {
-        self.write("repeat reports", |_| ((), Some(Change::SayAgain)))
+        self.write("repeat reports", |_| ((), Some(Change::Resend)))
     }
 }
 

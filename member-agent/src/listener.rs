@@ -89,8 +89,8 @@ impl Port {
     ///
     /// # Errors
     /// If the local address cannot be read.
-    pub fn serve(self, front: AgentHandler) -> std::io::Result<RunningServer> {
-        listen::serve(self.listener, front.guard.clone(), Arc::new(front), MAX_CONNECTIONS)
+    pub fn serve(self, handler: AgentHandler) -> std::io::Result<RunningServer> {
+        listen::serve(self.listener, handler.guard.clone(), Arc::new(handler), MAX_CONNECTIONS)
     }
 }
 
@@ -193,19 +193,19 @@ impl RequestHandler for AgentHandler {
 }
 
 /// Dials the agent of `cluster` at `address` for one operation and answers what it asks, for ever.
-pub async fn keep_dialling(dialler: &Dialler, front: &AgentHandler, cluster: &str, address: &str, operation: &str) {
+pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
     let identity = Identity::Cluster { name: cluster.to_owned() };
-    let guard = Arc::new(front.guard.clone());
-    let front: Arc<dyn RequestHandler> = Arc::new(front.clone());
+    let guard = Arc::new(handler.guard.clone());
+    let handler: Arc<dyn RequestHandler> = Arc::new(handler.clone());
     let mut pause = DIAL_FIRST;
     loop {
         let answered = async {
             let stream = dialler.dial(address, &identity, ALPN_REVERSE).await?;
-            reverse::answer(stream, operation, guard.clone(), front.clone()).await
+            reverse::answer(stream, operation, guard.clone(), handler.clone()).await
         };
         match answered.await {
             Ok(true) => pause = DIAL_FIRST,
-            Ok(false) => tracing::debug!(cluster, operation, "nobody waits for this connection"),
+            Ok(false) => tracing::debug!(cluster, operation, "the reverse connection was not expected"),
             Err(error) => tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data"),
         }
         // Jitter, so that agents that failed together do not retry together.
@@ -223,11 +223,11 @@ mod tests {
         let cluster = |name: &str| Some(Identity::Cluster { name: name.to_owned() });
         let node = |cluster: &str| Some(Identity::Node { cluster: cluster.to_owned(), name: "n".to_owned() });
         let reader = |cluster: &str| Some(Identity::Reader { cluster: cluster.to_owned(), dataset: "u".to_owned() });
-        let giver = Some(Identity::Claims { cluster: "a".to_owned(), namespace: "n".to_owned() });
+        let exporter = Some(Identity::Claims { cluster: "a".to_owned(), namespace: "n".to_owned() });
         let user = Some(Identity::User { name: "ann".to_owned(), groups: Vec::new() });
         let hub = Some(Identity::Hub { id: 1 });
         let callers =
-            [None, cluster("a"), cluster("b"), node("a"), node("b"), reader("a"), reader("b"), giver, user, hub];
+            [None, cluster("a"), cluster("b"), node("a"), node("b"), reader("a"), reader("b"), exporter, user, hub];
         let (yes, no) = (true, false);
         let (leads, is_node, gives_claims) = ((true, false), (false, false), (false, true));
         for (service, (leads, gives_claims), expected) in [

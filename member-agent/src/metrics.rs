@@ -71,7 +71,7 @@ impl Sources {
         for entry in entries.iter().filter(|entry| !entry.assignment.withdrawn) {
             // Every id begins with the kind of its work.
             let kind = entry.assignment.id.split('/').next().unwrap_or_default();
-            let fails = entry.said.as_ref().is_some_and(|stored| has_problem(&stored.report));
+            let fails = entry.last_report.as_ref().is_some_and(|stored| has_problem(&stored.report));
             *all.entry(kind).or_default() += 1;
             *failing.entry(kind).or_default() += u64::from(fails);
         }

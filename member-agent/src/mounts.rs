@@ -121,7 +121,7 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("look at {directory}")]
+    #[error("inspect {directory}")]
     Directory {
         directory: String,
         #[source]
@@ -210,7 +210,7 @@ impl Mounts {
             // The assignment may be about to arrive. A serving process will reconnect.
             tokio::time::sleep(RECONNECT_GRACE).await;
             if !self.entries().contains_key(&id) {
-                tracing::info!(mount = id, pid, "a mount that nobody wants is sent away");
+                tracing::info!(mount = id, pid, "unmounting an unassigned mount");
                 let _ = serve::dismiss(&socket).await;
                 // Wait until the process disconnects or sends a message.
                 let _ = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
@@ -240,31 +240,31 @@ impl Mounts {
 
     /// Creates a mount or switches its version, and returns a watch on its status.
     #[must_use]
-    pub fn want(&self, wish: &DesiredMount) -> watch::Receiver<MountState> {
+    pub fn want(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
-        if let Some(entry) = entries.get(&wish.id) {
-            if entry.slot.show(&wish.shows) {
+        if let Some(entry) = entries.get(&desired.id) {
+            if entry.slot.show(&desired.shows) {
                 return entry.state.clone();
             }
             // Switching between read-only and writable needs a new mount at the same path.
-            claim::give_up(&self.shared.data_dir, &wish.id);
+            claim::give_up(&self.shared.data_dir, &desired.id);
             entry.slot.remove_mount();
             entry.cancel.cancel();
         }
         let blocks = self.shared.data_dir.join("blocks");
-        let DesiredMount { id, uid, source, directory, shows } = wish.clone();
+        let DesiredMount { id, uid, source, directory, shows } = desired.clone();
         let slot = Arc::new(Slot::new(id, uid, directory, source, blocks, shows));
         let (sender, state) = watch::channel(MountState::default());
         let cancel = CancellationToken::new();
-        let keeper = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };
-        entries.insert(wish.id.clone(), Entry { slot, state: state.clone(), cancel: cancel.clone() });
+        let supervisor = MountSupervisor { shared: self.shared.clone(), slot: slot.clone(), state: sender };
+        entries.insert(desired.id.clone(), Entry { slot, state: state.clone(), cancel: cancel.clone() });
         let mut tasks = self.tasks();
         // Reap the tasks of removed mounts.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
             tokio::select! {
                 () = cancel.cancelled() => {}
-                () = keeper.keep() => {}
+                () = supervisor.keep() => {}
             }
         });
         state
@@ -389,7 +389,7 @@ impl MountSupervisor {
             let now = slot.borrow_and_update().clone();
             if now.process.is_some() {
                 pause = PAUSE_FIRST;
-                self.tell(now, None);
+                self.publish(now, None);
                 if slot.changed().await.is_err() {
                     return;
                 }
@@ -402,7 +402,7 @@ impl MountSupervisor {
                 pause = PAUSE_FIRST;
             }
             let problem = ended.err().map(|error| error.to_string());
-            self.tell(slot.borrow().clone(), problem);
+            self.publish(slot.borrow().clone(), problem);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_LONGEST);
         }
@@ -419,13 +419,13 @@ impl MountSupervisor {
                 Err(error) => format!("whether its process lives cannot be seen: {error}"),
             };
             if tokio::time::Instant::now() > late {
-                self.tell(slot.borrow().clone(), Some(problem));
+                self.publish(slot.borrow().clone(), Some(problem));
             }
             let _ = tokio::time::timeout(LIVENESS_POLL_INTERVAL, slot.wait_for(|state| state.process.is_some())).await;
         }
     }
 
-    fn tell(&self, slot: SlotState, problem: Option<String>) {
+    fn publish(&self, slot: SlotState, problem: Option<String>) {
         self.state.send_if_modified(|state| {
             let new = MountState { slot, problem };
             let changed = *state != new;
@@ -470,12 +470,12 @@ impl MountSupervisor {
             let now = slot.borrow_and_update().clone();
             *connected |= now.process.is_some();
             let problem = now.ended.clone().filter(|problem| !problem.is_empty());
-            self.tell(now, problem);
+            self.publish(now, problem);
             tokio::select! {
                 exited = child.wait() => {
                     let status = exited?;
-                    let said = slot.borrow_and_update().ended.clone().filter(|problem| !problem.is_empty());
-                    return match said {
+                    let reported = slot.borrow_and_update().ended.clone().filter(|problem| !problem.is_empty());
+                    return match reported {
                         Some(problem) => Err(io::Error::other(problem)),
                         None if status.success() => Ok(()),
                         None => Err(io::Error::other(format!("the mount process ended: {status}"))),

@@ -81,7 +81,7 @@ struct Shared {
     /// Which nodes cache which datasets. `None` unless this is the cluster agent.
     workers: Option<Arc<Workers>>,
     /// Held while a cluster report is merged and written.
-    telling: Mutex<()>,
+    reporting: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -89,7 +89,7 @@ struct Table {
     sessions: u64,
     nodes: BTreeMap<String, NodeState>,
     /// PVC exporter pods, by session.
-    givers: BTreeMap<u64, Node>,
+    exporters: BTreeMap<u64, Node>,
     /// The dataset uid of each reader pod, by session.
     readers: BTreeMap<u64, String>,
     /// This machine's unmerged cache and load reports with their generations, by assignment.
@@ -125,7 +125,7 @@ impl Nodes {
             kubernetes,
             began: Instant::now(),
             workers,
-            telling: Mutex::default(),
+            reporting: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -154,7 +154,7 @@ impl Nodes {
 
     /// Returns a node's report for this generation, or `None` if it is disconnected or has not reported.
     #[must_use]
-    pub fn said(&self, node: &str, id: &str, generation: u64) -> Option<Report> {
+    pub fn last_report(&self, node: &str, id: &str, generation: u64) -> Option<Report> {
         let table = self.table();
         let stored = table.nodes.get(node)?.reports.get(id)?;
         (stored.generation == generation).then(|| stored.report.clone())
@@ -199,18 +199,18 @@ impl Nodes {
     ///
     /// # Errors
     /// If the ledger write fails.
-    pub fn tell(&self, ledger: &Ledger, id: &str, generation: u64, own: Report) -> Result<(), ledger::Error> {
+    pub fn publish(&self, ledger: &Ledger, id: &str, generation: u64, own: Report) -> Result<(), ledger::Error> {
         if !matches!(own, Report::Cache(_) | Report::Load(_)) {
             return ledger.report(id, generation, &own);
         }
-        let _turn = self.turn();
+        let _guard = self.turn();
         self.table().own.insert(id.to_owned(), (generation, own));
         self.write_merged_report(ledger, id)
     }
 
     /// Serializes merges, so that an older one cannot overwrite a newer one.
     fn turn(&self) -> MutexGuard<'_, ()> {
-        self.shared.telling.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.reporting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Merges all reports for an assignment and writes the result to the ledger.
@@ -280,7 +280,7 @@ impl Nodes {
         self.shared.changed.send_modify(|changes| *changes += 1);
         let nodes = self.clone();
         let remerge_reports = move |ledger: &Ledger| {
-            let _turn = nodes.turn();
+            let _guard = nodes.turn();
             ids.iter().try_for_each(|id| nodes.write_merged_report(ledger, id))
         };
         self.shared.ledger.call(remerge_reports).await
@@ -298,7 +298,7 @@ impl Nodes {
         if let Some(workers) = &self.shared.workers {
             workers.mark(&mut sharing);
         }
-        sharing.extend(self.table().givers.values().cloned());
+        sharing.extend(self.table().exporters.values().cloned());
         self.shared.sharing.send_if_modified(|known| {
             let changed = *known != sharing;
             *known = sharing;
@@ -328,13 +328,13 @@ impl Table {
         if workers.is_empty() && own.problem.is_some() {
             return own;
         }
-        let said = |node: &Node| match self.nodes.get(&node.name).and_then(|known| known.reports.get(id)) {
+        let reported = |node: &Node| match self.nodes.get(&node.name).and_then(|known| known.reports.get(id)) {
             _ if node.leads => own.clone(),
             Some(StoredReport { report: Report::Load(load), generation: at, .. }) if *at == generation => load.clone(),
             // The node has not started the load.
             _ => LoadReport::default(),
         };
-        merge_loads(&own.root, &workers.iter().map(said).collect::<Vec<_>>())
+        merge_loads(&own.root, &workers.iter().map(reported).collect::<Vec<_>>())
     }
 }
 
@@ -351,13 +351,13 @@ mod tests {
         let says = |phase, idle| LoadReport { phase, idle, root: "r".into(), ..LoadReport::default() };
         let (done, idle) = (says(LoadPhase::Done, false), says(LoadPhase::Loading, true));
         let mut table = Table::default();
-        let mut hear = |node: &str, load: &LoadReport| {
+        let mut receive = |node: &str, load: &LoadReport| {
             let stored = StoredReport { generation: 2, sequence: 0, report: Report::Load(load.clone()) };
             let reports = HashMap::from([("load/1".to_owned(), stored)]);
             table.nodes.insert(node.to_owned(), NodeState { session: 1, report: AgentReport::default(), reports });
         };
-        hear("a", &done);
-        hear("b", &idle);
+        receive("a", &done);
+        receive("b", &idle);
         let phase = |own: &LoadReport, workers: &[&Node], generation| {
             let workers: Vec<Node> = workers.iter().map(|node| (*node).clone()).collect();
             table.merge_loads("load/1", generation, own.clone(), &workers).phase

@@ -82,7 +82,7 @@ impl Processes {
     /// If the job cannot run on a bare host, or on disk errors.
     pub fn look(&self, work: &ProcessWork) -> Result<ProcessReport, Problem> {
         let failed = |error: io::Error| {
-            let message = format!("look after process {}: {}", work.name, chain(&error));
+            let message = format!("monitor process {}: {}", work.name, chain(&error));
             Problem { reason: "Internal".to_owned(), message, retrying: true }
         };
         let folder = self.of(&work.operation);
@@ -169,9 +169,9 @@ impl Processes {
         let folders = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
         let alive: Vec<PathBuf> = folders.filter(|folder| lives(folder).unwrap_or(false)).collect();
         // Signal all jobs first, so that their grace periods overlap.
-        let told: Vec<io::Result<()>> = alive.iter().map(|folder| ask_to_stop(folder, Stop::Interrupted)).collect();
-        for (folder, told) in alive.iter().zip(told) {
-            if let Err(error) = told.and_then(|()| stop(folder, Stop::Interrupted)) {
+        let result: Vec<io::Result<()>> = alive.iter().map(|folder| ask_to_stop(folder, Stop::Interrupted)).collect();
+        for (folder, result) in alive.iter().zip(result) {
+            if let Err(error) = result.and_then(|()| stop(folder, Stop::Interrupted)) {
                 tracing::warn!(%error, "failed to stop a process");
             }
         }

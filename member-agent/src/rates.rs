@@ -30,7 +30,7 @@ type LeaseSender = Arc<watch::Sender<Option<Lease>>>;
 /// bounds the map.
 #[derive(Debug, Clone, Default)]
 pub struct Rates {
-    told: Arc<Mutex<HashMap<String, LeaseSender>>>,
+    senders: Arc<Mutex<HashMap<String, LeaseSender>>>,
 }
 
 /// One operation's live rate limit.
@@ -39,28 +39,28 @@ pub(crate) struct OperationRate(LeaseSender);
 
 impl Rates {
     /// Applies a rate update from the hub.
-    pub(crate) fn hear(&self, rates: v1::Rates) {
+    pub(crate) fn receive(&self, rates: v1::Rates) {
         let until = Instant::now() + Duration::from_millis(rates.lease_ms);
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut heard = HashMap::new();
+        let mut reported = self.senders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut received = HashMap::new();
         for v1::Rate { operation, bytes_per_second } in rates.rates {
-            let known = told.remove(&operation).unwrap_or_default();
+            let known = reported.remove(&operation).unwrap_or_default();
             known.send_replace(Some(Lease { share: bytes_per_second, until }));
-            heard.insert(operation, known);
+            received.insert(operation, known);
         }
-        heard.extend(told.drain().filter(|(_, known)| Arc::strong_count(known) > 1));
-        *told = heard;
+        received.extend(reported.drain().filter(|(_, known)| Arc::strong_count(known) > 1));
+        *reported = received;
     }
 
     /// Returns the rate limit of `operation`, after its first lease arrives or the wait times out.
     pub(crate) async fn of(&self, operation: &str) -> OperationRate {
         let known = {
-            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-            told.entry(operation.to_owned()).or_default().clone()
+            let mut reported = self.senders.lock().unwrap_or_else(PoisonError::into_inner);
+            reported.entry(operation.to_owned()).or_default().clone()
         };
         let mut word = known.subscribe();
         if tokio::time::timeout(FIRST_LEASE_TIMEOUT, word.wait_for(Option::is_some)).await.is_err() {
-            tracing::debug!(operation, "no hub has told a share of the links: none is kept to");
+            tracing::debug!(operation, "no hub has sent a rate allocation; continuing without a limit");
         }
         OperationRate(known)
     }
@@ -79,7 +79,7 @@ impl OperationRate {
 mod tests {
     use super::*;
 
-    fn said(lease_ms: u64, rates: &[(&str, Option<u64>)]) -> v1::Rates {
+    fn lease_message(lease_ms: u64, rates: &[(&str, Option<u64>)]) -> v1::Rates {
         let rate = |&(operation, bytes_per_second): &(&str, Option<u64>)| v1::Rate {
             operation: operation.to_owned(),
             bytes_per_second,
@@ -90,21 +90,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn expired_lease_reduces_rate_until_renewed() {
         let rates = Rates::default();
-        rates.hear(said(30_000, &[("m", Some(10 << 20)), ("free", None)]));
+        rates.receive(lease_message(30_000, &[("m", Some(10 << 20)), ("free", None)]));
         let (capped, free) = (rates.of("m").await, rates.of("free").await);
         assert_eq!((capped.now(), free.now()), (Some(10 << 20), None));
         tokio::time::advance(Duration::from_secs(31)).await;
         assert_eq!((capped.now(), free.now()), (Some(1 << 20), None));
-        rates.hear(said(30_000, &[("m", Some(20 << 20))]));
+        rates.receive(lease_message(30_000, &[("m", Some(20 << 20))]));
         assert_eq!(capped.now(), Some(20 << 20));
         // An unlisted operation keeps its lease until it expires.
-        rates.hear(said(30_000, &[]));
+        rates.receive(lease_message(30_000, &[]));
         assert_eq!(capped.now(), Some(20 << 20));
         tokio::time::advance(Duration::from_secs(31)).await;
         assert_eq!(capped.now(), Some(2 << 20));
         drop(capped);
-        rates.hear(said(30_000, &[]));
-        assert_eq!(rates.told.lock().unwrap().keys().collect::<Vec<_>>(), ["free"], "who ended is forgotten");
+        rates.receive(lease_message(30_000, &[]));
+        assert_eq!(rates.senders.lock().unwrap().keys().collect::<Vec<_>>(), ["free"], "who ended is forgotten");
     }
 
     #[tokio::test(start_paused = true)]
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(start.elapsed(), FIRST_LEASE_TIMEOUT);
         let word = async {
             tokio::time::sleep(Duration::from_millis(300)).await;
-            rates.hear(said(30_000, &[("n", Some(5))]));
+            rates.receive(lease_message(30_000, &[("n", Some(5))]));
         };
         let start = Instant::now();
         let (rate, ()) = tokio::join!(rates.of("n"), word);

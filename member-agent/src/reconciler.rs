@@ -52,7 +52,7 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
             Ok(()) = changes.changed() => Due::These(BTreeSet::new()),
         };
         let changed = ledger.changed_since(seen);
-        seen = changed.mark;
+        seen = changed.sequence;
         let due = due.and(changed.entries.into_iter().map(|entry| entry.assignment.id.clone()));
         let assigned = gather::gather(&ledger, &due, runner.ended());
         runner.apply(plan::plan(&assigned, &runner.running(&due))).await;

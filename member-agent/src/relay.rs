@@ -1,7 +1,7 @@
 //! ⑤ Relays: an agent reads sources it cannot reach through another agent.
 //!
 //! The hub assigns the source agent to serve one migration's sources to one cluster ([`serve`]). The target agent reads
-//! them as a storage backend ([`place`]), so copy, resume and verification work as usual. If only the target agent
+//! them as a storage backend ([`backend`]), so copy, resume and verification work as usual. If only the target agent
 //! listens, the source agent dials it and serves over that connection ([`reverse`]).
 //!
 //! A Kubernetes cluster uses the same protocol for storage its agent cannot see ([`exported`]): PVCs through an exporter
@@ -11,17 +11,17 @@
 //! exported without an assignment is served only within the cluster; a read returns exactly the file version that was
 //! listed.
 
+pub mod backend;
 pub mod exported;
-pub mod place;
 pub mod reverse;
 pub mod serve;
 
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_proto::v1;
-use fluvial_transfer::place::{Found, Tag};
+use fluvial_transfer::backend::{Found, Tag};
 
+pub use backend::RelayBackend;
 pub use exported::ExportedBackend;
-pub use place::RelayBackend;
 pub use reverse::ReverseConnections;
 pub use serve::{Claims, Given, Relays};
 

@@ -297,7 +297,7 @@ impl Agent {
                 None => services,
             };
             let services = services.prepare().into_axum_router();
-            let front = AgentHandler {
+            let handler = AgentHandler {
                 rules: Rules { cluster: agent.cluster.clone(), leads, admits, gives_claims: gives.is_some() },
                 guard: listener::guard(credentials.clone(), trust_domain, &denied),
                 services,
@@ -306,7 +306,7 @@ impl Agent {
             let peers = work::TaskEnvironment {
                 dialler: dialler.clone(),
                 relays,
-                front: front.clone(),
+                handler: handler.clone(),
                 nodes: nodes.clone(),
                 node: node.node.clone(),
                 leads,
@@ -332,9 +332,9 @@ impl Agent {
                 caches,
                 claims: gives.unwrap_or_default(),
             };
-            let said = watch::Sender::new(profile.describe().await);
+            let reported = watch::Sender::new(profile.describe().await);
             let server = match port {
-                Some(port) => Some(port.serve(front).map_err(StartError::Serve)?),
+                Some(port) => Some(port.serve(handler).map_err(StartError::Serve)?),
                 None => None,
             };
 
@@ -379,14 +379,14 @@ impl Agent {
                 rates,
                 channel,
                 state: follow,
-                profile: said.subscribe(),
+                profile: reported.subscribe(),
                 files: Some(files),
                 logs: Logs { processes: processes.clone(), kubernetes: kubernetes.clone() },
                 cancel: cancel.clone(),
             };
             let runner = Runner::new(works);
             tasks.spawn(uplink.run());
-            tasks.spawn(profile.keep(said, cancel.clone()));
+            tasks.spawn(profile.keep(reported, cancel.clone()));
             tasks.spawn(mounts.clone().run(listener, cancel.clone()));
             if let Some(driver) = driver {
                 tasks.spawn(driver.run(cancel.clone()));
@@ -494,11 +494,11 @@ impl Profile {
             tracing::warn!(error = &error as &dyn std::error::Error, "cache usage is not known");
             Vec::new()
         });
-        let room = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
+        let capacity = nodes.iter().flat_map(|node| &node.media).map(|medium| medium.capacity_bytes);
         let own = Node {
             name: nodes.first().map(|node| node.node.clone()).unwrap_or_default(),
             address: self.address.clone(),
-            capacity_bytes: room.fold(0, u64::saturating_add),
+            capacity_bytes: capacity.fold(0, u64::saturating_add),
             leads: true,
             ..Node::default()
         };
@@ -522,7 +522,7 @@ impl Profile {
     }
 
     /// Refreshes the report periodically and when nodes change.
-    async fn keep(self, said: watch::Sender<AgentReport>, cancel: CancellationToken) {
+    async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
         let (mut changed, mut noted) = (self.nodes.changed(), self.workers.noted());
         loop {
             tokio::select! {
@@ -532,7 +532,7 @@ impl Profile {
                 Ok(()) = noted.changed() => {}
             }
             let now = self.describe().await;
-            said.send_if_modified(|known| {
+            reported.send_if_modified(|known| {
                 let changed = *known != now;
                 *known = now;
                 changed

@@ -8,7 +8,7 @@
 //! every wait has a deadline, after which the reader falls back to the source. Readers without a source use
 //! [`NodesBackend`].
 
-mod place;
+mod backend;
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-pub use self::place::NodesBackend;
+pub use self::backend::NodesBackend;
 
 use crate::dial::Dialler;
 use crate::workers::Workers;
@@ -210,14 +210,14 @@ impl Peers for Sharing {
 #[derive(Clone)]
 pub struct RangeServer {
     cache: Arc<NodeCache>,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl RangeServer {
     /// Buffers at most `ranges` ranges. The listener's keepalive pings free those held by stalled peers.
     #[must_use]
     pub fn new(cache: Arc<NodeCache>, ranges: usize) -> Self {
-        Self { cache, turns: Arc::new(Semaphore::new(ranges)) }
+        Self { cache, permits: Arc::new(Semaphore::new(ranges)) }
     }
 
     /// Serves a range, waiting briefly if its version has not been assigned yet.
@@ -264,15 +264,19 @@ impl ShareService for RangeServer {
         let tag = Some(asked.tag).filter(|tag| !tag.is_empty());
         let (uid, offset, length) = (asked.uid, asked.offset, asked.length);
         let range = SharedRange { uid, root, path, digest: None, tag, offset, length };
-        let turn =
-            self.turns.clone().acquire_owned().await.map_err(|_| Status::unavailable("the agent is shutting down"))?;
+        let permit = self
+            .permits
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(|_| Status::unavailable("the agent is shutting down"))?;
         let data = self.serve(range).await.map_err(|error| status(&error))?;
-        let chunks = futures::stream::unfold((data, turn), |(mut data, turn)| async move {
+        let chunks = futures::stream::unfold((data, permit), |(mut data, permit)| async move {
             if data.is_empty() {
                 return None;
             }
             let chunk = data.split_to(data.len().min(CHUNK));
-            Some((Ok(v1::SharedChunk { data: chunk }), (data, turn)))
+            Some((Ok(v1::SharedChunk { data: chunk }), (data, permit)))
         });
         Ok(Response::new(Box::pin(chunks)))
     }

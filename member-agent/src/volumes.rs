@@ -109,7 +109,7 @@ impl Volume {
 
 struct Staged {
     volume: Volume,
-    standing: watch::Receiver<VolumeStatus>,
+    volume_status: watch::Receiver<VolumeStatus>,
     /// Cancels the volume's `VolumeReconciler` on drop.
     _following: DropGuard,
 }
@@ -233,11 +233,12 @@ impl Volumes {
         let directory = mounts::resolve(directory).await?;
         let (namespace, name) = dataset;
         let shown = format!("{namespace}/{name}");
-        let mut standing = {
-            let _turn = self.shared.turn.lock().await;
-            let known = self.staged().get(&directory).map(|staged| (staged.volume.dataset(), staged.standing.clone()));
+        let mut state = {
+            let _guard = self.shared.turn.lock().await;
+            let known =
+                self.staged().get(&directory).map(|staged| (staged.volume.dataset(), staged.volume_status.clone()));
             match known {
-                Some((other, standing)) if other == shown => standing,
+                Some((other, state)) if other == shown => state,
                 Some((dataset, _)) => {
                     return Err(Error::Taken { directory: directory.display().to_string(), dataset });
                 }
@@ -254,7 +255,7 @@ impl Volumes {
                 }
             }
         };
-        let mounted = tokio::time::timeout_at(until, standing.wait_for(|standing| standing.mounted)).await;
+        let mounted = tokio::time::timeout_at(until, state.wait_for(|state| state.mounted)).await;
         match mounted.map(|mounted| mounted.is_ok()) {
             Ok(true) => {
                 let of = |staged: &Staged| staged.volume.dataset.clone();
@@ -263,7 +264,7 @@ impl Volumes {
             Ok(false) => return Err(Error::Ending),
             Err(_) => {}
         }
-        let problem = Some(standing.borrow().problem.clone()).filter(|problem| !problem.is_empty());
+        let problem = Some(state.borrow().problem.clone()).filter(|problem| !problem.is_empty());
         let problem = problem.unwrap_or_else(|| format!("it is not there after {} s", WAIT_TIMEOUT.as_secs()));
         Err(Error::NotMounted { dataset: shown, problem })
     }
@@ -274,7 +275,7 @@ impl Volumes {
     /// If unmounting or persisting fails.
     pub async fn unstage(&self, directory: &Path) -> Result<(), Error> {
         let directory = mounts::resolve(directory).await?;
-        let _turn = self.shared.turn.lock().await;
+        let _guard = self.shared.turn.lock().await;
         let Some(volume) = self.staged().get(&directory).map(|staged| staged.volume.clone()) else { return Ok(()) };
         let of_it: Vec<Volume> = {
             let staged = self.staged();
@@ -315,14 +316,14 @@ impl Volumes {
 
     /// The status of the volume behind a mount, or `None` if it does not belong to the dataset.
     #[must_use]
-    pub fn standing(&self, dataset: (&str, &str), mount: &MountLine) -> Option<VolumeStatus> {
+    pub fn volume_status(&self, dataset: (&str, &str), mount: &MountLine) -> Option<VolumeStatus> {
         let staged = self.staged();
         let ours = staged.values().find(|Staged { volume, .. }| match volume.backing {
             Backing::Socket => mount.root.ends_with(&format!("/{}/mount", volume.dataset.uid)),
             _ => volume.source() == mount.source,
         })?;
         let same = ours.volume.dataset() == format!("{}/{}", dataset.0, dataset.1);
-        same.then(|| ours.standing.borrow().clone())
+        same.then(|| ours.volume_status.borrow().clone())
     }
 
     /// Whether the dataset is assigned to this cluster.
@@ -354,14 +355,14 @@ impl Volumes {
 
     /// Spawns a task that keeps the volume at the cache's assigned version.
     fn follow(&self, volume: Volume) -> watch::Receiver<VolumeStatus> {
-        let (sender, standing) = watch::channel(VolumeStatus::default());
+        let (sender, volume_status) = watch::channel(VolumeStatus::default());
         let cancel = self.shared.cancel.child_token();
-        let follower = VolumeReconciler { shared: self.shared.clone(), volume: volume.clone(), standing: sender };
+        let follower = VolumeReconciler { shared: self.shared.clone(), volume: volume.clone(), volume_status: sender };
         let ended = cancel.clone();
         self.shared.tasks.spawn(async move { ended.run_until_cancelled(follower.run()).await });
-        let staged = Staged { volume, standing: standing.clone(), _following: cancel.drop_guard() };
+        let staged = Staged { volume, volume_status: volume_status.clone(), _following: cancel.drop_guard() };
         self.staged().insert(staged.volume.directory.clone(), staged);
-        standing
+        volume_status
     }
 
     /// Waits for the background tasks to exit after cancellation.
@@ -385,7 +386,7 @@ impl Shared {
 struct VolumeReconciler {
     shared: Arc<Shared>,
     volume: Volume,
-    standing: watch::Sender<VolumeStatus>,
+    volume_status: watch::Sender<VolumeStatus>,
 }
 
 /// A mount's content and status.
@@ -403,7 +404,7 @@ impl VolumeReconciler {
                 Ok(()) => None,
                 Err(problem) => {
                     tracing::warn!(dataset = self.volume.dataset(), "a volume is waiting: {problem}");
-                    self.standing.send_modify(|standing| standing.problem = problem);
+                    self.volume_status.send_modify(|state| state.problem = problem);
                     Some(RETRY_DELAY)
                 }
             };
@@ -412,7 +413,7 @@ impl VolumeReconciler {
                     _ = changes.changed() => break,
                     () = after(again) => break,
                     Some(Ok(())) = async { Some(engine.as_mut()?.state.changed().await) } => break,
-                    now = news(&mut shown) => self.tell(now),
+                    now = news(&mut shown) => self.publish(now),
                 }
             }
         }
@@ -425,12 +426,12 @@ impl VolumeReconciler {
         match (backing, serving) {
             (Backing::Forwarded | Backing::Socket, Some(Err(problem))) => {
                 *shown = None;
-                self.standing.send_replace(VolumeStatus { mounted: false, problem });
+                self.volume_status.send_replace(VolumeStatus { mounted: false, problem });
                 return Ok(());
             }
             (Backing::Socket, _) => {
                 self.shared.engines.bind_socket(&dataset.uid, directory).map_err(|error| chain(&error))?;
-                self.standing.send_replace(VolumeStatus { mounted: true, problem: String::new() });
+                self.volume_status.send_replace(VolumeStatus { mounted: true, problem: String::new() });
                 return Ok(());
             }
             (Backing::Forwarded, Some(Ok(serving))) => {
@@ -474,7 +475,7 @@ impl VolumeReconciler {
         Ok(())
     }
 
-    fn tell(&self, state: MountState) {
+    fn publish(&self, state: MountState) {
         let written = state.slot.written;
         if self.volume.writable && !written.is_empty() {
             self.shared.written.send_if_modified(|all| {
@@ -482,9 +483,9 @@ impl VolumeReconciler {
             });
         }
         let now = VolumeStatus { mounted: state.slot.serving, problem: state.problem.unwrap_or_default() };
-        self.standing.send_if_modified(|standing| {
-            let changed = *standing != now;
-            *standing = now;
+        self.volume_status.send_if_modified(|status| {
+            let changed = *status != now;
+            *status = now;
             changed
         });
     }

@@ -22,7 +22,7 @@ pub struct Workers {
     own: String,
     nodes: watch::Receiver<Vec<Node>>,
     /// Non-default placement constraints, by dataset uid.
-    wishes: watch::Sender<BTreeMap<String, WorkerRequirements>>,
+    by_dataset: watch::Sender<BTreeMap<String, WorkerRequirements>>,
     /// Maintained by the cluster agent, which distributes it to the nodes.
     unmet: watch::Sender<Unmet>,
     /// The first worker of each external engine, by dataset uid; also maintained by the cluster agent.
@@ -36,7 +36,7 @@ impl Workers {
         Self {
             own: own.to_owned(),
             nodes,
-            wishes: watch::Sender::default(),
+            by_dataset: watch::Sender::default(),
             unmet: watch::Sender::default(),
             masters: watch::Sender::default(),
         }
@@ -44,24 +44,24 @@ impl Workers {
 
     /// Records a dataset's placement constraints.
     pub fn want(&self, cache: &CacheWork) {
-        self.wish(&cache.dataset.uid, WorkerRequirements::of(cache));
+        self.requirements(&cache.dataset.uid, WorkerRequirements::of(cache));
     }
 
     /// Forgets the dataset with this uid.
     pub fn forget(&self, uid: &str) {
-        self.wish(uid, WorkerRequirements::default());
+        self.requirements(uid, WorkerRequirements::default());
     }
 
-    fn wish(&self, uid: &str, wish: WorkerRequirements) {
-        let exclusive = wish.exclusive || self.wish_of(uid).exclusive;
-        self.wishes.send_if_modified(|known| {
-            if known.get(uid).unwrap_or(&WorkerRequirements::default()) == &wish {
+    fn requirements(&self, uid: &str, requirements: WorkerRequirements) {
+        let exclusive = requirements.exclusive || self.requirements_of(uid).exclusive;
+        self.by_dataset.send_if_modified(|known| {
+            if known.get(uid).unwrap_or(&WorkerRequirements::default()) == &requirements {
                 return false;
             }
-            if wish == WorkerRequirements::default() {
+            if requirements == WorkerRequirements::default() {
                 known.remove(uid);
             } else {
-                known.insert(uid.to_owned(), wish);
+                known.insert(uid.to_owned(), requirements);
             }
             if exclusive {
                 // Trigger a node list update.
@@ -92,17 +92,17 @@ impl Workers {
         for node in nodes.iter_mut() {
             node.unmet = unmet.get(&node.name).cloned().unwrap_or_default();
         }
-        share::assign_exclusive_nodes(nodes, &self.nodes.borrow(), &self.wishes.borrow());
+        share::assign_exclusive_nodes(nodes, &self.nodes.borrow(), &self.by_dataset.borrow());
     }
 
-    fn wish_of(&self, uid: &str) -> WorkerRequirements {
-        self.wishes.borrow().get(uid).cloned().unwrap_or_default()
+    fn requirements_of(&self, uid: &str) -> WorkerRequirements {
+        self.by_dataset.borrow().get(uid).cloned().unwrap_or_default()
     }
 
     /// The dataset's workers among the connected nodes.
     #[must_use]
     pub fn of(&self, uid: &str) -> Vec<Node> {
-        share::workers(&self.nodes.borrow(), uid, &self.wish_of(uid)).into_iter().cloned().collect()
+        share::workers(&self.nodes.borrow(), uid, &self.requirements_of(uid)).into_iter().cloned().collect()
     }
 
     /// The connected nodes that meet the requirements, in the dataset's order of preference.
@@ -130,37 +130,37 @@ impl Workers {
     /// The number of workers for a dataset.
     #[must_use]
     pub fn count(&self, uid: &str) -> usize {
-        let wish = self.wish_of(uid);
-        let most = wish.replicas.unwrap_or(usize::MAX);
-        share::candidates(&self.nodes.borrow(), uid, &wish).take(most).count()
+        let requirements = self.requirements_of(uid);
+        let most = requirements.replicas.unwrap_or(usize::MAX);
+        share::candidates(&self.nodes.borrow(), uid, &requirements).take(most).count()
     }
 
     /// Whether this node is a worker for the dataset.
     #[must_use]
     pub fn is_local_worker(&self, uid: &str) -> bool {
-        let (nodes, wish) = (self.nodes.borrow(), self.wish_of(uid));
+        let (nodes, requirements) = (self.nodes.borrow(), self.requirements_of(uid));
         let is_own = |node: &Node| node.name == self.own;
-        if let Some(named) = &wish.named {
+        if let Some(named) = &requirements.named {
             return named.contains(&self.own);
         }
         // A partial list is safe: a node that ranks among the first overall also does in any subset.
-        wish.replicas != Some(0)
-            && (!nodes.iter().any(is_own) || share::workers(&nodes, uid, &wish).into_iter().any(is_own))
+        requirements.replicas != Some(0)
+            && (!nodes.iter().any(is_own) || share::workers(&nodes, uid, &requirements).into_iter().any(is_own))
     }
 
     /// Waits until this node's worker status for the dataset equals `kept`.
     pub async fn until_kept(&self, uid: &str, kept: bool) {
-        let (mut nodes, mut wishes) = (self.nodes.clone(), self.wishes.subscribe());
+        let (mut nodes, mut by_dataset) = (self.nodes.clone(), self.by_dataset.subscribe());
         loop {
             nodes.borrow_and_update();
-            wishes.borrow_and_update();
+            by_dataset.borrow_and_update();
             if self.is_local_worker(uid) == kept {
                 return;
             }
             tokio::select! {
                 Ok(()) = nodes.changed() => {}
                 // Cannot fail: `self` owns the sender.
-                Ok(()) = wishes.changed() => {}
+                Ok(()) = by_dataset.changed() => {}
             }
         }
     }
@@ -220,17 +220,17 @@ mod tests {
             let nodes = watch::Sender::default();
             let workers = Workers::new(&own.name, nodes.subscribe());
             assert!(workers.is_local_worker("set"), "there is no limit");
-            workers.wish("set", some(1));
+            workers.requirements("set", some(1));
             assert!(workers.is_local_worker("set"), "nobody else is known");
             nodes.send_replace(all.clone());
             assert_eq!(workers.is_local_worker("set"), own.name == worker);
             assert_eq!(workers.of("set").iter().map(|node| &node.name).collect::<Vec<_>>(), [&worker]);
-            workers.wish("set", some(0));
+            workers.requirements("set", some(0));
             assert!(!workers.is_local_worker("set"));
             workers.forget("set");
             assert!(workers.is_local_worker("set") && workers.of("set").len() == 3);
-            for wish in [WorkerRequirements::default(), some(0), some(2), some(9)] {
-                workers.wish("set", wish);
+            for requirements in [WorkerRequirements::default(), some(0), some(2), some(9)] {
+                workers.requirements("set", requirements);
                 assert_eq!(workers.count("set"), workers.of("set").len());
             }
         }
@@ -239,13 +239,13 @@ mod tests {
     #[test]
     fn node_list_carries_placement_constraints() {
         let workers = Workers::new("a", watch::Sender::default().subscribe());
-        workers.wish("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
-        workers.wish("alone", WorkerRequirements { exclusive: true, ..some(1) });
+        workers.requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
+        workers.requirements("alone", WorkerRequirements { exclusive: true, ..some(1) });
         workers.note(HashMap::from([("a".to_owned(), BTreeSet::from(["gpu".to_owned()]))]));
         let mut all = ["a", "b", "c"].map(node);
         workers.mark(&mut all);
         let other = Workers::new("b", watch::Sender::new(all.to_vec()).subscribe());
-        other.wish("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
+        other.requirements("set", WorkerRequirements { rule: Some("gpu".into()), ..some(2) });
         let alone = all.iter().position(|node| node.only.as_deref() == Some("alone")).unwrap();
         assert_eq!(other.count("set"), if alone == 0 { 2 } else { 1 });
         assert!(other.of("set").iter().all(|node| node.name != "a" && node.name != all[alone].name));
@@ -257,9 +257,9 @@ mod tests {
         let other = all.iter().find(|node| node.name != share::workers(&all, "set", &some(1))[0].name).unwrap();
         let nodes = watch::Sender::default();
         let workers = Workers::new(&other.name, nodes.subscribe());
-        workers.wish("set", some(0));
+        workers.requirements("set", some(0));
         let turns = async {
-            tokio::join!(workers.until_kept("set", true), async { workers.wish("set", some(1)) });
+            tokio::join!(workers.until_kept("set", true), async { workers.requirements("set", some(1)) });
             tokio::join!(workers.until_kept("set", false), async { nodes.send_replace(all.clone()) });
         };
         tokio::time::timeout(std::time::Duration::from_secs(10), turns).await.unwrap();

@@ -328,7 +328,7 @@ async fn hub_restart_syncs_incrementally_and_restore_syncs_fully() {
     bed.hub.with(|memory| {
         memory.epoch = 2;
         memory.revision = 1;
-        memory.wishes = BTreeMap::from([(old.id(), (1, Some((1, old.clone()))))]);
+        memory.desired = BTreeMap::from([(old.id(), (1, Some((1, old.clone()))))]);
         memory.reports.clear();
         memory.acks.clear();
     });
@@ -466,7 +466,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     bed.hub.with(|memory| {
         (memory.epoch, memory.recovering, memory.revision) = (5, true, 1000);
-        memory.wishes = BTreeMap::from([(known.clone(), (1000, Some((1000, earlier.clone()))))]);
+        memory.desired = BTreeMap::from([(known.clone(), (1000, Some((1000, earlier.clone()))))]);
         memory.reports.clear();
         memory.acks.clear();
     });
@@ -505,7 +505,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     bed.hub.with(|memory| {
         memory.epoch = 5;
         memory.revision = 2000;
-        memory.wishes = BTreeMap::from([(known.clone(), (2000, Some((2000, held[0].clone()))))]);
+        memory.desired = BTreeMap::from([(known.clone(), (2000, Some((2000, held[0].clone()))))]);
     });
     bed.hub.revive().await;
     forgotten(&bed.data(), &unknown).await;

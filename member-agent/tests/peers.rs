@@ -11,7 +11,7 @@ use fluvial_certs::listen::RunningServer;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair, Reloadable, TrustDomain};
 use fluvial_engine::contract::Bed;
-use fluvial_engine::{Contents, Engine, EngineError, InFlight, Marks, NodeCache, NodeCacheConfig, Peers, Tier};
+use fluvial_engine::{Contents, Engine, EngineError, InFlight, NodeCache, NodeCacheConfig, Peers, Tier, Watermarks};
 use fluvial_member_agent::denied::Denials;
 use fluvial_member_agent::dial::Dialler;
 use fluvial_member_agent::listener::{self, AgentHandler, Port, Rules};
@@ -75,7 +75,7 @@ impl Machine {
                 medium: "SSD".to_owned(),
                 dir: self.state.path().join("cache"),
                 quota_bytes: 1 << 30,
-                marks: Marks::default(),
+                watermarks: Watermarks::default(),
             }],
             node: NodeUsage { node: self.name.clone(), ..NodeUsage::default() },
             blocks: self.bed.blocks.clone(),

@@ -16,7 +16,7 @@ use fluvial_member_agent::relay::{RelayBackend, Relays, ReverseConnections};
 use fluvial_model::manifest::RelativePath;
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayServiceServer;
-use fluvial_transfer::place::readonly::Source as _;
+use fluvial_transfer::backend::readonly::Source as _;
 use fluvial_transfer::{Location, TransferError};
 use jiff::Timestamp;
 use tempfile::TempDir;
@@ -38,7 +38,7 @@ struct Agent {
     denied: Denials,
     dialler: Dialler,
     relays: Relays,
-    front: AgentHandler,
+    handler: AgentHandler,
     disk: TempDir,
 }
 
@@ -53,20 +53,20 @@ impl Agent {
         let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).unwrap());
         let denied = Denials::open(disk.path()).unwrap();
         let relays = Relays::default();
-        let front = AgentHandler {
+        let handler = AgentHandler {
             rules: Rules { cluster: cluster.to_owned(), leads: true, admits: false, gives_claims: false },
             guard: listener::guard(credentials.clone(), domain(), &denied),
             services: Routes::new(RelayServiceServer::new(relays.clone())).prepare().into_axum_router(),
             awaited: ReverseConnections::default(),
         };
         let dialler = Dialler::new(credentials, domain(), denied.clone());
-        Self { cluster: cluster.to_owned(), denied, dialler, relays, front, disk }
+        Self { cluster: cluster.to_owned(), denied, dialler, relays, handler, disk }
     }
 
     async fn listen(&self) -> (RunningServer, String) {
         let port = Port::open("127.0.0.1:0".parse().unwrap(), None).await.unwrap();
         let address = port.address.clone();
-        (port.serve(self.front.clone()).unwrap(), address)
+        (port.serve(self.handler.clone()).unwrap(), address)
     }
 
     /// Serves a folder with one file to `peer`, for as long as the result is kept.
@@ -74,21 +74,21 @@ impl Agent {
         let folder = self.disk.path().join("source");
         fs::create_dir_all(&folder).unwrap();
         fs::write(folder.join("file"), format!("of {}", self.cluster)).unwrap();
-        let place = Location::new(format!("file://{}", folder.display())).open().unwrap();
-        self.relays.serve(operation, peer, vec![place])
+        let backend = Location::new(format!("file://{}", folder.display())).open().unwrap();
+        self.relays.serve(operation, peer, vec![backend])
     }
 
     /// Dials `cluster`'s agent until what is returned is dropped.
     fn dialling(&self, cluster: &str, address: &str, operation: &str) -> AbortOnDropHandle<()> {
-        let (dialler, front) = (self.dialler.clone(), self.front.clone());
+        let (dialler, handler) = (self.dialler.clone(), self.handler.clone());
         let [cluster, address, operation] = [cluster, address, operation].map(str::to_owned);
-        let dialling = async move { keep_dialling(&dialler, &front, &cluster, &address, &operation).await };
+        let dialling = async move { keep_dialling(&dialler, &handler, &cluster, &address, &operation).await };
         AbortOnDropHandle::new(tokio::spawn(dialling))
     }
 
     /// A channel to `cluster`'s agent, which listens nowhere.
     fn channel(&self, cluster: &str) -> Channel {
-        self.front.awaited.channel(&self.dialler, cluster, "", OPERATION).unwrap()
+        self.handler.awaited.channel(&self.dialler, cluster, "", OPERATION).unwrap()
     }
 
     fn deny(&self, cluster: &str) {
@@ -99,18 +99,18 @@ impl Agent {
 }
 
 async fn read(channel: &Channel, operation: &str) -> Result<String, TransferError> {
-    let place = RelayBackend::new(channel.clone(), "the source".to_owned(), operation, 0);
-    let (_, data) = place.fetch(&RelativePath::parse("file").unwrap(), 4).await?;
+    let backend = RelayBackend::new(channel.clone(), "the source".to_owned(), operation, 0);
+    let (_, data) = backend.fetch(&RelativePath::parse("file").unwrap(), 4).await?;
     Ok(String::from_utf8(data.to_vec()).unwrap())
 }
 
 /// Reads until it succeeds.
 async fn read_at_last(channel: &Channel) -> String {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match read(channel, OPERATION).await {
             Ok(read) => return read,
-            Err(error) => assert!(begun.elapsed() < DEADLINE && error.is_transient(), "{error}"),
+            Err(error) => assert!(started.elapsed() < DEADLINE && error.is_transient(), "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -118,12 +118,12 @@ async fn read_at_last(channel: &Channel) -> String {
 
 /// Reads until it fails.
 async fn cut(channel: &Channel) -> TransferError {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         if let Err(error) = read(channel, OPERATION).await {
             return error;
         }
-        assert!(begun.elapsed() < DEADLINE, "it is not cut");
+        assert!(started.elapsed() < DEADLINE, "it is not cut");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

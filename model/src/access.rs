@@ -217,8 +217,8 @@ impl Policy {
     /// The rules that a binding in namespace `place` would grant, if the role exists. `place` is empty for a
     /// ClusterRoleBinding.
     #[must_use]
-    pub fn rules_of(&self, place: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
-        self.role(place, role)
+    pub fn rules_of(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
+        self.role(namespace, role)
     }
 
     /// The namespaces in which `who` may apply `verb` to all objects of a resource.
@@ -231,7 +231,7 @@ impl Policy {
         if may("") {
             return AllowedNamespaces::Everywhere;
         }
-        let places = self.bindings.keys().filter(|place| !place.is_empty() && may(place));
+        let places = self.bindings.keys().filter(|scope| !scope.is_empty() && may(scope));
         AllowedNamespaces::Namespaces(places.cloned().collect())
     }
 
@@ -268,20 +268,20 @@ impl Policy {
         namespace: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Binding, &'a [PolicyRule])> {
         let own = (!namespace.is_empty()).then_some(namespace);
-        std::iter::once("").chain(own).flat_map(move |place| {
-            let bindings = self.bindings.get(place).into_iter().flatten();
+        std::iter::once("").chain(own).flat_map(move |scope| {
+            let bindings = self.bindings.get(scope).into_iter().flatten();
             bindings
                 .filter(move |binding| binding.subjects.iter().any(|subject| who.is(subject)))
-                .filter_map(move |binding| Some((place, binding, self.role(place, &binding.role)?)))
+                .filter_map(move |binding| Some((scope, binding, self.role(scope, &binding.role)?)))
         })
     }
 
     /// Resolves the role of a binding in namespace `place`. A RoleBinding may refer to a ClusterRole; a
     /// ClusterRoleBinding cannot refer to a Role.
-    fn role(&self, place: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
+    fn role(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
         let home = match role.kind.as_str() {
             "ClusterRole" => "",
-            "Role" if !place.is_empty() => place,
+            "Role" if !namespace.is_empty() => namespace,
             _ => return None,
         };
         self.roles.get(home)?.get(&role.name).map(Vec::as_slice)

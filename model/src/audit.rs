@@ -114,11 +114,11 @@ impl Entry {
 
 impl Entry {
     /// Appends text to the message.
-    pub fn add(&mut self, said: &str) {
+    pub fn add(&mut self, message: &str) {
         if !self.message.is_empty() {
             self.message.push_str("; ");
         }
-        self.message.push_str(said);
+        self.message.push_str(message);
     }
 
     /// Strips the details from an entry that is aggregated with different ones.
@@ -227,7 +227,7 @@ impl Record {
 #[derive(Debug, Default)]
 pub struct EntryBuffer {
     known: BTreeMap<String, Entry>,
-    strangers: BTreeMap<String, Entry>,
+    unauthenticated: BTreeMap<String, Entry>,
 }
 
 /// Half the buffer capacity for authenticated callers. With [`UNAUTHENTICATED_ENTRIES`], and at most 3 KB per entry, 1.2 MB.
@@ -243,7 +243,7 @@ impl EntryBuffer {
         let (waiting, most, exact, caller) = if user.is_empty() {
             let host = entry.address.rsplit_once(':').map_or(entry.address.as_str(), |(host, _)| host);
             let exact = format!("{host} {code} {verb}");
-            (&mut self.strangers, UNAUTHENTICATED_ENTRIES, exact.clone(), exact)
+            (&mut self.unauthenticated, UNAUTHENTICATED_ENTRIES, exact.clone(), exact)
         } else {
             let exact = format!("{user} {code} {verb} {api_group} {resource} {namespace} {name}");
             (&mut self.known, AUTHENTICATED_ENTRIES, exact, format!("{user} {code}"))
@@ -267,9 +267,9 @@ impl EntryBuffer {
     }
 
     /// Removes up to the given numbers of authenticated and unauthenticated entries, in key order.
-    pub fn take(&mut self, known: usize, strangers: usize) -> Vec<Entry> {
+    pub fn take(&mut self, known: usize, unauthenticated: usize) -> Vec<Entry> {
         let mut taken = Vec::new();
-        for (waiting, most) in [(&mut self.known, known), (&mut self.strangers, strangers)] {
+        for (waiting, most) in [(&mut self.known, known), (&mut self.unauthenticated, unauthenticated)] {
             for _ in 0..most {
                 let Some((_, entry)) = waiting.pop_first() else { break };
                 taken.push(entry);
@@ -281,7 +281,7 @@ impl EntryBuffer {
     /// The numbers of buffered entries: authenticated and unauthenticated.
     #[must_use]
     pub fn len(&self) -> (usize, usize) {
-        (self.known.len(), self.strangers.len())
+        (self.known.len(), self.unauthenticated.len())
     }
 
     /// Whether the buffer is empty.

@@ -82,7 +82,7 @@ pub struct Inputs<'a> {
     /// The assigned agent's report.
     pub report: Option<&'a BackupReport>,
     /// The state of the dependency, if the backup runs after another operation.
-    pub turn: Option<&'a DependencyState>,
+    pub dependency_state: Option<&'a DependencyState>,
     pub now: Timestamp,
 }
 
@@ -126,7 +126,7 @@ fn finish(
 fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
-    if !spec.dry_run && !status.operation.check_dependency(inputs.turn, inputs.now) {
+    if !spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
         return Plan { status, assignment: None };
     }
     if spec.repository.is_empty() {

@@ -38,14 +38,14 @@ pub fn events(header: impl Fn(&str) -> Option<String>, body: &[u8]) -> Result<Ve
     if header("ce-id").is_some() {
         return Ok(vec![event(|attribute| header(&format!("ce-{attribute}")))?]);
     }
-    let said: Value = serde_json::from_slice(body).map_err(|_| EventError::Form)?;
-    let one = |said: &Value| {
-        if !said.is_object() {
+    let parsed: Value = serde_json::from_slice(body).map_err(|_| EventError::Form)?;
+    let one = |parsed: &Value| {
+        if !parsed.is_object() {
             return Err(EventError::Form);
         }
-        event(|attribute| said.get(attribute).and_then(Value::as_str).map(str::to_owned))
+        event(|attribute| parsed.get(attribute).and_then(Value::as_str).map(str::to_owned))
     };
-    said.as_array().map_or_else(|| Ok(vec![one(&said)?]), |all| all.iter().map(one).collect())
+    parsed.as_array().map_or_else(|| Ok(vec![one(&parsed)?]), |all| all.iter().map(one).collect())
 }
 
 fn event(attribute: impl Fn(&str) -> Option<String>) -> Result<CloudEvent, EventError> {

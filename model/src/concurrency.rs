@@ -63,7 +63,7 @@ pub fn queue_reason<'a>(
         if waiting.uid == uid {
             return full.map(|host| {
                 let most = most(host).unwrap_or_default();
-                format!("waiting for a place to run: {host} takes {most} at once, and others are running or go first")
+                format!("waiting for a slot to run: {host} takes {most} at once, and others are running or go first")
             });
         }
         if full.is_none() {

@@ -146,7 +146,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         sources: endpoints,
         allow_empty,
     });
-    let (mut said, mut waiting) = (Vec::new(), false);
+    let (mut reported, mut waiting) = (Vec::new(), false);
     for cluster in engine.map_or_else(|| scanners(inputs), |engine| vec![engine.cluster]) {
         next.assignments.insert((cluster.clone(), WorkById(work.clone())));
         let current = match report(inputs, &cluster, &work) {
@@ -182,28 +182,28 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 return;
             }
             Some(ScanReport { problem: Some(problem), .. }) => {
-                said.push(format!("{cluster}: {}: {}", problem.reason, problem.message));
+                reported.push(format!("{cluster}: {}: {}", problem.reason, problem.message));
                 if problem.retrying {
                     break;
                 }
             }
             _ => {
-                said.push(format!("waits for {cluster}"));
+                reported.push(format!("waits for {cluster}"));
                 waiting = true;
                 break;
             }
         }
     }
-    let all_failed = !said.is_empty() && !waiting;
+    let all_failed = !reported.is_empty() && !waiting;
     if known && !all_failed {
         // The known version remains valid.
         return;
     }
     let reason = if all_failed { "SourceUnreadable" } else { "Waiting" };
-    let message = if said.is_empty() {
+    let message = if reported.is_empty() {
         "waiting for a Ready cluster that can read the mounts".to_owned()
     } else {
-        said.join("; ")
+        reported.join("; ")
     };
     condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, reason, &message);
 }
@@ -262,10 +262,10 @@ fn homes(inputs: &Inputs<'_>, next: &mut Plan) {
         let work =
             Work::Remove(RemoveWork { dataset: key(inputs.dataset), target: route::storage_endpoint(storage, uri) });
         match report(inputs, &home.cluster, &work) {
-            Some(Report::Remove(said)) if said.removed => {}
-            said => {
-                if let Some(Report::Remove(said)) = said
-                    && let Some(problem) = &said.problem
+            Some(Report::Remove(reported)) if reported.removed => {}
+            reported => {
+                if let Some(Report::Remove(reported)) = reported
+                    && let Some(problem) = &reported.problem
                 {
                     stuck.push(format!("{}: {}: {}", home.uri, problem.reason, problem.message));
                 }
@@ -391,8 +391,8 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     homes,
                     read_only_paths,
                 });
-                if let Some(Report::Cache(said)) = report(inputs, cluster, &work) {
-                    status = cache_status(said, inputs.now);
+                if let Some(Report::Cache(reported)) = report(inputs, cluster, &work) {
+                    status = cache_status(reported, inputs.now);
                 }
                 next.assignments.insert((cluster.to_owned(), WorkById(work)));
             }
@@ -404,18 +404,18 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
 
 /// Converts a cache report received at `now` to a CacheLocation status.
 #[must_use]
-pub fn cache_status(said: &CacheReport, now: Timestamp) -> CacheLocationStatus {
+pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStatus {
     CacheLocationStatus {
-        engine: if said.engine.is_empty() { NATIVE.to_owned() } else { said.engine.clone() },
-        phase: said.phase.as_str().to_owned(),
-        cached_bytes: said.cached_bytes,
-        total_bytes: said.total_bytes,
-        cached_files: said.cached_files,
-        total_files: said.total_files,
-        cached_fraction: fraction(said.cached_bytes, said.total_bytes, said.phase == CachePhase::Ready),
-        nodes: said.nodes.clone(),
-        root: Some(said.root.clone()).filter(|root| !root.is_empty()),
-        message: said.problem.as_ref().map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
+        engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
+        phase: reported.phase.as_str().to_owned(),
+        cached_bytes: reported.cached_bytes,
+        total_bytes: reported.total_bytes,
+        cached_files: reported.cached_files,
+        total_files: reported.total_files,
+        cached_fraction: fraction(reported.cached_bytes, reported.total_bytes, reported.phase == CachePhase::Ready),
+        nodes: reported.nodes.clone(),
+        root: Some(reported.root.clone()).filter(|root| !root.is_empty()),
+        message: reported.problem.as_ref().map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
         reported_time: Some(now),
     }
 }

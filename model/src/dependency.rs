@@ -68,7 +68,7 @@ pub enum DependencyState {
 
 /// Decides whether the operation `own` may start. `find` looks up operations in its namespace.
 #[must_use]
-pub fn turn(
+pub fn dependency_state(
     own: (OperationKind, &str),
     after: &RunAfter,
     status: &OperationStatus,
@@ -131,13 +131,13 @@ fn has_cycle(
 
 impl OperationStatus {
     /// Records the state of the dependency, if any. Returns whether the operation may start now.
-    pub fn check_dependency(&mut self, turn: Option<&DependencyState>, now: Timestamp) -> bool {
-        let Some(turn) = turn else { return true };
-        let waits = matches!(turn, DependencyState::Later { .. });
-        if !matches!(turn, DependencyState::Later { known: false, .. }) {
+    pub fn check_dependency(&mut self, dependency_state: Option<&DependencyState>, now: Timestamp) -> bool {
+        let Some(dependency_state) = dependency_state else { return true };
+        let waits = matches!(dependency_state, DependencyState::Later { .. });
+        if !matches!(dependency_state, DependencyState::Later { known: false, .. }) {
             self.waiting_for = Some(WaitingFor { operation_complete: Some(waits) });
         }
-        match turn {
+        match dependency_state {
             DependencyState::Now => return true,
             DependencyState::Later { message, .. } => self.wait(message.clone()),
             DependencyState::Never { reason, message } => self.finish(OperationPhase::Failed, reason, message, now),
@@ -174,8 +174,10 @@ mod tests {
                     })
                 };
                 let (run_after, mut status) = all[&name].clone();
-                let turn = run_after.as_ref().map(|after| turn((LOAD, &name), after, &status, find));
-                if !status.phase.is_final() && status.check_dependency(turn.as_ref(), Timestamp::UNIX_EPOCH) {
+                let dependency_state =
+                    run_after.as_ref().map(|after| dependency_state((LOAD, &name), after, &status, find));
+                if !status.phase.is_final() && status.check_dependency(dependency_state.as_ref(), Timestamp::UNIX_EPOCH)
+                {
                     let end = if name == fails { OperationPhase::Failed } else { OperationPhase::Complete };
                     status.finish(end, "", "the disk is full", Timestamp::UNIX_EPOCH);
                 }
@@ -221,19 +223,23 @@ mod tests {
     fn missing_predecessor_is_awaited_but_deleted_one_fails() {
         let mut status = OperationStatus::default();
         let gone = |_, _: &str| None::<Predecessor>;
-        let first = turn((LOAD, "b"), &after("a"), &status, gone);
+        let first = dependency_state((LOAD, "b"), &after("a"), &status, gone);
         assert!(!status.check_dependency(Some(&first), Timestamp::UNIX_EPOCH) && !status.phase.is_final(), "{first:?}");
         let there = Predecessor { phase: OperationPhase::Executing, message: String::new(), run_after: None };
-        let second = turn((LOAD, "b"), &after("a"), &status, |_, _| Some(there.clone()));
+        let second = dependency_state((LOAD, "b"), &after("a"), &status, |_, _| Some(there.clone()));
         assert!(
             !status.check_dependency(Some(&second), Timestamp::UNIX_EPOCH) && !status.phase.is_final(),
             "{second:?}"
         );
-        let third = turn((LOAD, "b"), &after("a"), &status, gone);
+        let third = dependency_state((LOAD, "b"), &after("a"), &status, gone);
         assert!(matches!(third, DependencyState::Never { reason: "PredecessorDeleted", .. }), "{third:?}");
         let done = Predecessor { phase: OperationPhase::Complete, ..there.clone() };
-        let fourth = turn((LOAD, "b"), &after("a"), &status, |_, _| Some(done.clone()));
+        let fourth = dependency_state((LOAD, "b"), &after("a"), &status, |_, _| Some(done.clone()));
         assert!(status.check_dependency(Some(&fourth), Timestamp::UNIX_EPOCH));
-        assert_eq!(turn((LOAD, "b"), &after("a"), &status, gone), DependencyState::Now, "it was seen to be complete");
+        assert_eq!(
+            dependency_state((LOAD, "b"), &after("a"), &status, gone),
+            DependencyState::Now,
+            "it was seen to be complete"
+        );
     }
 }

@@ -44,7 +44,7 @@ pub struct Inputs<'a> {
     /// The assigned agent's report.
     pub report: Option<&'a ProcessReport>,
     /// The state of the dependency, if the process runs after another operation.
-    pub turn: Option<&'a DependencyState>,
+    pub dependency_state: Option<&'a DependencyState>,
     pub now: Timestamp,
 }
 
@@ -99,7 +99,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         status.operation.wait(message);
         Plan { status, mounts: Vec::new(), assignment: None }
     };
-    if !spec.dry_run && !status.operation.check_dependency(inputs.turn, inputs.now) {
+    if !spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
         return Plan { status, mounts: Vec::new(), assignment: None };
     }
     let Some(dataset) = inputs.dataset else {
@@ -220,16 +220,16 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         return finish(inputs, status, OperationPhase::Failed, "ClusterRemoved", &message);
     }
     let wanted = mounts(inputs.operation, &cluster);
-    let stands = |spec: &DatasetMountSpec| {
+    let current = |spec: &DatasetMountSpec| {
         let mount = inputs.mounts.iter().find(|mount| mount.spec.directory == spec.directory);
         mount.and_then(|mount| mount.status.clone()).unwrap_or_default()
     };
-    let all: Vec<_> = wanted.iter().map(|spec| (&spec.dataset, stands(spec))).collect();
-    if let Some((dataset, failed)) = all.iter().find(|(_, stands)| stands.phase == DatasetMountPhase::Failed) {
+    let all: Vec<_> = wanted.iter().map(|spec| (&spec.dataset, current(spec))).collect();
+    if let Some((dataset, failed)) = all.iter().find(|(_, current)| current.phase == DatasetMountPhase::Failed) {
         let message = format!("dataset {dataset} cannot be mounted: {}", failed.message);
         return finish(inputs, status, OperationPhase::Failed, "NotMounted", &message);
     }
-    let Some((dataset, waits)) = all.iter().find(|(_, stands)| stands.phase != DatasetMountPhase::Mounted) else {
+    let Some((dataset, waits)) = all.iter().find(|(_, current)| current.phase != DatasetMountPhase::Mounted) else {
         return assign(inputs, status, cluster, &wanted);
     };
     "Mounting".clone_into(&mut status.operation.reason);

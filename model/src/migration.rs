@@ -47,7 +47,7 @@ pub struct Inputs<'a> {
     /// The problem reported by the relay agent, if it cannot serve the sources.
     pub not_served: Option<&'a Problem>,
     /// The state of the dependency, if the migration runs after another operation.
-    pub turn: Option<&'a DependencyState>,
+    pub dependency_state: Option<&'a DependencyState>,
     pub now: Timestamp,
 }
 
@@ -112,7 +112,7 @@ fn wait(mut status: DataMigrateStatus, message: String) -> Plan {
 /// Handles a migration that is not assigned yet.
 fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     let fail = |status, reason: &str, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
-    if !inputs.operation.spec.dry_run && !status.operation.check_dependency(inputs.turn, inputs.now) {
+    if !inputs.operation.spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
         let release = status.operation.phase.is_final();
         return Plan { status, assignment: None, serving: None, cut_over: None, release };
     }
@@ -160,13 +160,13 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
         }
         Err(none) => return fail(status, "NoRoute", none.reasons.join("; ")),
     };
-    let room = target
+    let available = target
         .spec
         .capacity_bytes
         .map(|capacity| capacity.saturating_sub(target.status.as_ref().map_or(0, |s| s.used_bytes)));
-    if let Some(room) = room.filter(|room| *room < known.total_bytes) {
+    if let Some(available) = available.filter(|available| *available < known.total_bytes) {
         let message =
-            format!("Storage {target_name} has room for {room} bytes, but the dataset has {}", known.total_bytes);
+            format!("Storage {target_name} has room for {available} bytes, but the dataset has {}", known.total_bytes);
         return fail(status, "NoSpace", message);
     }
     let Some(target_uri) = home_uri(inputs.operation, target) else {
@@ -177,7 +177,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     let inside = route::server_side(&route.source, &route::storage_endpoint(target, target_uri.clone()));
     match inside.filter(|_| known.digested) {
         Some(true) => {
-            plan.reasons.insert(0, format!("the store copies by itself, told by {}", plan.executor));
+            plan.reasons.insert(0, format!("the store copies by itself, directed by {}", plan.executor));
             "server-side".clone_into(&mut plan.route);
         }
         Some(false) => {

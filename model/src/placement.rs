@@ -25,18 +25,18 @@ impl Decision {
     /// At most `most` reasons, with rejected clusters first because users ask about those. The entry `*` counts the
     /// omitted ones.
     #[must_use]
-    pub fn told(&self, most: usize) -> BTreeMap<String, String> {
+    pub fn top_reasons(&self, most: usize) -> BTreeMap<String, String> {
         if self.reasons.len() <= most {
             return self.reasons.clone();
         }
         let is_chosen = |name: &&String| self.clusters.binary_search(name).is_ok();
         let (chosen, other): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
         let named = other.iter().chain(&chosen).take(most).map(|name| ((*name).clone(), self.reasons[*name].clone()));
-        let mut told: BTreeMap<String, String> = named.collect();
+        let mut reported: BTreeMap<String, String> = named.collect();
         let beside = chosen.len() - most.saturating_sub(other.len()).min(chosen.len());
         let silent = other.len().saturating_sub(most);
-        told.insert("*".to_owned(), format!("{beside} more clusters are chosen, {silent} more are not"));
-        told
+        reported.insert("*".to_owned(), format!("{beside} more clusters are chosen, {silent} more are not"));
+        reported
     }
 }
 

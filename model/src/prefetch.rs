@@ -35,7 +35,7 @@ pub struct Inputs<'a> {
     /// The agents' load reports, by cluster.
     pub reports: &'a BTreeMap<String, &'a LoadReport>,
     /// The state of the dependency, if the load runs after another operation.
-    pub turn: Option<&'a DependencyState>,
+    pub dependency_state: Option<&'a DependencyState>,
     pub now: Timestamp,
 }
 
@@ -85,7 +85,7 @@ fn wait(mut status: DataLoadStatus, message: &str, rescan: Option<String>) -> Pl
 fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     let spec = &inputs.operation.spec;
     let fail = |status, reason: &str, message: &str| finish(inputs, status, OperationPhase::Failed, reason, message);
-    if !spec.dry_run && !status.operation.check_dependency(inputs.turn, inputs.now) {
+    if !spec.dry_run && !status.operation.check_dependency(inputs.dependency_state, inputs.now) {
         return Plan { status, assignments: BTreeMap::new(), rescan: None };
     }
     let Some(dataset) = inputs.dataset else {
@@ -218,19 +218,19 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     }
     status.operation.progress = sum(&status.clusters);
     let open: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
-    let said = |loads: &[&ClusterLoad]| {
+    let describe = |loads: &[&ClusterLoad]| {
         let words = loads.iter().filter(|load| !load.message.is_empty());
         words.map(|load| format!("{}: {}", load.cluster, load.message)).collect::<Vec<_>>().join("; ")
     };
     if !open.is_empty() {
         let names: Vec<&str> = open.iter().map(|load| load.cluster.as_str()).collect();
-        let problems = said(&open);
+        let problems = describe(&open);
         status.operation.message = if problems.is_empty() { format!("in {}", names.join(", ")) } else { problems };
         return Plan { status, assignments, rescan: None };
     }
     let all: Vec<&ClusterLoad> = status.clusters.iter().collect();
     let bad = all.iter().find(|load| load.phase != OperationPhase::Complete).map(|load| load.reason.clone());
-    let message = said(&all);
+    let message = describe(&all);
     match bad {
         Some(reason) => finish(inputs, status, OperationPhase::Failed, &reason, &message),
         None => finish(inputs, status, OperationPhase::Complete, "Loaded", &message),

@@ -130,9 +130,9 @@ mod tests {
 
     const GB: u64 = 1_000_000_000;
 
-    fn cluster(name: &str, state: ClusterState, room: u64) -> (String, Cluster) {
+    fn cluster(name: &str, state: ClusterState, capacity: u64) -> (String, Cluster) {
         let mut cluster = Cluster::new("", name, ClusterSpec::default());
-        cluster.status = Some(ClusterStatus { state, capacity_bytes: room, ..ClusterStatus::default() });
+        cluster.status = Some(ClusterStatus { state, capacity_bytes: capacity, ..ClusterStatus::default() });
         (name.to_owned(), cluster)
     }
 

@@ -206,18 +206,18 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
 
 /// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
 #[must_use]
-pub fn merge_loads(root: &str, said: &[LoadReport]) -> LoadReport {
-    let sum = |of: fn(&Progress) -> u64| said.iter().map(|load| of(&load.progress)).sum();
+pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
+    let sum = |of: fn(&Progress) -> u64| reported.iter().map(|load| of(&load.progress)).sum();
     let progress = Progress {
         files_done: sum(|progress| progress.files_done),
         files_total: sum(|progress| progress.files_total),
         bytes_done: sum(|progress| progress.bytes_done),
         bytes_total: sum(|progress| progress.bytes_total),
-        bytes_per_second: said.iter().map(|load| load.progress.bytes_per_second).sum(),
-        eta_seconds: said.iter().filter_map(|load| load.progress.eta_seconds).reduce(f64::max),
+        bytes_per_second: reported.iter().map(|load| load.progress.bytes_per_second).sum(),
+        eta_seconds: reported.iter().filter_map(|load| load.progress.eta_seconds).reduce(f64::max),
     };
-    let is_over = !said.is_empty() && said.iter().all(|load| load.phase != LoadPhase::Loading);
-    let phase = match said.iter().any(|load| load.phase == LoadPhase::Failed) {
+    let is_over = !reported.is_empty() && reported.iter().all(|load| load.phase != LoadPhase::Loading);
+    let phase = match reported.iter().any(|load| load.phase == LoadPhase::Failed) {
         _ if !is_over => LoadPhase::Loading,
         true => LoadPhase::Failed,
         false => LoadPhase::Done,
@@ -227,14 +227,18 @@ pub fn merge_loads(root: &str, said: &[LoadReport]) -> LoadReport {
         message: "no node that may keep the dataset has a session with the agent of its cluster".to_owned(),
         retrying: true,
     };
-    let problem = said.iter().find_map(|load| load.problem.clone()).or_else(|| said.is_empty().then(nobody));
+    let problem = reported.iter().find_map(|load| load.problem.clone()).or_else(|| reported.is_empty().then(nobody));
     LoadReport {
         phase,
         idle: false,
         root: root.to_owned(),
         progress,
-        page_cache_bytes: said.iter().filter_map(|load| load.page_cache_bytes).reduce(u64::saturating_add),
-        message: said.iter().map(|load| load.message.clone()).find(|message| !message.is_empty()).unwrap_or_default(),
+        page_cache_bytes: reported.iter().filter_map(|load| load.page_cache_bytes).reduce(u64::saturating_add),
+        message: reported
+            .iter()
+            .map(|load| load.message.clone())
+            .find(|message| !message.is_empty())
+            .unwrap_or_default(),
         problem,
     }
 }
@@ -420,7 +424,7 @@ pub struct AgentReport {
 mod tests {
     use super::*;
 
-    fn says(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) -> CacheReport {
+    fn cache_report(node: &str, phase: CachePhase, root: &str, cached_bytes: u64) -> CacheReport {
         let nodes = vec![NodeUsage { node: node.to_owned(), ..NodeUsage::default() }];
         let root = root.to_owned();
         CacheReport { phase, root, cached_bytes, total_bytes: 100, nodes, ..CacheReport::default() }
@@ -428,16 +432,17 @@ mod tests {
 
     #[test]
     fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
-        let (ready, filling) = (says("a", CachePhase::Ready, "r", 100), says("b", CachePhase::Filling, "r", 40));
+        let (ready, filling) =
+            (cache_report("a", CachePhase::Ready, "r", 100), cache_report("b", CachePhase::Filling, "r", 40));
         let merged = merge(ready.clone(), [&filling].into_iter());
         assert_eq!((merged.phase, merged.cached_bytes, merged.nodes.len()), (CachePhase::Filling, 100, 2));
         let merged = merge(filling, [&ready].into_iter());
         assert_eq!((merged.phase, merged.cached_bytes, merged.nodes.len()), (CachePhase::Filling, 100, 2));
-        let older = says("b", CachePhase::Ready, "before", 300);
+        let older = cache_report("b", CachePhase::Ready, "before", 300);
         let merged = merge(ready.clone(), [&older].into_iter());
         assert_eq!((merged.phase, merged.cached_bytes), (CachePhase::Filling, 100), "it holds another version");
         let problem = Some(Problem { reason: "AccessDenied".into(), message: "no".into(), retrying: false });
-        let stuck = CacheReport { problem: problem.clone(), ..says("b", CachePhase::Failed, "before", 300) };
+        let stuck = CacheReport { problem: problem.clone(), ..cache_report("b", CachePhase::Failed, "before", 300) };
         let merged = merge(ready.clone(), [&stuck].into_iter());
         assert_eq!((merged.phase, merged.cached_bytes, merged.problem), (CachePhase::Failed, 100, problem));
         assert_eq!(merge(ready.clone(), std::iter::empty()), ready);
@@ -447,10 +452,10 @@ mod tests {
     fn merged_write_token_changes_when_any_node_writes() {
         let wrote = |node: &str, written: &str| CacheReport {
             written: written.into(),
-            ..says(node, CachePhase::Ready, "r", 1)
+            ..cache_report(node, CachePhase::Ready, "r", 1)
         };
         let of = |a: &str, b: &str| {
-            merge(says("own", CachePhase::Ready, "r", 1), [wrote("a", a), wrote("b", b)].iter()).written
+            merge(cache_report("own", CachePhase::Ready, "r", 1), [wrote("a", a), wrote("b", b)].iter()).written
         };
         assert_eq!(of("", ""), "");
         let all = BTreeSet::from([of("1", ""), of("2", ""), of("", "1"), of("1", "1"), of("1", "2"), of("2", "1")]);
@@ -466,7 +471,7 @@ mod tests {
     #[test]
     fn a_load_on_several_nodes_is_over_when_all_of_them_have_ended() {
         use LoadPhase::{Done, Failed, Loading};
-        let phase = |said: &[LoadReport]| merge_loads("r", said).phase;
+        let phase = |reported: &[LoadReport]| merge_loads("r", reported).phase;
         assert_eq!(phase(&[load(Done, 10), load(Loading, 3)]), Loading);
         assert_eq!(phase(&[load(Done, 10), load(Done, 10)]), Done);
         assert_eq!(phase(&[load(Done, 10), load(Failed, 3)]), Failed);

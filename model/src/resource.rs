@@ -184,11 +184,11 @@ pub trait Resource: Serialize + DeserializeOwned + JsonSchema + Clone + Send + S
 
 /// Decodes a value and returns the paths of unknown fields.
 fn read<R: DeserializeOwned>(value: &Value) -> Result<(R, Vec<String>), DecodeError> {
-    let findings = Diagnostics::default();
-    let read = ValueDeserializer { value, place: &JsonPosition::root(&findings) }.read(PhantomData::<R>);
-    let path = || findings.misfit.take().unwrap_or_default();
+    let diagnostics = Diagnostics::default();
+    let read = ValueDeserializer { value, position: &JsonPosition::root(&diagnostics) }.read(PhantomData::<R>);
+    let path = || diagnostics.mismatch.take().unwrap_or_default();
     let object = read.map_err(|error| DecodeError::Type { path: path(), problem: error.to_string() })?;
-    Ok((object, findings.unknown.take()))
+    Ok((object, diagnostics.unknown.take()))
 }
 
 pub(crate) fn read_value<R: DeserializeOwned>(value: &Value) -> Result<R, DecodeError> {

@@ -221,7 +221,7 @@ fn settle(
             SharedKey::Authority => format!("agents may have certificates of the former authority until {settles_at}"),
         }]),
         None => Step::Wait(vec![
-            "an administrator has not said yet that no user needs the former authority any more".into(),
+            "an administrator has not confirmed yet that no user needs the former authority any more".into(),
         ]),
     }
 }
@@ -309,15 +309,15 @@ mod tests {
             for (turn, (who, resealed)) in turns.into_iter().enumerate() {
                 let now = at(i64::try_from(turn).unwrap() * 10);
                 let Some(rotation) = stored.clone() else { break };
-                if let Some((held, uses, said)) = hubs.get_mut(who) {
+                if let Some((held, uses, reported)) = hubs.get_mut(who) {
                     if !held.contains(&rotation.next) {
                         held.push(rotation.next.clone());
                     }
                     rotation.in_use().clone_into(uses);
-                    *said = Some(HubKeyState { held: held.clone(), uses: uses.clone(), lifetime_seconds: 60 });
+                    *reported = Some(HubKeyState { held: held.clone(), uses: uses.clone(), lifetime_seconds: 60 });
                 } else {
-                    let said = (1..).zip(&hubs).map(|(id, (.., said))| (id, said.clone())).collect();
-                    match step(SharedKey::Secrets, &rotation, &said, resealed, now) {
+                    let reported = (1..).zip(&hubs).map(|(id, (.., reported))| (id, reported.clone())).collect();
+                    match step(SharedKey::Secrets, &rotation, &reported, resealed, now) {
                         Step::Wait(_) => {}
                         Step::Change(changed) => stored = Some(changed),
                         Step::Finish => {

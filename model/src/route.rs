@@ -38,7 +38,7 @@ impl Source {
     #[must_use]
     pub fn reached_by(&self, cluster: &str) -> bool {
         let open = |e: &Endpoint| {
-            let kept_elsewhere = |keeper: &str| !keeper.is_empty() && keeper != cluster;
+            let kept_elsewhere = |owner: &str| !owner.is_empty() && owner != cluster;
             !e.uri.is_local() && !e.secrets.values().any(|secret| kept_elsewhere(&secret.cluster))
         };
         self.cluster.as_deref() == Some(cluster) || self.endpoints.iter().all(open)

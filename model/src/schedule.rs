@@ -103,8 +103,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
                 next.cancel.clone_from(&runs.active);
             }
             runs.decided_time = Some(due);
-            for (seen, stands) in runs.seen.iter_mut().zip(inputs.events).filter(|(_, stands)| !stands.is_empty()) {
-                seen.clone_from(stands);
+            for (seen, current) in runs.seen.iter_mut().zip(inputs.events).filter(|(_, current)| !current.is_empty()) {
+                seen.clone_from(current);
             }
             next.status.last_schedule_time = Some(due);
             next.begin = Some(name);
@@ -175,13 +175,13 @@ fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
     }
     // A threshold event is re-armed when the level rises above the threshold.
     let rules = inputs.repetition.trigger.events.iter().map(|rule| rule.event == EventKind::CacheBelow);
-    for ((seen, stands), by_level) in runs.seen.iter_mut().zip(inputs.events).zip(rules) {
-        if by_level && stands.is_empty() {
+    for ((seen, current), by_level) in runs.seen.iter_mut().zip(inputs.events).zip(rules) {
+        if by_level && current.is_empty() {
             seen.clear();
         }
     }
     let mut all = runs.seen.iter().zip(inputs.events);
-    all.any(|(seen, stands)| !stands.is_empty() && seen != stands).then_some(inputs.now)
+    all.any(|(seen, current)| !current.is_empty() && seen != current).then_some(inputs.now)
 }
 
 #[cfg(test)]

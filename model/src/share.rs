@@ -101,17 +101,21 @@ pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a 
 }
 
 /// The nodes that may keep the dataset with this uid.
-pub fn candidates<'a>(nodes: &'a [Node], uid: &str, wish: &WorkerRequirements) -> impl Iterator<Item = &'a Node> {
-    nodes.iter().filter(move |node| wish.admits(node, uid))
+pub fn candidates<'a>(
+    nodes: &'a [Node],
+    uid: &str,
+    requirements: &WorkerRequirements,
+) -> impl Iterator<Item = &'a Node> {
+    nodes.iter().filter(move |node| requirements.admits(node, uid))
 }
 
 /// The nodes that cache a dataset: the `replicas` eligible nodes with the highest scores, highest first. Adding a
 /// replica keeps the others, and a lost node is replaced by one other. Weights are equal, because free space changes as
 /// caches fill and a dataset should not move.
 #[must_use]
-pub fn workers<'a>(nodes: &'a [Node], uid: &str, wish: &WorkerRequirements) -> Vec<&'a Node> {
-    let may = candidates(nodes, uid, wish);
-    let Some(replicas) = wish.replicas else { return may.collect() };
+pub fn workers<'a>(nodes: &'a [Node], uid: &str, requirements: &WorkerRequirements) -> Vec<&'a Node> {
+    let may = candidates(nodes, uid, requirements);
+    let Some(replicas) = requirements.replicas else { return may.collect() };
     let key = blake3::hash(uid.as_bytes());
     let mut drawn: Vec<_> = may.map(|node| (draw(&node.name, 1, key.as_bytes(), 0), node)).collect();
     drawn.sort_by(|one, other| by_draw(other, one));
@@ -119,29 +123,31 @@ pub fn workers<'a>(nodes: &'a [Node], uid: &str, wish: &WorkerRequirements) -> V
 }
 
 /// Assigns nodes to exclusive datasets in uid order: first the nodes that they had `before`, then free ones.
-pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], wishes: &BTreeMap<String, WorkerRequirements>) {
+pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], by_dataset: &BTreeMap<String, WorkerRequirements>) {
     let had: BTreeMap<&str, &str> =
         before.iter().filter_map(|node| Some((node.name.as_str(), node.only.as_deref()?))).collect();
     for uid in had.values().copied().collect::<BTreeSet<_>>() {
-        if let Some(wish) = wishes.get(uid).filter(|wish| wish.exclusive) {
-            give(nodes, uid, wish, |node| had.get(node.name.as_str()) == Some(&uid));
+        if let Some(requirements) = by_dataset.get(uid).filter(|requirements| requirements.exclusive) {
+            give(nodes, uid, requirements, |node| had.get(node.name.as_str()) == Some(&uid));
         }
     }
-    for (uid, wish) in wishes.iter().filter(|(_, wish)| wish.exclusive) {
+    for (uid, requirements) in by_dataset.iter().filter(|(_, requirements)| requirements.exclusive) {
         if nodes.iter().all(|node| node.only.is_some()) {
             return;
         }
-        give(nodes, uid, wish, |_| true);
+        give(nodes, uid, requirements, |_| true);
     }
 }
 
 /// Assigns free, eligible nodes to a dataset up to its replica count.
-fn give(nodes: &mut [Node], uid: &str, wish: &WorkerRequirements, may: impl Fn(&Node) -> bool) {
+fn give(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements, may: impl Fn(&Node) -> bool) {
     let has = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
-    let lacks = wish.replicas.map(|replicas| replicas.saturating_sub(has));
+    let lacks = requirements.replicas.map(|replicas| replicas.saturating_sub(has));
     let free: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && may(node)).cloned().collect();
-    let wish = WorkerRequirements { replicas: lacks, exclusive: false, rule: wish.rule.clone(), named: None };
-    let chosen: BTreeSet<&str> = workers(&free, uid, &wish).into_iter().map(|node| node.name.as_str()).collect();
+    let requirements =
+        WorkerRequirements { replicas: lacks, exclusive: false, rule: requirements.rule.clone(), named: None };
+    let chosen: BTreeSet<&str> =
+        workers(&free, uid, &requirements).into_iter().map(|node| node.name.as_str()).collect();
     nodes
         .iter_mut()
         .filter(|node| chosen.contains(node.name.as_str()))
@@ -202,33 +208,34 @@ mod tests {
     fn workers_respect_node_constraints_and_exclusivity() {
         let mut nodes = ["a", "b", "c", "d"].map(|name| node(name, 1));
         nodes[3].unmet.insert("gpu".into());
-        let wish = |replicas, rule: Option<&str>, exclusive| WorkerRequirements {
+        let requirements = |replicas, rule: Option<&str>, exclusive| WorkerRequirements {
             named: None,
             replicas,
             rule: rule.map(str::to_owned),
             exclusive,
         };
-        let kept = |nodes: &[Node], uid: &str, wish: &WorkerRequirements| -> BTreeSet<String> {
-            workers(nodes, uid, wish).into_iter().map(|node| node.name.clone()).collect()
+        let kept = |nodes: &[Node], uid: &str, requirements: &WorkerRequirements| -> BTreeSet<String> {
+            workers(nodes, uid, requirements).into_iter().map(|node| node.name.clone()).collect()
         };
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
-        assert_eq!(kept(&nodes, "set", &wish(None, Some("gpu"), false)), names(&["a", "b", "c"]));
-        assert_eq!(kept(&nodes, "set", &wish(Some(9), Some("gpu"), false)), names(&["a", "b", "c"]));
-        assert_eq!(kept(&nodes, "set", &wish(Some(9), Some("ssd"), false)), names(&["a", "b", "c", "d"]));
+        assert_eq!(kept(&nodes, "set", &requirements(None, Some("gpu"), false)), names(&["a", "b", "c"]));
+        assert_eq!(kept(&nodes, "set", &requirements(Some(9), Some("gpu"), false)), names(&["a", "b", "c"]));
+        assert_eq!(kept(&nodes, "set", &requirements(Some(9), Some("ssd"), false)), names(&["a", "b", "c", "d"]));
 
-        let alone = wish(Some(2), Some("gpu"), true);
+        let alone = requirements(Some(2), Some("gpu"), true);
         assert_eq!(kept(&nodes, "one", &alone), names(&[]), "none was given to it yet");
-        let wishes = [("one", alone.clone()), ("two", alone.clone()), ("set", wish(Some(1), None, false))];
-        let mut wishes: BTreeMap<_, _> = wishes.map(|(uid, wish)| (uid.to_owned(), wish)).into();
-        assign_exclusive_nodes(&mut nodes, &[], &wishes);
+        let by_dataset = [("one", alone.clone()), ("two", alone.clone()), ("set", requirements(Some(1), None, false))];
+        let mut by_dataset: BTreeMap<_, _> =
+            by_dataset.map(|(uid, requirements)| (uid.to_owned(), requirements)).into();
+        assign_exclusive_nodes(&mut nodes, &[], &by_dataset);
         let [one, two] = ["one", "two"].map(|uid| kept(&nodes, uid, &alone));
         assert_eq!((one.len(), two.len()), (2, 1), "the first has what it wishes, the second what is left");
         assert!(one.is_disjoint(&two));
         assert_eq!(kept(&nodes, "set", &WorkerRequirements::default()), names(&["d"]), "others keep off");
 
-        wishes.insert("a newcomer".into(), alone.clone());
+        by_dataset.insert("a newcomer".into(), alone.clone());
         let mut next = nodes.clone().map(|node| Node { only: None, ..node });
-        assign_exclusive_nodes(&mut next, &nodes, &wishes);
+        assign_exclusive_nodes(&mut next, &nodes, &by_dataset);
         assert_eq!(next, nodes, "who has some keeps them");
     }
 
@@ -252,8 +259,8 @@ mod tests {
         ) {
             let nodes: Vec<_> = capacities.iter().enumerate().map(|(n, bytes)| node(&format!("n{n}"), *bytes)).collect();
             let names = |nodes: &[Node], replicas| -> Vec<String> {
-                let wish = WorkerRequirements { replicas: Some(replicas), ..WorkerRequirements::default() };
-                workers(nodes, "uid", &wish).into_iter().map(|node| node.name.clone()).collect()
+                let requirements = WorkerRequirements { replicas: Some(replicas), ..WorkerRequirements::default() };
+                workers(nodes, "uid", &requirements).into_iter().map(|node| node.name.clone()).collect()
             };
             let all = names(&nodes, nodes.len());
             prop_assert_eq!(all.len(), nodes.len());

@@ -23,7 +23,7 @@ use crate::names::printable;
 #[derive(Debug, Default)]
 pub(crate) struct Diagnostics {
     /// The path of the first invalid value.
-    pub(crate) misfit: RefCell<Option<String>>,
+    pub(crate) mismatch: RefCell<Option<String>>,
     /// Fields that the type does not have.
     pub(crate) unknown: RefCell<Vec<String>>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Diagnostics {
 pub(crate) struct JsonPosition<'p> {
     around: Option<&'p JsonPosition<'p>>,
     step: Step<'p>,
-    findings: &'p Diagnostics,
+    diagnostics: &'p Diagnostics,
 }
 
 #[derive(Clone, Copy)]
@@ -44,12 +44,12 @@ enum Step<'p> {
 }
 
 impl<'p> JsonPosition<'p> {
-    pub(crate) const fn root(findings: &'p Diagnostics) -> Self {
-        Self { around: None, step: Step::Root, findings }
+    pub(crate) const fn root(diagnostics: &'p Diagnostics) -> Self {
+        Self { around: None, step: Step::Root, diagnostics }
     }
 
     const fn inside(&'p self, step: Step<'p>) -> Self {
-        Self { around: Some(self), step, findings: self.findings }
+        Self { around: Some(self), step, diagnostics: self.diagnostics }
     }
 
     fn write(&self, path: &mut String) {
@@ -77,8 +77,8 @@ impl<'p> JsonPosition<'p> {
     }
 
     /// Records the path of an error. Errors propagate outward, so the first call has the most specific path.
-    fn note_misfit(&self) {
-        self.findings.misfit.borrow_mut().get_or_insert_with(|| self.path());
+    fn record_mismatch(&self) {
+        self.diagnostics.mismatch.borrow_mut().get_or_insert_with(|| self.path());
     }
 }
 
@@ -86,7 +86,7 @@ impl<'p> JsonPosition<'p> {
 #[derive(Clone, Copy)]
 pub(crate) struct ValueDeserializer<'de, 'p> {
     pub(crate) value: &'de Value,
-    pub(crate) place: &'p JsonPosition<'p>,
+    pub(crate) position: &'p JsonPosition<'p>,
 }
 
 impl<'de> ValueDeserializer<'de, '_> {
@@ -94,13 +94,13 @@ impl<'de> ValueDeserializer<'de, '_> {
     pub(crate) fn read<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
         let read = seed.deserialize(self);
         if read.is_err() {
-            self.place.note_misfit();
+            self.position.record_mismatch();
         }
         read
     }
 
     #[cold]
-    fn misfit(self, expected: &dyn serde::de::Expected) -> Error {
+    fn mismatch(self, expected: &dyn serde::de::Expected) -> Error {
         let found = match self.value {
             Value::Null => Unexpected::Unit,
             Value::Bool(value) => Unexpected::Bool(*value),
@@ -117,7 +117,7 @@ impl<'de> ValueDeserializer<'de, '_> {
     }
 
     fn number<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let Value::Number(number) = self.value else { return Err(self.misfit(&visitor)) };
+        let Value::Number(number) = self.value else { return Err(self.mismatch(&visitor)) };
         match (number.as_u64(), number.as_i64(), number.as_f64()) {
             (Some(number), _, _) => visitor.visit_u64(number),
             (None, Some(number), _) => visitor.visit_i64(number),
@@ -128,29 +128,31 @@ impl<'de> ValueDeserializer<'de, '_> {
     fn text<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
             Value::String(text) => visitor.visit_borrowed_str(text),
-            _ => Err(self.misfit(&visitor)),
+            _ => Err(self.mismatch(&visitor)),
         }
     }
 
     fn list<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
             Value::Array(items) => {
-                let mut items = Items { items: items.iter(), index: 0, place: self.place };
+                let mut items = Items { items: items.iter(), index: 0, position: self.position };
                 let read = visitor.visit_seq(&mut items)?;
                 if items.items.len() > 0 {
                     return Err(Error::invalid_length(items.index + items.items.len(), &"fewer elements in array"));
                 }
                 Ok(read)
             }
-            _ => Err(self.misfit(&visitor)),
+            _ => Err(self.mismatch(&visitor)),
         }
     }
 
     fn object<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
-            Value::Object(fields) => visitor.visit_map(Fields { fields: fields.iter(), next: None, place: self.place }),
+            Value::Object(fields) => {
+                visitor.visit_map(Fields { fields: fields.iter(), next: None, position: self.position })
+            }
             Value::Array(_) => Err(Error::custom("a list, where an object is expected")),
-            _ => Err(self.misfit(&visitor)),
+            _ => Err(self.mismatch(&visitor)),
         }
     }
 }
@@ -186,7 +188,7 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'de, '_> {
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.value {
             Value::Bool(value) => visitor.visit_bool(*value),
-            _ => Err(self.misfit(&visitor)),
+            _ => Err(self.mismatch(&visitor)),
         }
     }
 
@@ -233,21 +235,21 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'de, '_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let variant = match self.value {
-            Value::String(name) => Variant { name, content: None, place: self.place },
+            Value::String(name) => Variant { name, content: None, position: self.position },
             Value::Object(fields) => match fields.iter().next() {
                 Some((name, content)) if fields.len() == 1 => {
-                    Variant { name, content: Some(content), place: self.place }
+                    Variant { name, content: Some(content), position: self.position }
                 }
                 _ => return Err(Error::invalid_value(Unexpected::Map, &"map with a single key")),
             },
-            _ => return Err(self.misfit(&"string or map")),
+            _ => return Err(self.mismatch(&"string or map")),
         };
         visitor.visit_enum(variant)
     }
 
     /// Serde calls this only for unknown fields.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.place.findings.unknown.borrow_mut().push(self.place.path());
+        self.position.diagnostics.unknown.borrow_mut().push(self.position.path());
         visitor.visit_unit()
     }
 
@@ -259,7 +261,7 @@ impl<'de> Deserializer<'de> for ValueDeserializer<'de, '_> {
 struct Items<'de, 'p> {
     items: std::slice::Iter<'de, Value>,
     index: usize,
-    place: &'p JsonPosition<'p>,
+    position: &'p JsonPosition<'p>,
 }
 
 impl<'de> SeqAccess<'de> for &mut Items<'de, '_> {
@@ -267,9 +269,9 @@ impl<'de> SeqAccess<'de> for &mut Items<'de, '_> {
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
         let Some(value) = self.items.next() else { return Ok(None) };
-        let place = self.place.inside(Step::Item(self.index));
+        let position = self.position.inside(Step::Item(self.index));
         self.index += 1;
-        ValueDeserializer { value, place: &place }.read(seed).map(Some)
+        ValueDeserializer { value, position: &position }.read(seed).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -280,7 +282,7 @@ impl<'de> SeqAccess<'de> for &mut Items<'de, '_> {
 struct Fields<'de, 'p> {
     fields: map::Iter<'de>,
     next: Option<(&'de str, &'de Value)>,
-    place: &'p JsonPosition<'p>,
+    position: &'p JsonPosition<'p>,
 }
 
 impl<'de> MapAccess<'de> for Fields<'de, '_> {
@@ -294,8 +296,8 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
         let Some((name, value)) = self.next.take() else { return Err(Error::custom("value is missing")) };
-        let place = self.place.inside(Step::Field(name));
-        ValueDeserializer { value, place: &place }.read(seed)
+        let position = self.position.inside(Step::Field(name));
+        ValueDeserializer { value, position: &position }.read(seed)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -307,7 +309,7 @@ impl<'de> MapAccess<'de> for Fields<'de, '_> {
 struct Variant<'de, 'p> {
     name: &'de str,
     content: Option<&'de Value>,
-    place: &'p JsonPosition<'p>,
+    position: &'p JsonPosition<'p>,
 }
 
 impl<'de> Variant<'de, '_> {
@@ -317,10 +319,10 @@ impl<'de> Variant<'de, '_> {
         read: impl FnOnce(ValueDeserializer<'de, '_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let Some(value) = self.content else { return Err(Error::invalid_type(Unexpected::UnitVariant, &expected)) };
-        let place = self.place.inside(Step::Field(self.name));
-        let read = read(ValueDeserializer { value, place: &place });
+        let position = self.position.inside(Step::Field(self.name));
+        let read = read(ValueDeserializer { value, position: &position });
         if read.is_err() {
-            place.note_misfit();
+            position.record_mismatch();
         }
         read
     }
@@ -341,7 +343,7 @@ impl<'de> VariantAccess<'de> for Variant<'de, '_> {
     fn unit_variant(self) -> Result<(), Error> {
         match self.content {
             None | Some(Value::Null) => Ok(()),
-            Some(_) => self.content("null", |value| Err(value.misfit(&"null"))),
+            Some(_) => self.content("null", |value| Err(value.mismatch(&"null"))),
         }
     }
 
@@ -399,9 +401,9 @@ mod tests {
     }
 
     fn read(value: &Value) -> (Result<Sample, String>, Option<String>) {
-        let findings = Diagnostics::default();
-        let read = ValueDeserializer { value, place: &JsonPosition::root(&findings) }.read(PhantomData::<Sample>);
-        (read.map_err(|error| error.to_string()), findings.misfit.take())
+        let diagnostics = Diagnostics::default();
+        let read = ValueDeserializer { value, position: &JsonPosition::root(&diagnostics) }.read(PhantomData::<Sample>);
+        (read.map_err(|error| error.to_string()), diagnostics.mismatch.take())
     }
 
     #[test]
@@ -421,7 +423,7 @@ mod tests {
 
     #[test]
     fn errors_have_a_path_and_the_serde_json_message() {
-        for (value, place) in [
+        for (value, position) in [
             (json!("text"), "."),
             (json!({ "text": 1 }), "text"),
             (json!({ "small": 256 }), "small"),
@@ -433,14 +435,14 @@ mod tests {
             (json!({ "choice": { "number": "x" } }), "choice.number"),
         ] {
             let expected = serde_json::from_value::<Sample>(value.clone()).unwrap_err().to_string();
-            assert_eq!(read(&value), (Err(expected), Some(place.to_owned())), "{value}");
+            assert_eq!(read(&value), (Err(expected), Some(position.to_owned())), "{value}");
         }
     }
 
     #[test]
     fn array_is_rejected_in_place_of_an_object() {
-        let (read, place) = read(&json!({ "items": [["a", 1]] }));
+        let (read, position) = read(&json!({ "items": [["a", 1]] }));
         assert!(read.unwrap_err().contains("a list, where an object is expected"));
-        assert_eq!(place.as_deref(), Some("items[0]"));
+        assert_eq!(position.as_deref(), Some("items[0]"));
     }
 }

@@ -144,23 +144,23 @@ fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut known: Ste
     if next.begin.as_ref().is_some_and(|begin| begin.name == known.operation) {
         return known;
     }
-    let Some(said) = inputs.operations.get(&key) else {
+    let Some(status) = inputs.operations.get(&key) else {
         return ended(known, StepPhase::Failed, "its operation was deleted");
     };
-    let said: OperationStatus = serde_json::from_value(said.clone()).unwrap_or_default();
-    known.message.clone_from(&said.message);
+    let status: OperationStatus = serde_json::from_value(status.clone()).unwrap_or_default();
+    known.message.clone_from(&status.message);
     let limit = step.timeout_seconds.zip(known.started_time);
     let is_late =
         limit.is_some_and(|(seconds, began)| inputs.now.duration_since(began).as_secs() >= i64::from(seconds));
-    match said.phase {
-        OperationPhase::Complete => ended(known, StepPhase::Complete, said.message),
-        OperationPhase::Cancelled if is_stopped(inputs.flow) => ended(known, StepPhase::Cancelled, said.message),
+    match status.phase {
+        OperationPhase::Complete => ended(known, StepPhase::Complete, status.message),
+        OperationPhase::Cancelled if is_stopped(inputs.flow) => ended(known, StepPhase::Cancelled, status.message),
         OperationPhase::Failed | OperationPhase::Cancelled => {
             known.failures += 1;
-            let why = match said.phase {
+            let why = match status.phase {
                 OperationPhase::Cancelled if is_late => "it took too long, and was stopped".to_owned(),
                 OperationPhase::Cancelled => "its operation was cancelled".to_owned(),
-                _ => format!("{}: {}", said.reason, said.message),
+                _ => format!("{}: {}", status.reason, status.message),
             };
             let again = known.failures <= step.retries.unwrap_or(0) && !is_stopped(inputs.flow);
             ended(known, if again { StepPhase::Pending } else { StepPhase::Failed }, why)
@@ -243,8 +243,8 @@ fn look_up(inputs: &Inputs<'_>, steps: &[StepStatus], reference: &str) -> Option
     let (name, field) = reference.strip_prefix("steps.")?.split_once('.')?;
     let number = steps.iter().position(|step| step.name == name)?;
     let step = &steps[number];
-    let said = inputs.operations.get(&(inputs.flow.spec.steps[number].kind, step.operation.clone()));
-    let found = said.and_then(|said| said.pointer(&format!("/{}", field.replace('.', "/"))));
+    let status = inputs.operations.get(&(inputs.flow.spec.steps[number].kind, step.operation.clone()));
+    let found = status.and_then(|status| status.pointer(&format!("/{}", field.replace('.', "/"))));
     match found {
         Some(Value::String(text)) => Some(text.clone()),
         Some(Value::Null) | None => match (field, inputs.flow.spec.dry_run) {
@@ -252,7 +252,9 @@ fn look_up(inputs: &Inputs<'_>, steps: &[StepStatus], reference: &str) -> Option
             // A dry run produces no results to refer to.
             (_, true) => Some(String::new()),
             // An unset field, or any field of a skipped step, resolves to the empty string.
-            (_, false) => said.map(|_| String::new()).or_else(|| (step.phase == StepPhase::Skipped).then(String::new)),
+            (_, false) => {
+                status.map(|_| String::new()).or_else(|| (step.phase == StepPhase::Skipped).then(String::new))
+            }
         },
         Some(other) => Some(other.to_string()),
     }
@@ -262,8 +264,10 @@ fn look_up(inputs: &Inputs<'_>, steps: &[StepStatus], reference: &str) -> Option
 fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
     let mut progress = Progress::default();
     for (step, of) in status.steps.iter().zip(&inputs.flow.spec.steps) {
-        let said = inputs.operations.get(&(of.kind, step.operation.clone())).and_then(|said| said.get("progress"));
-        let one: Progress = said.and_then(|said| serde_json::from_value(said.clone()).ok()).unwrap_or_default();
+        let reported =
+            inputs.operations.get(&(of.kind, step.operation.clone())).and_then(|reported| reported.get("progress"));
+        let one: Progress =
+            reported.and_then(|reported| serde_json::from_value(reported.clone()).ok()).unwrap_or_default();
         progress.files_done += one.files_done;
         progress.files_total += one.files_total;
         progress.bytes_done += one.bytes_done;

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 /// The interval between stall checks.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The class of a failure, which determines how to recover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,11 +149,11 @@ impl Health {
     }
 }
 
-/// Fails the node when one write takes longer than `limit`. Each check counts for at most [`LOOK_EVERY`], so a
+/// Fails the node when one write takes longer than `limit`. Each check counts for at most [`POLL_INTERVAL`], so a
 /// suspended process is not mistaken for a stalled disk.
 pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
-    let looks = u32::try_from(limit.as_millis() / LOOK_EVERY.as_millis()).unwrap_or(u32::MAX).max(1);
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    let looks = u32::try_from(limit.as_millis() / POLL_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut seen = [(None, 0_u32); 2];
     loop {

@@ -9,7 +9,7 @@
 //! - [`membership`]: adding and removing nodes.
 //! - [`seed`]: bootstrapping a cluster from existing data.
 //! - [`marker`]: ownership of the data directory.
-//! - [`mark`], [`seal`]: detecting lost commits and catalog corruption.
+//! - [`commit_counter`], [`shutdown_checksum`]: detecting lost commits and catalog corruption.
 //! - [`health`]: stopping on disk failure.
 //! - [`database`]: opening SQLite files.
 //! - [`replica`]: the same catalog for a store with an external log.
@@ -20,7 +20,9 @@
 //! Deliberately absent: certificates (the caller supplies channels), peer authorisation (done by the hub), the meaning
 //! of keys and values, and wall-clock time in anything replicated.
 
+mod audit_log;
 mod blocking;
+mod commit_counter;
 pub mod config;
 mod context;
 #[cfg(any(test, debug_assertions))]
@@ -30,7 +32,6 @@ mod handover;
 pub mod health;
 mod log;
 mod machine;
-mod mark;
 mod marker;
 pub mod membership;
 pub mod node;
@@ -42,14 +43,13 @@ mod query;
 mod read;
 pub mod replica;
 mod schema;
-mod seal;
 mod seed;
 mod server;
+mod shutdown_checksum;
 #[cfg(debug_assertions)]
 pub mod simulation;
 mod snapshot;
 pub mod store;
-mod trail;
 mod transport;
 mod types;
 mod wake;

@@ -4,7 +4,7 @@
 //! and then notifies Raft. Entries are readable as soon as `append` returns, because the newest stay in memory at least
 //! until they are on disk.
 //!
-//! Each commit records a commit counter and the end of the log; [`mark`](crate::mark) keeps a copy of the counter.
+//! Each commit records a commit counter and the end of the log; [`commit_counter`](crate::mark) keeps a copy of the counter.
 //!
 //! Invariants: writes, including votes, happen in request order; no callback runs before the sync; nothing is written
 //! after a failed write; a checksum mismatch or a lost commit stops the node.
@@ -31,9 +31,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::meta::{COMMITTED, EXTENT, Extent, PURGED, VOTE, read_meta, write_meta, write_value};
 use crate::blocking::{known_bug, seen};
+use crate::commit_counter::CommitCounter;
 use crate::database;
 use crate::health::Health;
-use crate::mark::Mark;
 use crate::marker::REPLACE;
 use crate::types::{
     Entry, LogId, TypeConfig, Vote, entry_bytes, entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_out,
@@ -83,7 +83,7 @@ pub enum LogError {
     #[error("the log ends before record {found}, and it was written before record {written}; {REPLACE}")]
     End { found: u64, written: u64 },
     #[error("cannot use {path:?}")]
-    Mark {
+    CommitCounter {
         path: std::path::PathBuf,
         #[source]
         source: io::Error,
@@ -266,10 +266,11 @@ impl LogStore {
             return Err(LogError::DamagedFile { report });
         }
         let state = Self::load(&db)?;
-        let mark_path = path.with_extension("mark");
-        let mark_error = |source| LogError::Mark { path: mark_path.clone(), source };
-        let mark = Mark::open(&mark_path).map_err(mark_error)?;
-        let synced = mark.read().map_err(mark_error)?.map_err(|_| LogError::DamagedMeta { name: "its length" })?;
+        let counter_path = path.with_extension("mark");
+        let counter_error = |source| LogError::CommitCounter { path: counter_path.clone(), source };
+        let counter = CommitCounter::open(&counter_path).map_err(counter_error)?;
+        let synced =
+            counter.read().map_err(counter_error)?.map_err(|_| LogError::DamagedMeta { name: "its length" })?;
         let next = state.last.map_or(0, |last| last.index + 1);
         let extent = Extent::read(&db)?.unwrap_or(Extent { commits: 0, next });
         if extent.commits < synced {
@@ -287,7 +288,7 @@ impl LogStore {
             writer: Mutex::new(None),
         });
         let shared = Arc::downgrade(&inner);
-        let mut writer = Writer { db, health, mark, extent, shared, failed: None, committed: None };
+        let mut writer = Writer { db, health, counter, extent, shared, failed: None, committed: None };
         #[cfg(debug_assertions)]
         if fluvial_seams::simulation::running() {
             // A task replaces the writer thread, and likewise ends when the queue closes.
@@ -440,7 +441,7 @@ fn gather(first: Job, queue: &mut mpsc::Receiver<Job>) -> Vec<Job> {
 }
 
 /// Tells Raft whether `entries` are on disk.
-fn tell(_entries: &[Entry], done: IOFlushed<TypeConfig>, result: io::Result<()>) {
+fn report_flushed(_entries: &[Entry], done: IOFlushed<TypeConfig>, result: io::Result<()>) {
     #[cfg(debug_assertions)]
     if let (Ok(()), Some(last)) = (&result, _entries.last()) {
         seen!(Flushed { at: last.log_id.into() });
@@ -452,7 +453,7 @@ fn tell(_entries: &[Entry], done: IOFlushed<TypeConfig>, result: io::Result<()>)
 fn reply_early(jobs: &mut [Job]) {
     for job in jobs {
         if let Job::Append { entries, done } = job {
-            tell(entries, std::mem::replace(done, IOFlushed::noop()), Ok(()));
+            report_flushed(entries, std::mem::replace(done, IOFlushed::noop()), Ok(()));
         }
     }
 }
@@ -460,7 +461,7 @@ fn reply_early(jobs: &mut [Job]) {
 struct Writer {
     db: Connection,
     health: Arc<Health>,
-    mark: Mark,
+    counter: CommitCounter,
     extent: Extent,
     /// The shared log state, while the log is open.
     shared: Weak<Inner>,
@@ -482,7 +483,7 @@ impl Writer {
         self.with_state(|state| committed = state.committed);
         if self.failed.is_none() {
             let written = self.write(&jobs, committed).map_err(io::Error::other);
-            if let Err(error) = written.and_then(|()| self.mark.set(self.extent.commits)) {
+            if let Err(error) = written.and_then(|()| self.counter.set(self.extent.commits)) {
                 self.health.fail_with("the log cannot be written", &error);
                 self.failed = Some(error.to_string());
             }
@@ -505,7 +506,7 @@ impl Writer {
                 Some(reason) => Err(io::Error::other(format!("the log cannot be written: {reason}"))),
             };
             match job {
-                Job::Append { entries, done } => tell(&entries, done, result),
+                Job::Append { entries, done } => report_flushed(&entries, done, result),
                 Job::Vote { vote: _vote, done } => {
                     #[cfg(debug_assertions)]
                     if result.is_ok() {

@@ -5,7 +5,7 @@
 //!
 //! Deliberately absent: syncing. Changes lost in a power failure are replayed from the log, which is never purged
 //! beyond the last synced snapshot. A catalog that was not closed cleanly, or has changed since, is rebuilt: see
-//! [`seal`].
+//! [`shutdown_checksum`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ use crate::types::{
     Applied, Entry, LogId, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes,
 };
 use crate::watch::Shared;
-use crate::{query, seal, trail};
+use crate::{audit_log, query, shutdown_checksum};
 
 /// Maximum entries and bytes per transaction: enough to amortise the commit while keeping latency low.
 const BATCH_ENTRIES: usize = 512;
@@ -84,7 +84,8 @@ impl Catalog {
         let newest = generations(dir)?.into_iter().max();
         let mut generation = newest.unwrap_or(1);
         let path = dir.join(file_name(generation));
-        let sealed = seal::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
+        let sealed =
+            shutdown_checksum::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
         // This injected bug shows only if an unsealed catalog is trusted too.
         let trusted = known_bug!(AppliedApart) && newest.is_some();
         if !sealed && !trusted {
@@ -102,10 +103,10 @@ impl Catalog {
 
     /// Closes the catalog cleanly so that it can be reused. If a reader is still active, it is rebuilt at the next
     /// start.
-    pub fn seal(&mut self) {
+    pub fn write_checksum(&mut self) {
         let left = self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, i64>(0));
         let sealed = match left {
-            Ok(0) => seal::seal(&self.path).map_err(|error| error.to_string()),
+            Ok(0) => shutdown_checksum::write_checksum(&self.path).map_err(|error| error.to_string()),
             Ok(_) => Err("someone still reads from it".into()),
             Err(error) => Err(error.to_string()),
         };
@@ -245,7 +246,7 @@ fn apply_txn(db: &Connection, at: &mut Position, txn: Txn, events: &mut Vec<Arc<
         changes.sort_by(|a, b| a.key.cmp(&b.key));
         events.append(&mut changes);
     }
-    trail::append(db, at.revision, audit)?;
+    audit_log::append(db, at.revision, audit)?;
     Ok(Applied::Txn(TxnOutcome::Committed { revision: Revision(at.revision) }))
 }
 
@@ -307,7 +308,7 @@ pub fn record(db: &Connection, event: &Event) -> rusqlite::Result<()> {
 pub fn close(catalog: &Mutex<Catalog>, whole: bool) {
     let mut catalog = lock(catalog);
     if !std::mem::replace(&mut catalog.closed, true) && whole {
-        catalog.seal();
+        catalog.write_checksum();
     }
 }
 

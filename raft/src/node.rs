@@ -448,7 +448,7 @@ async fn forget_history(inner: Arc<Inner>) {
             let command = Command(Bytes::from(v1::Command { kind: Some(kind) }.encode_to_vec()));
             match propose::propose(&inner, command).await {
                 Ok(_) => done = keep_from,
-                Err(error) => tracing::warn!(%error, "the old history could not be forgotten; it is tried again"),
+                Err(error) => tracing::warn!(%error, "cannot compact the history; retrying"),
             }
         }
         if revisions.changed().await.is_err() {

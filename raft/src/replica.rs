@@ -24,12 +24,12 @@ use crate::marker::{self, MarkerError};
 use crate::schema::{self, StateRow, read_state, replace_rows, write_state};
 use crate::store::{ListRequest, Listing, StoreError, Watch};
 use crate::watch::{LocalWatch, Shared};
-use crate::{query, trail};
+use crate::{audit_log, query};
 
 /// Changes between checks of the history's size: 1% of the default retention.
 const TRIM_EVERY: usize = 1000;
 /// Holds audit records during a resync until all have arrived.
-const TRAIL_TABLE: &str = "CREATE TABLE IF NOT EXISTS fv_filling (revision INTEGER PRIMARY KEY, entries BLOB NOT NULL)";
+const AUDIT_TABLE: &str = "CREATE TABLE IF NOT EXISTS fv_filling (revision INTEGER PRIMARY KEY, entries BLOB NOT NULL)";
 /// The file name prefix of catalogs being resynced.
 const UNFINISHED: &str = "incoming-";
 
@@ -60,7 +60,7 @@ pub struct Change {
 
 /// The audit entries of one transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trail {
+pub struct AuditBatch {
     pub revision: Revision,
     pub entries: Vec<audit::Entry>,
 }
@@ -114,7 +114,7 @@ impl Replica {
         self.lock().as_ref().map(|open| open.source.clone()).unwrap_or_default()
     }
 
-    /// Applies `changes` and appends `trail` in order, compacts the history before `forget`, and advances the revision
+    /// Applies `changes` and appends `audit_batches` in order, compacts the history before `forget`, and advances the revision
     /// to `upto`. Skips anything already applied.
     ///
     /// # Errors
@@ -122,7 +122,7 @@ impl Replica {
     pub async fn apply(
         &self,
         changes: Vec<Change>,
-        trail: Vec<Trail>,
+        audit_batches: Vec<AuditBatch>,
         upto: Revision,
         forget: Option<Revision>,
     ) -> Result<(), StoreError> {
@@ -135,7 +135,7 @@ impl Replica {
                 return Err(StoreError::stopped(&failure));
             }
             let _working = health.machine.begin();
-            let events = open.apply(changes, trail, upto, forget, replica.history).map_err(|error| {
+            let events = open.apply(changes, audit_batches, upto, forget, replica.history).map_err(|error| {
                 health.fail_with("writing the catalog", &error);
                 query::failed(error)
             })?;
@@ -208,7 +208,7 @@ impl Replica {
         if let Some(mut open) = self.lock().take()
             && self.failure().is_none()
         {
-            open.catalog.seal();
+            open.catalog.write_checksum();
         }
     }
 
@@ -272,7 +272,7 @@ impl Open {
     fn apply(
         &mut self,
         changes: Vec<Change>,
-        trail: Vec<Trail>,
+        audit_batches: Vec<AuditBatch>,
         upto: Revision,
         forget: Option<Revision>,
         history: usize,
@@ -291,8 +291,10 @@ impl Open {
             record(&txn, &event)?;
             events.push(Arc::new(event));
         }
-        for Trail { revision, entries } in trail.into_iter().filter(|trail| trail.revision > done) {
-            trail::append(&txn, revision.0, entries)?;
+        for AuditBatch { revision, entries } in
+            audit_batches.into_iter().filter(|audit_batches| audit_batches.revision > done)
+        {
+            audit_log::append(&txn, revision.0, entries)?;
         }
         // The order in which the history returns them.
         events.sort_by(|a: &Arc<Event>, b| (a.revision, &a.key).cmp(&(b.revision, &b.key)));
@@ -361,11 +363,11 @@ impl Filling {
     ///
     /// # Errors
     /// On a database error.
-    pub async fn put_trail(mut self, page: Vec<(Revision, Vec<u8>)>) -> Result<Self, StoreError> {
+    pub async fn put_audit(mut self, page: Vec<(Revision, Vec<u8>)>) -> Result<Self, StoreError> {
         blocking(move || {
             let write = |db: &mut Connection| {
                 let txn = db.transaction()?;
-                txn.execute_batch(TRAIL_TABLE)?;
+                txn.execute_batch(AUDIT_TABLE)?;
                 for (revision, entries) in page {
                     txn.prepare_cached("INSERT INTO fv_filling VALUES (?1, ?2)")?
                         .execute(rusqlite::params![signed(revision.0), entries])?;
@@ -378,17 +380,17 @@ impl Filling {
         .await
     }
 
-    /// Appends the records from [`Filling::put_trail`] in revision order; `decode` parses one revision's entries.
+    /// Appends the records from [`Filling::put_audit`] in revision order; `decode` parses one revision's entries.
     ///
     /// # Errors
     /// If the database or `decode` fails.
-    pub async fn order_trail(
+    pub async fn order_audit(
         mut self,
         decode: impl Fn(&[u8]) -> Result<Vec<audit::Entry>, StoreError> + Send + 'static,
     ) -> Result<Self, StoreError> {
         blocking(move || {
             let txn = self.db.transaction().map_err(query::failed)?;
-            txn.execute_batch(TRAIL_TABLE).map_err(query::failed)?;
+            txn.execute_batch(AUDIT_TABLE).map_err(query::failed)?;
             {
                 let mut all =
                     txn.prepare("SELECT revision, entries FROM fv_filling ORDER BY revision").map_err(query::failed)?;
@@ -396,7 +398,7 @@ impl Filling {
                 while let Some(row) = rows.next().map_err(query::failed)? {
                     let revision = row.get(0).map(unsigned).map_err(query::failed)?;
                     let entries: Vec<u8> = row.get(1).map_err(query::failed)?;
-                    trail::append(&txn, revision, decode(&entries)?).map_err(query::failed)?;
+                    audit_log::append(&txn, revision, decode(&entries)?).map_err(query::failed)?;
                 }
             }
             txn.execute_batch("DROP TABLE fv_filling").map_err(query::failed)?;

@@ -1,7 +1,7 @@
 //! ② The catalog's schema: objects, their history and the tables for SQL queries.
 //!
 //! `fv_objects` is the current state. `fv_history` stores each change's previous value, so an older state is computed
-//! by undoing later changes, and compaction deletes the oldest rows. `fv_row_audit` is the audit log ([`trail`]). Every
+//! by undoing later changes, and compaction deletes the oldest rows. `fv_row_audit` is the audit log ([`audit_log`]). Every
 //! other table of `model::catalog` is stored as `fv_row_<name>`, with the object's key, behind a view `<name>`.
 //!
 //! Invariants: `fv_state` is written in the same transaction as the data it describes; projected rows match the current
@@ -15,8 +15,8 @@ use fluvial_model::kinds::project;
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
 
+use crate::audit_log;
 use crate::database::{self, signed, unsigned};
-use crate::trail;
 
 /// The format of the tables below.
 const FORMAT: i64 = 1;
@@ -57,7 +57,7 @@ pub fn open(path: &Path) -> rusqlite::Result<Connection> {
            PRIMARY KEY (revision, key)) WITHOUT ROWID;
          CREATE INDEX IF NOT EXISTS fv_history_key ON fv_history (key, revision);",
     )?;
-    trail::create(&db)?;
+    audit_log::create(&db)?;
     db.execute(
         "INSERT OR IGNORE INTO fv_state (one, format, revision, compacted, projection) VALUES (1, ?1, 0, 0, '')",
         [FORMAT],
@@ -139,7 +139,7 @@ fn rebuild(db: &mut Connection) -> rusqlite::Result<()> {
         .prepare(
             "SELECT type, name FROM sqlite_schema WHERE type = 'view' OR (type = 'table' AND name GLOB 'fv_row_*' AND name <> ?1)",
         )?
-        .query_map([trail::TABLE], |row| Ok((row.get(0)?, row.get(1)?)))?
+        .query_map([audit_log::TABLE], |row| Ok((row.get(0)?, row.get(1)?)))?
         .collect::<Result<_, _>>()?;
     for (kind, name) in old {
         txn.execute_batch(&format!("DROP {kind} {}", quoted(&name)))?;

@@ -24,7 +24,7 @@ use crate::machine::file_name;
 use crate::marker::{self, MarkerError};
 use crate::position::Position;
 use crate::schema::{self, replace_rows, write_state};
-use crate::seal;
+use crate::shutdown_checksum;
 use crate::snapshot::{self, Snapshots};
 use crate::store::{StoreError, check_key};
 use crate::types::{LogId, StoredMembership, Vote};
@@ -159,7 +159,7 @@ impl Seeding {
         let snapshots = Snapshots::open(&dir, u64::MAX).map_err(failed)?;
         snapshot::build(&db, &snapshots).map_err(failed)?;
         db.close().map_err(|(_, source)| catalog(source))?;
-        seal::seal(&path).map_err(failed)?;
+        shutdown_checksum::write_checksum(&path).map_err(failed)?;
         log::seed(&dir.join(LOG), &Vote { leader_id: leader, committed: true }, at)?;
         marker::write(&dir, node_id, &cluster_id)?;
         marker::sync_dir(&dir).map_err(failed)

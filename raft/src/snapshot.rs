@@ -94,7 +94,7 @@ pub struct Snapshots {
     /// Someone asked for a snapshot now.
     forced: AtomicBool,
     /// Whether the lack of space has been logged.
-    told: AtomicBool,
+    warned: AtomicBool,
     /// Snapshots that do not match the checksum in their name.
     damaged: Vec<PathBuf>,
 }
@@ -129,7 +129,7 @@ impl Snapshots {
             after,
             current: Mutex::new(current),
             forced: AtomicBool::new(false),
-            told: AtomicBool::new(false),
+            warned: AtomicBool::new(false),
             damaged,
         })
     }
@@ -169,11 +169,11 @@ impl Snapshots {
     pub fn has_room(&self, bytes: u64) -> bool {
         let Some(free) = free_bytes(&self.dir) else { return true };
         let enough = free >= bytes.saturating_add(SPARE_BYTES);
-        if !enough && !self.told.swap(true, Ordering::Relaxed) {
+        if !enough && !self.warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(dir = %self.dir.display(), free, bytes, "no room for a snapshot: the log will grow until there is enough space");
         }
         if enough {
-            self.told.store(false, Ordering::Relaxed);
+            self.warned.store(false, Ordering::Relaxed);
         }
         enough
     }

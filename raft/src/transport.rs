@@ -59,7 +59,7 @@ const STALLED: Duration = Duration::from_secs(1);
 const SILENT: Duration = Duration::from_secs(3);
 
 /// How often it is said that a peer cannot be understood.
-const SAY_AGAIN: Duration = Duration::from_secs(60);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type BoxStream<'a, T> = std::pin::Pin<Box<dyn Stream<Item = T> + Send + 'a>>;
@@ -88,7 +88,7 @@ pub struct Peers {
     connector: Arc<dyn PeerConnector>,
     channels: Mutex<HashMap<u64, (String, Channel)>>,
     /// When it was last said that a peer speaks another protocol.
-    said: Mutex<Option<std::time::Instant>>,
+    last_warning: Mutex<Option<std::time::Instant>>,
     /// Peers that do not answer.
     silent: Mutex<HashMap<u64, Silence>>,
 }
@@ -106,7 +106,7 @@ impl Peers {
             cluster,
             connector,
             channels: Mutex::new(HashMap::new()),
-            said: Mutex::default(),
+            last_warning: Mutex::default(),
             silent: Mutex::default(),
         }
     }
@@ -141,9 +141,9 @@ impl Peers {
              federation must run versions with the same protocol",
             self.self_id
         );
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if said.is_none_or(|said| said.elapsed() > SAY_AGAIN) {
-            *said = Some(std::time::Instant::now());
+        let mut received = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if received.is_none_or(|received| received.elapsed() > WARN_INTERVAL) {
+            *received = Some(std::time::Instant::now());
             tracing::error!("{message}");
         }
         Err(tonic::Status::failed_precondition(message))

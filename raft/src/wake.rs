@@ -15,14 +15,14 @@ use tokio::sync::Notify;
 
 /// One watcher's wake-up state.
 #[derive(Debug)]
-pub struct Mark {
+pub struct Subscription {
     prefix: String,
     /// The newest revision with an event for this watcher.
     due: AtomicU64,
     wake: Notify,
 }
 
-impl Mark {
+impl Subscription {
     /// The newest revision with an event under the prefix, as far as it was published.
     pub fn due(&self) -> Revision {
         Revision(self.due.load(Ordering::Acquire))
@@ -42,8 +42,8 @@ impl Mark {
 #[derive(Debug, Default)]
 struct Table {
     /// By prefixes that end at a slash, which almost all do.
-    folders: HashMap<String, Vec<Arc<Mark>>>,
-    others: Vec<Arc<Mark>>,
+    folders: HashMap<String, Vec<Arc<Subscription>>>,
+    others: Vec<Arc<Subscription>>,
 }
 
 /// The watchers of one replica.
@@ -58,30 +58,31 @@ impl Watchers {
     }
 
     /// Registers a watcher. The caller must mark it for earlier revisions.
-    pub fn enter(&self, prefix: &str) -> Arc<Mark> {
-        let mark = Arc::new(Mark { prefix: prefix.to_owned(), due: AtomicU64::new(0), wake: Notify::new() });
+    pub fn enter(&self, prefix: &str) -> Arc<Subscription> {
+        let subscription =
+            Arc::new(Subscription { prefix: prefix.to_owned(), due: AtomicU64::new(0), wake: Notify::new() });
         let mut table = self.table();
         if prefix.ends_with('/') {
-            table.folders.entry(prefix.to_owned()).or_default().push(mark.clone());
+            table.folders.entry(prefix.to_owned()).or_default().push(subscription.clone());
         } else {
-            table.others.push(mark.clone());
+            table.others.push(subscription.clone());
         }
-        mark
+        subscription
     }
 
     /// Unregisters a watcher.
-    pub fn leave(&self, mark: &Arc<Mark>) {
+    pub fn leave(&self, subscription: &Arc<Subscription>) {
         let mut table = self.table();
-        let remove = |marks: &mut Vec<Arc<Mark>>| {
-            if let Some(at) = marks.iter().position(|other| Arc::ptr_eq(other, mark)) {
-                marks.swap_remove(at);
+        let remove = |subscriptions: &mut Vec<Arc<Subscription>>| {
+            if let Some(at) = subscriptions.iter().position(|other| Arc::ptr_eq(other, subscription)) {
+                subscriptions.swap_remove(at);
             }
         };
-        match table.folders.get_mut(&mark.prefix) {
-            Some(marks) => {
-                remove(marks);
-                if marks.is_empty() {
-                    table.folders.remove(&mark.prefix);
+        match table.folders.get_mut(&subscription.prefix) {
+            Some(subscriptions) => {
+                remove(subscriptions);
+                if subscriptions.is_empty() {
+                    table.folders.remove(&subscription.prefix);
                 }
             }
             None => remove(&mut table.others),
@@ -89,43 +90,43 @@ impl Watchers {
     }
 
     /// Marks and returns the affected watchers. Wake them once the events are readable.
-    pub fn mark(&self, events: &[Arc<Event>]) -> Vec<Arc<Mark>> {
+    pub fn mark(&self, events: &[Arc<Event>]) -> Vec<Arc<Subscription>> {
         let table = self.table();
         let mut marked = Vec::new();
-        let mut raise = |mark: &Arc<Mark>, revision| {
-            if mark.raise(revision) {
-                marked.push(mark.clone());
+        let mut raise = |subscription: &Arc<Subscription>, revision| {
+            if subscription.raise(revision) {
+                marked.push(subscription.clone());
             }
         };
         for event in events {
             for (slash, _) in event.key.match_indices('/') {
-                for mark in table.folders.get(&event.key[..=slash]).into_iter().flatten() {
-                    raise(mark, event.revision);
+                for subscription in table.folders.get(&event.key[..=slash]).into_iter().flatten() {
+                    raise(subscription, event.revision);
                 }
             }
-            for mark in table.others.iter().filter(|mark| event.key.starts_with(&mark.prefix)) {
-                raise(mark, event.revision);
+            for subscription in table.others.iter().filter(|subscription| event.key.starts_with(&subscription.prefix)) {
+                raise(subscription, event.revision);
             }
         }
         marked
     }
 
     /// Marks all watchers, for example after a snapshot is installed.
-    pub fn mark_all(&self, revision: Revision) -> Vec<Arc<Mark>> {
+    pub fn mark_all(&self, revision: Revision) -> Vec<Arc<Subscription>> {
         let table = self.table();
         let all = table.folders.values().flatten().chain(&table.others);
-        all.filter(|mark| mark.raise(revision)).cloned().collect()
+        all.filter(|subscription| subscription.raise(revision)).cloned().collect()
     }
 
     /// Marks a new watcher before its first read.
-    pub fn begin(mark: &Mark, revision: Revision) {
-        mark.raise(revision);
+    pub fn begin(subscription: &Subscription, revision: Revision) {
+        subscription.raise(revision);
     }
 
     /// Wakes the marked watchers.
-    pub fn wake(marked: &[Arc<Mark>]) {
-        for mark in marked {
-            mark.wake.notify_one();
+    pub fn wake(marked: &[Arc<Subscription>]) {
+        for subscription in marked {
+            subscription.wake.notify_one();
         }
     }
 
@@ -151,12 +152,12 @@ mod tests {
             ["/", "/a/b/", "/a/bc/", "/a/b", "/a/b/c/d/"].map(|prefix| watchers.enter(prefix));
         let marked = watchers.mark(&[event("/a/b/c", 7), event("/a/b/d", 7)]);
         assert_eq!(marked.len(), 3, "each once for a revision");
-        assert_eq!([&all, &folder, &name].map(|mark| mark.due()), [Revision(7); 3]);
-        assert_eq!([&sibling, &longer].map(|mark| mark.due()), [Revision(0); 2]);
+        assert_eq!([&all, &folder, &name].map(|subscription| subscription.due()), [Revision(7); 3]);
+        assert_eq!([&sibling, &longer].map(|subscription| subscription.due()), [Revision(0); 2]);
         watchers.mark(&[event("/a/b/c", 5)]);
         assert_eq!(folder.due(), Revision(7), "never back");
-        for mark in [all, folder, sibling, name, longer] {
-            watchers.leave(&mark);
+        for subscription in [all, folder, sibling, name, longer] {
+            watchers.leave(&subscription);
         }
         assert_eq!(watchers.count(), 0);
     }

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::blocking::{blocking, known_bug};
 use crate::health::{Failure, Health};
 use crate::store::{StoreError, WatchSource};
-use crate::wake::{Mark, Watchers};
+use crate::wake::{Subscription, Watchers};
 use crate::{query, schema};
 
 /// The ring's bounds: 8,192 events are some seconds of the fastest writing; 8 MiB keeps a hub's idle footprint small
@@ -86,7 +86,7 @@ pub struct Shared {
     ring: RwLock<Ring>,
     watchers: Watchers,
     readers: Mutex<Readers>,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     generation: AtomicU64,
     pub health: Arc<Health>,
 }
@@ -100,7 +100,7 @@ impl Shared {
             ring: RwLock::new(Ring { floor: revision, ..Ring::default() }),
             watchers: Watchers::default(),
             readers: Mutex::new(Readers { path: path.to_owned(), generation, idle: Vec::new() }),
-            turns: Arc::new(Semaphore::new(READERS)),
+            permits: Arc::new(Semaphore::new(READERS)),
             generation: AtomicU64::new(generation),
             health,
         }
@@ -178,12 +178,12 @@ impl Shared {
         self: &Arc<Self>,
         read: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let turn = Arc::clone(&self.turns).acquire_owned().await.map_err(StoreError::storage)?;
+        let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(StoreError::storage)?;
         let shared = Arc::clone(self);
         let work = move || {
             let result = shared.read(read);
             // Release the permit now; on a busy hub the caller resumes much later.
-            drop(turn);
+            drop(permit);
             result
         };
         match blocking(work).await {
@@ -222,7 +222,7 @@ pub struct LocalWatch {
     shared: Arc<Shared>,
     at: Revision,
     prefix: String,
-    mark: Arc<Mark>,
+    mark: Arc<Subscription>,
     failures: watch::Receiver<Option<Failure>>,
 }
 

@@ -136,14 +136,17 @@ async fn corruption_is_detected_or_harmless() {
                 harmless += 1;
             }
             Err(error) => {
-                let mut said = error.to_string();
+                let mut message = error.to_string();
                 let mut source = std::error::Error::source(&error);
                 while let Some(error) = source {
-                    said += &format!(": {error}");
+                    message += &format!(": {error}");
                     source = error.source();
                 }
-                assert!(name != "lock" && !name.starts_with("catalog"), "{what} can be made again, and is not: {said}");
-                println!("{what}: {said}");
+                assert!(
+                    name != "lock" && !name.starts_with("catalog"),
+                    "{what} can be made again, and is not: {message}"
+                );
+                println!("{what}: {message}");
                 noticed += 1;
             }
         }

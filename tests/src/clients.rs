@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 use crate::connection::{Call, Connection, Protocol};
 use crate::federation::{DEADLINE, Federation};
-use crate::history::watches::Told;
+use crate::history::watches::Notification;
 use crate::history::{Kind, Operation, linear, revisions, watches};
 
 const LINKS: &str = "/apis/fluvial.io/v1alpha1/links";
@@ -53,7 +53,7 @@ pub struct Clients {
     runtime: Runtime,
     shared: Arc<Shared>,
     tasks: JoinSet<Vec<(usize, Operation)>>,
-    watchers: JoinSet<Vec<Vec<Told>>>,
+    watchers: JoinSet<Vec<Vec<Notification>>>,
     /// Each register's initial value.
     initial: Vec<u64>,
     /// The revision at the start of the run.
@@ -70,7 +70,7 @@ pub struct Outcome {
     /// Operations with an unknown outcome.
     pub unknown: usize,
     /// Events delivered to watchers.
-    pub told: usize,
+    pub notifications: usize,
     /// Gaps between acknowledged writes that exceeded [`OUTAGE`].
     pub outages: Vec<Duration>,
 }
@@ -133,7 +133,7 @@ impl Clients {
     #[track_caller]
     pub fn judge(mut self) -> Outcome {
         self.shared.stop.store(true, Ordering::Relaxed);
-        let (histories, told) = self.runtime.block_on(async {
+        let (histories, notifications) = self.runtime.block_on(async {
             let mut histories = vec![Vec::new(); self.shared.registers.len()];
             while let Some(ended) = self.tasks.join_next().await {
                 for (register, operation) in ended.expect("a client does not panic") {
@@ -142,10 +142,10 @@ impl Clients {
             }
             let latest = histories.iter().flatten().filter_map(|one: &Operation| one.revision).max();
             self.shared.latest.store(latest.unwrap_or(self.from), Ordering::Relaxed);
-            let told = timeout(DEADLINE, self.watchers.join_all()).await;
-            (histories, told.expect("every watcher is told of the latest change"))
+            let notifications = timeout(DEADLINE, self.watchers.join_all()).await;
+            (histories, notifications.expect("every watcher is told of the latest change"))
         });
-        let mut outcome = Outcome { writes: 0, reads: 0, unknown: 0, told: 0, outages: outages(&histories) };
+        let mut outcome = Outcome { writes: 0, reads: 0, unknown: 0, notifications: 0, outages: outages(&histories) };
         for (number, history) in histories.iter().enumerate() {
             let (name, value) = (&self.shared.registers[number], self.initial[number]);
             outcome.writes += history.iter().filter(|one| one.wrote().is_some()).count();
@@ -164,9 +164,9 @@ impl Clients {
                     of.join("\n")
                 );
             }
-            for told in told.iter().map(|told| &told[number]) {
-                outcome.told += told.len();
-                if let Err(wrong) = watches::check(history, self.from, told) {
+            for notifications in notifications.iter().map(|notifications| &notifications[number]) {
+                outcome.notifications += notifications.len();
+                if let Err(wrong) = watches::check(history, self.from, notifications) {
                     panic!("a watcher of {name}: {wrong}");
                 }
             }
@@ -298,18 +298,23 @@ async fn work(
 }
 
 /// Watches all registers on one hub from a revision, resuming after disconnects.
-async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Told>> {
-    let mut told = vec![Vec::new(); shared.registers.len()];
+async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Notification>> {
+    let mut notifications = vec![Vec::new(); shared.registers.len()];
     let mut last = from;
     while last < shared.latest.load(Ordering::Relaxed) {
         // Ignore errors: the next iteration resumes the watch.
-        let _ = watch_once(&shared, &address, &mut last, &mut told).await;
+        let _ = watch_once(&shared, &address, &mut last, &mut notifications).await;
         tokio::time::sleep(REST).await;
     }
-    told
+    notifications
 }
 
-async fn watch_once(shared: &Shared, address: &str, last: &mut u64, told: &mut [Vec<Told>]) -> Result<()> {
+async fn watch_once(
+    shared: &Shared,
+    address: &str,
+    last: &mut u64,
+    notifications: &mut [Vec<Notification>],
+) -> Result<()> {
     use http_body_util::BodyExt as _;
     let path = format!("{LINKS}?watch=true&resourceVersion={last}");
     let mut connection = timeout(PATIENCE, Connection::open(address, &shared.tls, Protocol::Http1)).await??;
@@ -332,7 +337,7 @@ async fn watch_once(shared: &Shared, address: &str, last: &mut u64, told: &mut [
             let (value, revision) = register(&event["object"])?;
             let name = event.pointer("/object/metadata/name").and_then(Value::as_str).unwrap_or_default();
             let at = shared.registers.iter().position(|known| known == name).context("an unknown register")?;
-            told[at].push(Told { revision, value });
+            notifications[at].push(Notification { revision, value });
             *last = revision;
         }
     }

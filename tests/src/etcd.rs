@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::bed::{bed_bin, free_port};
 use crate::federation::{DEADLINE, Process};
-use crate::output::said;
+use crate::output::stdout_of;
 use crate::wait::wait_for;
 
 /// The name in the certificate of `cert.pem`.
@@ -116,7 +116,7 @@ impl Etcd {
             self.running().try_for_each(|member| {
                 let mut command = Command::new(&program);
                 command.args(["--endpoints", &format!("{scheme}://{}", self.address(member)), "endpoint", "health"]);
-                said(self.secured(&mut command).output().expect("etcdctl can be started")).map(|_| ())
+                stdout_of(self.secured(&mut command).output().expect("etcdctl can be started")).map(|_| ())
             })
         });
     }
@@ -128,7 +128,7 @@ impl Etcd {
     pub fn ctl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(bed_bin("etcdctl"));
         command.args(["--endpoints", &self.endpoints().join(",")]).args(arguments);
-        said(self.secured(&mut command).output().expect("etcdctl can be started"))
+        stdout_of(self.secured(&mut command).output().expect("etcdctl can be started"))
     }
 
     fn secured<'a>(&self, command: &'a mut Command) -> &'a mut Command {

@@ -24,8 +24,8 @@ pub fn more(federation: &Federation, clients: &Clients, what: &str) {
     let (since, aim) = (Instant::now(), clients.acknowledged() + SOME);
     wait_for(DEADLINE, what, || {
         let now = clients.acknowledged();
-        let said = || (1..=federation.urls.len()).map(|hub| federation.last_log_lines(&format!("hub-{hub}")));
-        if now >= aim { Ok(()) } else { Err((now, said().collect::<Vec<_>>())) }
+        let output = || (1..=federation.urls.len()).map(|hub| federation.last_log_lines(&format!("hub-{hub}")));
+        if now >= aim { Ok(()) } else { Err((now, output().collect::<Vec<_>>())) }
     });
     eprintln!("{what}: after {:?}", since.elapsed());
 }
@@ -53,9 +53,9 @@ pub fn under_at(
     more(federation, &clients, "writes after the fault");
     let outcome = clients.judge();
     eprintln!("{outcome:?}");
-    assert!(outcome.told > 0, "watchers were told nothing");
+    assert!(outcome.notifications > 0, "watchers were told nothing");
     agree(federation);
-    tell(&figures(&proof, seed, &outcome));
+    record_figures(&figures(&proof, seed, &outcome));
 }
 
 /// Waits until all hubs that run have the same registers.
@@ -87,7 +87,7 @@ fn figures(proof: &str, seed: Option<u64>, outcome: &Outcome) -> Value {
         "writes": outcome.writes,
         "reads": outcome.reads,
         "unknown": outcome.unknown,
-        "told": outcome.told,
+        "told": outcome.notifications,
         "outages": outages.len(),
         "outage_median_ms": outages.get(outages.len() / 2),
         "outage_max_ms": outages.last(),
@@ -97,7 +97,7 @@ fn figures(proof: &str, seed: Option<u64>, outcome: &Outcome) -> Value {
 }
 
 #[track_caller]
-fn tell(figures: &Value) {
+fn record_figures(figures: &Value) {
     eprintln!("{figures}");
     if let Some(path) = std::env::var_os("FLUVIAL_FIGURES") {
         let file = std::fs::File::options().create(true).append(true).open(path);

@@ -19,7 +19,7 @@ use crate::disk::Disk;
 use crate::network::Network;
 use crate::wait::wait_for;
 
-pub use crate::output::said;
+pub use crate::output::stdout_of;
 
 /// How long an election, a start, a join or a small operation may take on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -127,7 +127,7 @@ impl Api {
     /// # Errors
     /// With its standard error, if it exits with another code than 0.
     pub fn fluvial(&self, arguments: &[&str]) -> Result<String, String> {
-        said(self.command().args(arguments).output().expect("fluvial can be started"))
+        stdout_of(self.command().args(arguments).output().expect("fluvial can be started"))
     }
 
     /// Runs a stock `kubectl`.
@@ -137,7 +137,7 @@ impl Api {
     pub fn kubectl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(bed_bin("kubectl"));
         command.arg("--kubeconfig").arg(&self.kubeconfig).arg("--request-timeout=20s").args(arguments);
-        said(command.output().expect("kubectl can be started"))
+        stdout_of(command.output().expect("kubectl can be started"))
     }
 
     /// Applies YAML with `kubectl`.
@@ -235,14 +235,14 @@ impl Up {
             .expect("fluvial can be started");
         let stdout = child.stdout.take().expect("its output is a pipe");
         let process = Process { child };
-        let (line, said) = std::sync::mpsc::channel();
+        let (line, output) = std::sync::mpsc::channel();
         // Ends with the process, whose output it reads.
         std::thread::spawn(move || {
             let mut first = String::new();
             let _ = BufReader::new(stdout).read_line(&mut first);
             let _ = line.send(first);
         });
-        let first = said.recv_timeout(DEADLINE).unwrap_or_default();
+        let first = output.recv_timeout(DEADLINE).unwrap_or_default();
         let ready = serde_json::from_str(&first);
         let log = || std::fs::read_to_string(&log).unwrap_or_default();
         self.ready = ready.unwrap_or_else(|error| panic!("`fluvial up` printed {first:?} ({error}); {}", log()));
@@ -398,13 +398,13 @@ impl Federation {
             let mut init = Command::new(fluvial_bin());
             init.args(["hub", "init", "--listen", &listen, "--data-dir", data_dir, "--kubeconfig"]);
             init.arg(&self.api.kubeconfig).args(&self.made_with);
-            said(init.output().expect("fluvial can be started")).expect("the hub is made");
+            stdout_of(init.output().expect("fluvial can be started")).expect("the hub is made");
         } else {
             let token = self.token(&["--hub"]);
             let url = &self.urls[0];
             let mut join = self.api.command();
             join.args(["hub", "join", "--hub", url, "--token", &token, "--listen", &listen, "--data-dir", data_dir]);
-            said(join.args(&self.made_with).output().expect("fluvial can be started")).expect("the hub joins");
+            stdout_of(join.args(&self.made_with).output().expect("fluvial can be started")).expect("the hub joins");
         }
         self.urls.push(format!("https://{listen}"));
     }
@@ -525,8 +525,8 @@ impl Federation {
     #[track_caller]
     pub fn hub_ends(&mut self, number: usize) -> ExitStatus {
         let status = wait_for(DEADLINE, "the hub to end by itself", || {
-            let said = self.last_log_lines(&format!("hub-{number}"));
-            self.hub_ended(number).ok_or(said)
+            let output = self.last_log_lines(&format!("hub-{number}"));
+            self.hub_ended(number).ok_or(output)
         });
         self.hubs.remove(&number);
         status

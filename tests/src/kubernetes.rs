@@ -30,7 +30,7 @@ use self::node::Plan;
 use crate::bed::bed_bin;
 use crate::federation::{Api, DEADLINE, Process};
 use crate::network::Network;
-use crate::output::said;
+use crate::output::stdout_of;
 use crate::wait::wait_for;
 
 pub use self::image::{BUSYBOX, Image};
@@ -110,8 +110,8 @@ impl Cluster {
         cluster.until_it_answers();
         cluster.run_controllers();
         wait_for(DEADLINE, "the controllers to work", || {
-            let said = cluster.kubectl(&["get", "serviceaccount", "default"]);
-            said.map_err(|error| [error, cluster.log("kube-controller-manager")].join("\n"))
+            let output = cluster.kubectl(&["get", "serviceaccount", "default"]);
+            output.map_err(|error| [error, cluster.log("kube-controller-manager")].join("\n"))
         });
         cluster
     }
@@ -180,8 +180,8 @@ impl Cluster {
     #[track_caller]
     fn until_it_answers(&self) {
         wait_for(DEADLINE, "the API server to be ready", || {
-            let said = self.kubectl(&["get", "--raw", "/readyz"]);
-            said.map_err(|error| [error, self.log("kube-apiserver"), self.log("etcd")].join("\n"))
+            let output = self.kubectl(&["get", "--raw", "/readyz"]);
+            output.map_err(|error| [error, self.log("kube-apiserver"), self.log("etcd")].join("\n"))
         });
     }
 
@@ -350,5 +350,5 @@ fn is_ready(node: &Value) -> bool {
 fn succeed(command: &mut Command) -> String {
     let output =
         command.output().unwrap_or_else(|error| panic!("{command:?}: {error}; run `tests/bed/install kubernetes`"));
-    said(output).unwrap_or_else(|error| panic!("{command:?}: {error}"))
+    stdout_of(output).unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }

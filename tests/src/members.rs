@@ -17,16 +17,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_certs::tls::{ALPN_H2, client_config};
 use fluvial_certs::{Authority, Bundle, Identity, KeyPair};
-use fluvial_hub::data_dir::Home;
+use fluvial_hub::data_dir::DataDirectory;
 use fluvial_member_agent::connect::connect;
 use fluvial_member_agent::uplink::backoff;
 use fluvial_model::desired::Work;
 use fluvial_model::liveness::HEARTBEAT;
 use fluvial_model::report::{AgentReport, CachePhase, CacheReport, Report, ScanReport, Totals, Version};
 use fluvial_proto::v1;
-use fluvial_proto::v1::agent_message::Message as Said;
+use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
-use fluvial_proto::v1::hub_message::Message as Heard;
+use fluvial_proto::v1::hub_message::Message as FromHub;
 use jiff::Timestamp;
 use rustls::ClientConfig;
 use tokio::sync::{mpsc, watch};
@@ -57,7 +57,7 @@ pub struct CertificateIssuer {
 impl CertificateIssuer {
     /// Reads the authority of a hub on this machine.
     pub fn of_hub(folder: &Path) -> Result<Self> {
-        Ok(Self { authority: Home::new(folder).authority().context("reading the hub's authority")? })
+        Ok(Self { authority: DataDirectory::new(folder).authority().context("reading the hub's authority")? })
     }
 
     /// The TLS of the agent of `cluster`.
@@ -233,12 +233,12 @@ impl Member {
         let (out, queue) = mpsc::channel(OUTBOUND);
         let agent_report = serde_json::to_vec(&self.profile())?.into();
         let hello = v1::Hello { epoch, cursor, agent_report, ..Default::default() };
-        out.try_send(said(Said::Hello(hello)))?;
+        out.try_send(envelope(FromAgent::Hello(hello)))?;
         let mut client = AgentServiceClient::new(channel);
         let open = Box::pin(client.session(ReceiverStream::new(queue)));
         let mut heard = tokio::time::timeout(OPENING, open).await??.into_inner();
         let first = tokio::time::timeout(SILENCE, heard.message()).await??;
-        let Some(Heard::Welcome(welcome)) = first.and_then(|first| first.message) else {
+        let Some(FromHub::Welcome(welcome)) = first.and_then(|first| first.message) else {
             bail!("the hub did not begin with a welcome")
         };
         Ok(Opened { out, heard, welcome })
@@ -273,10 +273,10 @@ impl Member {
                 message = heard.message() => {
                     silence.as_mut().reset(Instant::now() + SILENCE);
                     let message = message?.context("the hub closed the session")?;
-                    if let Some(Heard::MoveAfterMs(wait)) = message.message {
+                    if let Some(FromHub::MoveAfterMs(wait)) = message.message {
                         return Ok(End::Move(Duration::from_millis(wait)));
                     }
-                    self.hear(message, &out, known).await?;
+                    self.receive(message, &out, known).await?;
                 }
                 () = &mut silence => bail!("the hub is silent"),
                 () = &mut life, if self.flaps => {
@@ -287,7 +287,7 @@ impl Member {
                 }
                 _ = beat.tick() => {
                     beats += 1;
-                    say(&out, Said::Heartbeat(v1::Heartbeat { sequence: beats })).await?;
+                    send(&out, FromAgent::Heartbeat(v1::Heartbeat { sequence: beats })).await?;
                 }
                 () = at(due) => {
                     let now = Instant::now();
@@ -295,7 +295,7 @@ impl Member {
                         if *again <= now {
                             *again = now + REPORT_AGAIN;
                             let (id, generation, report) = (id.clone(), *generation, report.clone().into());
-                            say(&out, Said::Report(v1::WorkReport { id, generation, sequence: 0, report })).await?;
+                            send(&out, FromAgent::Report(v1::WorkReport { id, generation, sequence: 0, report })).await?;
                         }
                     }
                 }
@@ -303,14 +303,14 @@ impl Member {
         }
     }
 
-    async fn hear(
+    async fn receive(
         &self,
         message: v1::HubMessage,
         out: &mpsc::Sender<v1::AgentMessage>,
         known: &mut Known,
     ) -> Result<()> {
         match message.message {
-            Some(Heard::Assign(assign)) => {
+            Some(FromHub::Assign(assign)) => {
                 let marker = self.crowd.marker.borrow().clone();
                 let awaited = !marker.is_empty() && contains(&assign.work, marker.as_bytes());
                 let work: Work = serde_json::from_slice(&assign.work)?;
@@ -319,30 +319,30 @@ impl Member {
                     known.reports.insert(assign.id.clone(), (assign.generation, serde_json::to_vec(&report)?, at));
                 }
                 let ack = v1::Ack { id: assign.id, generation: assign.generation, refused: String::new() };
-                say(out, Said::Ack(ack)).await?;
+                send(out, FromAgent::Ack(ack)).await?;
                 if awaited && !(self.flaps && self.crowd.flapping.load(Ordering::Relaxed)) {
                     self.crowd.seen().push(now_us());
                 }
             }
-            Some(Heard::Withdraw(withdraw)) => {
+            Some(FromHub::Withdraw(withdraw)) => {
                 known.reports.remove(&withdraw.id);
                 let ack = v1::Ack { id: withdraw.id, generation: withdraw.generation, refused: String::new() };
-                say(out, Said::Ack(ack)).await?;
+                send(out, FromAgent::Ack(ack)).await?;
             }
-            Some(Heard::Synced(synced)) => known.cursor = synced.revision,
-            Some(Heard::ReportStored(stored))
+            Some(FromHub::Synced(synced)) => known.cursor = synced.revision,
+            Some(FromHub::ReportStored(stored))
                 if known.reports.get(&stored.id).is_some_and(|(generation, ..)| *generation == stored.generation) =>
             {
                 known.reports.remove(&stored.id);
                 self.crowd.stored.fetch_add(1, Ordering::Relaxed);
             }
-            Some(Heard::Ask(ask)) => {
+            Some(FromHub::Ask(ask)) => {
                 let data = match ask.question {
                     Some(v1::ask::Question::WhichProcess(_)) => self.profile().process.into(),
                     _ => Vec::new(),
                 };
                 let reply = v1::AskReply { id: ask.id, data: data.into(), ..Default::default() };
-                say(out, Said::Reply(reply)).await?;
+                send(out, FromAgent::Reply(reply)).await?;
             }
             _ => {}
         }
@@ -350,12 +350,12 @@ impl Member {
     }
 }
 
-fn said(message: Said) -> v1::AgentMessage {
+fn envelope(message: FromAgent) -> v1::AgentMessage {
     v1::AgentMessage { message: Some(message) }
 }
 
-async fn say(out: &mpsc::Sender<v1::AgentMessage>, message: Said) -> Result<()> {
-    tokio::time::timeout(SILENCE, out.send(said(message)))
+async fn send(out: &mpsc::Sender<v1::AgentMessage>, message: FromAgent) -> Result<()> {
+    tokio::time::timeout(SILENCE, out.send(envelope(message)))
         .await
         .map_err(|_| anyhow!("the hub takes no messages"))??;
     Ok(())

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::output::said;
+use crate::output::stdout_of;
 
 /// The modulus that maps pids to network ids.
 const PROCESSES: u32 = 64 * 256;
@@ -27,7 +27,7 @@ pub struct Network {
 fn run<I: AsRef<OsStr>>(program: &str, arguments: impl IntoIterator<Item = I>) {
     let output = Command::new(program).args(arguments).output();
     let output = output.unwrap_or_else(|error| panic!("{program}: {error}; run `tests/bed/install` as root"));
-    said(output).unwrap_or_else(|error| panic!("{program} failed: {error}"));
+    stdout_of(output).unwrap_or_else(|error| panic!("{program} failed: {error}"));
 }
 
 /// The number that follows the first `word` of `text`; 0 without one.
@@ -104,7 +104,7 @@ impl Network {
     #[track_caller]
     fn asked(&self, machine: usize, program: &str, arguments: &[&str]) -> String {
         let output = self.command(machine, program).args(arguments).output();
-        said(output.unwrap_or_else(|error| panic!("nsenter: {error}")))
+        stdout_of(output.unwrap_or_else(|error| panic!("nsenter: {error}")))
             .unwrap_or_else(|error| panic!("{program} failed: {error}"))
     }
 

@@ -71,18 +71,18 @@ fn audit_log_lists_changes_and_detects_tampering() {
     forge(&mut federation, "DELETE FROM fv_row_audit WHERE sequence = 2", false);
     assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are whole"), "it is made again");
     forge(&mut federation, &format!("DELETE FROM fv_row_audit WHERE sequence = {last}"), true);
-    let said = api.fluvial(&["audit", "verify", "--head", head]).unwrap_err();
+    let output = api.fluvial(&["audit", "verify", "--head", head]).unwrap_err();
     assert!(
-        said.contains(&format!("record {last} is another than the one that was noted"))
-            || said.contains(&format!("record {last} was there: the end was cut off")),
-        "{said}"
+        output.contains(&format!("record {last} differs from the saved head"))
+            || output.contains(&format!("record {last} was there: the end was cut off")),
+        "{output}"
     );
     forge(&mut federation, &format!("UPDATE fv_row_audit SET \"user\" = 'user/eve' WHERE sequence = {changed}"), true);
-    let said = api.fluvial(&["audit", "verify"]).unwrap_err();
-    assert!(said.contains(&format!("record {changed} was changed")), "{said}");
+    let output = api.fluvial(&["audit", "verify"]).unwrap_err();
+    assert!(output.contains(&format!("record {changed} was changed")), "{output}");
     forge(&mut federation, "DELETE FROM fv_row_audit WHERE sequence = 2", true);
-    let said = api.fluvial(&["audit", "verify"]).unwrap_err();
-    assert!(said.contains("record 3 follows record 1"), "{said}");
+    let output = api.fluvial(&["audit", "verify"]).unwrap_err();
+    assert!(output.contains("record 3 follows record 1"), "{output}");
 }
 
 #[test]
@@ -97,12 +97,12 @@ fn audit_log_is_identical_on_all_hubs_across_leader_changes() {
         }
         let hub = number % 3 + 1;
         wait_for(DEADLINE, "the namespace is made", || match federation.on(hub, &["create", "namespace", name]) {
-            Err(said) if !said.contains("AlreadyExists") => Err(said),
+            Err(output) if !output.contains("AlreadyExists") => Err(output),
             _ => Ok(()),
         });
     }
-    let said = wait_for(DEADLINE, "the trail is whole", || federation.api.fluvial(&["audit", "verify"]));
-    assert!(said.contains("are whole"), "{said}");
+    let output = wait_for(DEADLINE, "the trail is whole", || federation.api.fluvial(&["audit", "verify"]));
+    assert!(output.contains("are whole"), "{output}");
     let head = federation.api.fluvial(&["audit", "head"]).unwrap();
     let (sequence, hash) = head.trim().split_once(':').unwrap();
     let question = federation.folder().join("question.json");
@@ -111,8 +111,8 @@ fn audit_log_is_identical_on_all_hubs_across_leader_changes() {
     let question = question.to_str().unwrap();
     for hub in 1..=3 {
         wait_for(DEADLINE, "the hub has the same record", || {
-            let said = federation.on(hub, &["create", "--raw", "/apis/fluvial.io/v1alpha1/query", "-f", question])?;
-            if said.contains(hash) { Ok(()) } else { Err(said) }
+            let output = federation.on(hub, &["create", "--raw", "/apis/fluvial.io/v1alpha1/query", "-f", question])?;
+            if output.contains(hash) { Ok(()) } else { Err(output) }
         });
     }
     // Joins are logged with the identities they created.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, said};
+use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::Mounted;
 use fluvial_tests::steps::{file_uri, s3_options};
@@ -37,7 +37,7 @@ fn backup(api: &Api, dataset: &str, repository: &str, name: &str) -> Value {
 fn restic(repository: &Path, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new("restic");
     command.args(["--no-cache", "--repo"]).arg(repository).args(arguments).env("RESTIC_PASSWORD", PASSWORD);
-    said(command.output().expect("restic: run tests/bed/install"))
+    stdout_of(command.output().expect("restic: run tests/bed/install"))
 }
 
 /// The directory of a `file://` home.

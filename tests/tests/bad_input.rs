@@ -50,8 +50,8 @@ fn bad_objects_are_refused_with_the_field_that_is_wrong() {
         // Skip client-side validation to get the hub's own error.
         let validate = if what == "unknown field" { "--validate=strict" } else { "--validate=false" };
         let refused = api.kubectl(&["create", validate, "-f", file.to_str().unwrap()]);
-        let said = refused.expect_err(what);
-        assert!(said.contains(field), "{what}: {said}");
+        let output = refused.expect_err(what);
+        assert!(output.contains(field), "{what}: {output}");
     }
     // Too deep or too large for kubectl to parse, so sent raw.
     let depth = format!("{}1{}", "{\"deeper\":".repeat(5000), "}".repeat(5000));
@@ -60,13 +60,13 @@ fn bad_objects_are_refused_with_the_field_that_is_wrong() {
         let file = up.folder().join("object.json");
         fs::write(&file, body).unwrap();
         let path = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
-        let said = api.kubectl(&["create", "--raw", path, "-f", file.to_str().unwrap()]).expect_err(what);
-        assert!(!said.contains("panick") && !said.contains("EOF"), "{what}: {said}");
+        let output = api.kubectl(&["create", "--raw", path, "-f", file.to_str().unwrap()]).expect_err(what);
+        assert!(!output.contains("panick") && !output.contains("EOF"), "{what}: {output}");
     }
     assert_eq!(state(api), before);
     // As in Fluid, an unsupported scheme is accepted and reported in the status.
     let odd = api.fluvial(&["dataset", "create", "odd", "--mount", "gopher://x/y", "--wait", "--timeout", "60s"]);
-    assert!(odd.as_ref().is_err_and(|said| said.contains("gopher")), "{odd:?}");
+    assert!(odd.as_ref().is_err_and(|output| output.contains("gopher")), "{odd:?}");
     // The hub still works.
     fs::create_dir_all(up.folder().join("good")).unwrap();
     api.path_dataset("good", &up.folder().join("good"));
@@ -83,16 +83,16 @@ fn invalid_file_names_and_escaping_symlinks_are_rejected() {
     fs::write(up.folder().join("secret"), "not in the mount").unwrap();
     std::os::unix::fs::symlink("../secret", links.join("out")).unwrap();
 
-    let said = api
+    let output = api
         .fluvial(&["dataset", "create", "latin", "--mount", &file_uri(&latin), "--wait", "--timeout", "30s"])
         .unwrap_err();
-    assert!(said.contains("caf\\xe9.txt") || said.contains("caf\\\\xe9.txt"), "{said}");
+    assert!(output.contains("caf\\xe9.txt") || output.contains("caf\\\\xe9.txt"), "{output}");
 
     // A link is kept as a link and never followed: what it points to is not part of the dataset.
     let linked =
         api.fluvial(&["dataset", "create", "links", "--mount", &file_uri(&links), "--wait", "--timeout", "30s"]);
     match linked {
-        Err(said) => assert!(said.contains("out"), "{said}"),
+        Err(output) => assert!(output.contains("out"), "{output}"),
         Ok(_) => {
             let read = api.fluvial(&["dataset", "cat", "links", "out"]);
             assert!(!read.unwrap_or_default().contains("not in the mount"), "a link led out of the mount");
@@ -188,9 +188,9 @@ fn unwritable_storage_fails_the_migration_with_the_reason() {
         ("frozen", &["read-only", "Read-only"]),
     ] {
         let name = format!("m-{storage}");
-        let begun = api.fluvial(&["migrate", "tree", "--to", storage, "--name", &name]);
-        let said = match begun {
-            Err(said) => said,
+        let started = api.fluvial(&["migrate", "tree", "--to", storage, "--name", &name]);
+        let output = match started {
+            Err(output) => output,
             // The migration may wait for space or valid credentials, but must say so. It is then cancelled.
             Ok(_) => {
                 let found = api.wait_until("datamigrate", &name, "/status/message", |message| {
@@ -204,8 +204,8 @@ fn unwritable_storage_fails_the_migration_with_the_reason() {
                 status["message"].as_str().unwrap().to_owned()
             }
         };
-        assert!(words.iter().any(|word| said.contains(word)), "{storage}: {said}");
-        assert!(!said.contains(&minio.secret_key), "{storage}: a secret is shown");
+        assert!(words.iter().any(|word| output.contains(word)), "{storage}: {output}");
+        assert!(!output.contains(&minio.secret_key), "{storage}: a secret is shown");
     }
     let homes = api.get("dataset", "tree").unwrap()["status"]["homes"].clone();
     assert!(homes.as_array().is_none_or(Vec::is_empty), "{homes}");
@@ -244,8 +244,8 @@ fn writing_endless_or_oversized_queries_are_rejected_without_harm() {
         "select * from no_such_table",
         "",
     ] {
-        let said = api.query(sql).expect_err(sql);
-        assert!(said.starts_with("error: ") && said.trim().lines().count() <= 3, "{sql}: {said}");
+        let output = api.query(sql).expect_err(sql);
+        assert!(output.starts_with("error: ") && output.trim().lines().count() <= 3, "{sql}: {output}");
     }
     let label = "select count(*) as n from datasets where name = 'd'' or ''1''=''1'";
     assert_eq!(api.query(label).unwrap()[0]["n"], 0);

@@ -11,7 +11,7 @@ use fluvial_model::kinds::Dataset;
 use fluvial_model::resource::Resource as _;
 use fluvial_tests::bed::{free_port, repo_root};
 use fluvial_tests::engines::{self, mount, object, s3_mount, tier};
-use fluvial_tests::federation::{Process, said};
+use fluvial_tests::federation::{Process, stdout_of};
 use fluvial_tests::mount::Mounted;
 use fluvial_tests::postgres::Postgres;
 use fluvial_tests::steps::file_uri;
@@ -174,7 +174,7 @@ fn alluxio_mounts_buckets_and_folders_loads_recovers_and_scales() {
 fn vineyard(mounted: &Mounted, code: &str) -> Result<String, String> {
     let program = format!("import numpy, vineyard\nclient = vineyard.connect('vineyard.sock')\n{code}");
     let mut python = Command::new(engines::home("vineyardd").join("python"));
-    said(python.current_dir(&mounted.directory).args(["-c", &program]).output().unwrap())
+    stdout_of(python.current_dir(&mounted.directory).args(["-c", &program]).output().unwrap())
 }
 
 #[test]

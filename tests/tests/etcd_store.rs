@@ -5,7 +5,7 @@ use std::process::Command;
 
 use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::etcd::Etcd;
-use fluvial_tests::federation::{Api, DEADLINE, Federation, said};
+use fluvial_tests::federation::{Api, DEADLINE, Federation, stdout_of};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
@@ -98,9 +98,9 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     scanned(&survivor, "last", &folder);
 
     // All hubs have the same audit log, including the restarted one and one that resyncs from scratch.
-    let trail = |api: &Api| api.query("select sequence, hash from audit order by sequence").unwrap();
+    let audit_log = |api: &Api| api.query("select sequence, hash from audit order by sequence").unwrap();
     wait_for(DEADLINE, "the same trail", || {
-        let (ours, theirs) = (trail(&survivor), trail(&back));
+        let (ours, theirs) = (audit_log(&survivor), audit_log(&back));
         let long = ours.as_array().is_some_and(|rows| rows.len() > 5);
         if long && ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });
@@ -108,7 +108,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     std::fs::remove_dir_all(federation.hub_dir(leader).join("replica")).unwrap();
     federation.run_hub(leader);
     wait_for(DEADLINE, "the same trail, read anew", || {
-        let (ours, theirs) = (trail(&survivor), back.query("select sequence, hash from audit order by sequence")?);
+        let (ours, theirs) = (audit_log(&survivor), back.query("select sequence, hash from audit order by sequence")?);
         if ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });
 
@@ -122,7 +122,7 @@ fn hub_reports_etcd_misconfiguration() {
     let etcd = Etcd::start(1, false);
     etcd.wait();
     let folder = tempfile::tempdir().unwrap();
-    let fluvial = |arguments: &[&str]| said(Command::new(fluvial_bin()).args(arguments).output().unwrap());
+    let fluvial = |arguments: &[&str]| stdout_of(Command::new(fluvial_bin()).args(arguments).output().unwrap());
     let make = |name: &str, endpoint: &str| {
         let (data_dir, kubeconfig) = (folder.path().join(name), folder.path().join("kubeconfig"));
         let (data_dir, kubeconfig) = (data_dir.to_str().unwrap(), kubeconfig.to_str().unwrap());

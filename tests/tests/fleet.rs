@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_proto::v1;
-use fluvial_proto::v1::agent_message::Message as Said;
-use fluvial_proto::v1::hub_message::Message as Heard;
+use fluvial_proto::v1::agent_message::Message as FromAgent;
+use fluvial_proto::v1::hub_message::Message as FromHub;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::members::{CertificateIssuer, Member, MemberStats, Opened};
 use fluvial_tests::wait::wait_for;
@@ -90,7 +90,7 @@ async fn beat(out: tokio::sync::mpsc::Sender<v1::AgentMessage>) {
     let mut every = tokio::time::interval(Duration::from_secs(1));
     for sequence in 1.. {
         every.tick().await;
-        let message = v1::AgentMessage { message: Some(Said::Heartbeat(v1::Heartbeat { sequence })) };
+        let message = v1::AgentMessage { message: Some(FromAgent::Heartbeat(v1::Heartbeat { sequence })) };
         if out.send(message).await.is_err() {
             return;
         }
@@ -103,11 +103,11 @@ async fn read_until(opened: &mut Opened, last: &str) -> usize {
     let reading = async {
         loop {
             match opened.heard.message().await.unwrap().unwrap().message.unwrap() {
-                Heard::Assign(assign) => {
+                FromHub::Assign(assign) => {
                     assignments += 1;
                     found |= String::from_utf8_lossy(&assign.work).contains(last);
                 }
-                Heard::Synced(_) if found => return,
+                FromHub::Synced(_) if found => return,
                 _ => {}
             }
         }

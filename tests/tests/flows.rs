@@ -94,17 +94,17 @@ fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
         load("first", ""),
     ]))
     .unwrap();
-    api.wait_until("dataload", "second", "/status/message", |said| {
-        said.as_str().is_some_and(|said| said.contains("until DataLoad first is complete"))
+    api.wait_until("dataload", "second", "/status/message", |output| {
+        output.as_str().is_some_and(|output| output.contains("until DataLoad first is complete"))
     });
     api.fluvial(&["op", "cancel", "first"]).unwrap();
 
     let third = api.wait_until("datamigrate", "third", "/status/phase", |phase| phase == "Failed");
     assert_eq!(third["status"]["reason"], "PredecessorFailed", "{third}");
-    let said = third["status"]["message"].as_str().unwrap();
+    let output = third["status"]["message"].as_str().unwrap();
     assert!(
-        said.contains("DataLoad second") && said.contains("DataLoad first") && said.contains("cancelled"),
-        "{said}"
+        output.contains("DataLoad second") && output.contains("DataLoad first") && output.contains("cancelled"),
+        "{output}"
     );
     assert_eq!(api.get("dataset", "tree").unwrap()["status"]["homes"].as_array().map_or(0, Vec::len), 0);
 
@@ -188,11 +188,11 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
     federation.kill_hub(leader);
     let witness = leader % 3 + 1;
     wait_for_new_leader(&federation, witness, leader);
-    let stands = |federation: &Federation| {
+    let current = |federation: &Federation| {
         let flow = federation.on(witness, &["get", "dataflow", "words", "-o", "json"])?;
         Ok::<Value, String>(serde_json::from_str::<Value>(&flow).unwrap()["status"].clone())
     };
-    wait_for(DEADLINE, "the flow to fail", || match stands(&federation)? {
+    wait_for(DEADLINE, "the flow to fail", || match current(&federation)? {
         status if status["phase"] == "Failed" => Ok(()),
         status => Err(status.to_string()),
     });
@@ -229,7 +229,7 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     };
     for (name, event) in [("lost", "ClusterLost"), ("ready", "ClusterReady")] {
         federation.api.apply(&on_event(name, event)).unwrap();
-        federation.api.wait_until("dataload", name, "/status/message", |said| said == "waits for its event");
+        federation.api.wait_until("dataload", name, "/status/message", |output| output == "waits for its event");
     }
 
     // Hang the object store so that the copy cannot finish before it is paused.
@@ -240,23 +240,23 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     federation.api.wait_until("datamigrate", "rests", "/status/phase", |phase| phase == "Paused");
     minio.go_on();
 
-    let begun = |federation: &Federation, of: &str| {
+    let started = |federation: &Federation, of: &str| {
         let selector = format!("fluvial.io/run-of={of}");
         let runs = federation.api.kubectl(&["get", "dataloads", "--selector", &selector, "-o", "name"]);
         runs.map(|runs| runs.lines().count())
     };
     federation.kill_member("b");
-    wait_for(DEADLINE, "a run because b is lost", || match begun(&federation, "lost")? {
+    wait_for(DEADLINE, "a run because b is lost", || match started(&federation, "lost")? {
         1 => Ok(()),
         runs => Err(runs.to_string()),
     });
-    assert_eq!(begun(&federation, "ready"), Ok(0));
+    assert_eq!(started(&federation, "ready"), Ok(0));
     federation.run_member("b");
-    wait_for(DEADLINE, "a run because b is back", || match begun(&federation, "ready")? {
+    wait_for(DEADLINE, "a run because b is back", || match started(&federation, "ready")? {
         1 => Ok(()),
         runs => Err(runs.to_string()),
     });
-    assert_eq!(begun(&federation, "lost"), Ok(1));
+    assert_eq!(started(&federation, "lost"), Ok(1));
 
     let rests = federation.api.get("datamigrate", "rests").unwrap();
     assert_eq!(rests["status"]["phase"], "Paused", "{rests}");
@@ -302,7 +302,7 @@ fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {
     let rests = api.wait_until("datamigrate", "first", "/status/phase", |phase| phase == "Paused");
     assert!(rests["status"]["message"].as_str().unwrap().contains("link thin carries nothing until"), "{rests}");
     minio.go_on();
-    api.wait_until("datamigrate", "third", "/status/message", |said| said.to_string().contains("link thin"));
+    api.wait_until("datamigrate", "third", "/status/message", |output| output.to_string().contains("link thin"));
     link(json!([{ "start": hour(-1), "end": hour(1) }]));
     for name in ["first", "second", "third"] {
         api.complete(name);

@@ -129,10 +129,10 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
                         sockets.push((socket, 1));
                         opened += 1;
                     }
-                    for (index, (socket, said)) in sockets.iter_mut().enumerate() {
-                        if index % 3 == 1 && *said < hello.len() {
-                            let _ = socket.try_write(&hello[*said..=*said]);
-                            *said += 1;
+                    for (index, (socket, output)) in sockets.iter_mut().enumerate() {
+                        if index % 3 == 1 && *output < hello.len() {
+                            let _ = socket.try_write(&hello[*output..=*output]);
+                            *output += 1;
                         }
                     }
                     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -183,14 +183,14 @@ async fn pour(
     let stream = tls_from(source(number), &target.address, tls, Protocol::Http2).await.unwrap();
     let (mut reader, mut writer) = tokio::io::split(stream);
     let reading = tokio::spawn(async move {
-        let (mut said, mut buffer) = (Vec::new(), [0; 4096]);
+        let (mut output, mut buffer) = (Vec::new(), [0; 4096]);
         while let Ok(count @ 1..) = reader.read(&mut buffer).await {
             // Keep only the tail, since the response may be as large as the flood.
-            said.extend_from_slice(&buffer[..count]);
-            let keep = said.len().saturating_sub(65_536);
-            said.drain(..keep);
+            output.extend_from_slice(&buffer[..count]);
+            let keep = output.len().saturating_sub(65_536);
+            output.drain(..keep);
         }
-        said
+        output
     });
     let mut sent = 0;
     let mut cut = writer.write_all(&[HELLO, first].concat()).await.is_err();
@@ -200,8 +200,8 @@ async fn pour(
         sent += bytes.len();
     }
     let _ = writer.shutdown().await;
-    let said = timeout(LIMIT, reading).await.expect("the hub closes what its caller has closed").unwrap();
-    (sent, said, cut)
+    let output = timeout(LIMIT, reading).await.expect("the hub closes what its caller has closed").unwrap();
+    (sent, output, cut)
 }
 
 /// A request that is reset immediately.
@@ -217,13 +217,13 @@ async fn floods_of_frames_are_cut_off() {
     for (who, tls) in [("an anonymous caller", &anonymous), ("a user", &target.tls)] {
         let neighbour = target.neighbour();
         // Endless headers: the hub reads only 16 KiB.
-        let begun = frame(kind::HEADERS, flag::END_STREAM, 1, &get_version());
+        let started = frame(kind::HEADERS, flag::END_STREAM, 1, &get_version());
         let more = frame(kind::CONTINUATION, 0, 1, &padding(16_000));
-        let (sent, _, cut) = pour(&target, tls, 1, &begun, |sent| (sent < 64 << 20).then(|| more.clone())).await;
+        let (sent, _, cut) = pour(&target, tls, 1, &started, |sent| (sent < 64 << 20).then(|| more.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of headers were taken");
         // Many empty frames.
         let empty = frame(kind::CONTINUATION, 0, 1, &[]).repeat(1000);
-        let (sent, _, cut) = pour(&target, tls, 2, &begun, |sent| (sent < 64 << 20).then(|| empty.clone())).await;
+        let (sent, _, cut) = pour(&target, tls, 2, &started, |sent| (sent < 64 << 20).then(|| empty.clone())).await;
         assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of empty frames were taken");
         // Rapid reset (CVE-2023-44487).
         let mut streams = (0..40_000_u32).map(|number| 1 + 2 * number);
@@ -264,9 +264,9 @@ async fn ping_flood_without_reading_hits_backpressure() {
 async fn http1(target: &Target, tls: &ClientConfig, request: &[u8]) -> String {
     let mut stream = tls_from(source(1), &target.address, tls, Protocol::Http1).await.unwrap();
     let _ = stream.write_all(request).await;
-    let mut said = vec![0; 4096];
-    let count = timeout(LIMIT, stream.read(&mut said)).await.expect("an answer").unwrap_or_default();
-    String::from_utf8_lossy(&said[..count]).lines().next().unwrap_or_default().to_owned()
+    let mut output = vec![0; 4096];
+    let count = timeout(LIMIT, stream.read(&mut output)).await.expect("an answer").unwrap_or_default();
+    String::from_utf8_lossy(&output[..count]).lines().next().unwrap_or_default().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -287,8 +287,8 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
         let began = Instant::now();
         for byte in b"GET /version HTTP/1.1\r\nx: ".iter().chain(std::iter::repeat(&b'a')) {
             let over = slow.write_all(&[*byte]).await.is_err();
-            let said = timeout(Duration::from_secs(1), slow.read(&mut [0; 1024])).await;
-            if over || said.is_ok_and(|read| !read.is_ok_and(|count| count > 0)) {
+            let output = timeout(Duration::from_secs(1), slow.read(&mut [0; 1024])).await;
+            if over || output.is_ok_and(|read| !read.is_ok_and(|count| count > 0)) {
                 return began.elapsed();
             }
             assert!(began.elapsed() < LIMIT, "a byte a second is read for ever");
@@ -319,9 +319,9 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
             assert_eq!(expected, 413, "{what}");
             continue;
         };
-        let said = String::from_utf8_lossy(&reply.body[..reply.body.len().min(300)]).into_owned();
-        assert_eq!(reply.status.as_u16(), expected, "{what}: {said}");
-        assert!(said.contains("\"kind\":\"Status\""), "{what}: {said}");
+        let output = String::from_utf8_lossy(&reply.body[..reply.body.len().min(300)]).into_owned();
+        assert_eq!(reply.status.as_u16(), expected, "{what}: {output}");
+        assert!(output.contains("\"kind\":\"Status\""), "{what}: {output}");
     }
 
     // Malformed gRPC.
@@ -335,10 +335,10 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     let endless = format!("POST {DATASETS} HTTP/1.1\r\nhost: hub\r\ncontent-type: application/json\r\n");
     let chunk = format!("{:x}\r\n{}\r\n", 65_536, " ".repeat(65_536));
     let unending = format!("{endless}transfer-encoding: chunked\r\n\r\n{}", chunk.repeat(100));
-    let said = http1(&target, tls, unending.as_bytes()).await;
-    assert!(said.contains(" 413 "), "{said}");
-    let said = http1(&target, tls, format!("{endless}content-length: 100\r\n\r\n{{").as_bytes()).await;
-    assert!(said.contains(" 408 "), "{said}");
+    let output = http1(&target, tls, unending.as_bytes()).await;
+    assert!(output.contains(" 413 "), "{output}");
+    let output = http1(&target, tls, format!("{endless}content-length: 100\r\n\r\n{{").as_bytes()).await;
+    assert!(output.contains(" 408 "), "{output}");
 
     assert!(slow_head.await.unwrap() < Duration::from_secs(30));
     target.survives("large, deep and slow requests", neighbour).await;

@@ -17,7 +17,7 @@ fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
     wait_for(DEADLINE, "a namespace to be made", || {
         match federation.on(hub, &["create", "namespace", name]) {
             // Created by an earlier attempt whose reply was lost.
-            Err(said) if said.contains("already exists") => Ok(said),
+            Err(output) if output.contains("already exists") => Ok(output),
             answer => answer,
         }
     });

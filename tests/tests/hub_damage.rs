@@ -56,10 +56,10 @@ fn is_refused(federation: &mut Federation, hub: usize, how: &str) {
     let before = federation.log(&format!("hub-{hub}")).len();
     federation.run_hub(hub);
     let status = federation.hub_ends(hub);
-    let said = federation.log(&format!("hub-{hub}"))[before..].to_owned();
-    assert_eq!(status.code(), Some(1), "{how}: {said}");
-    assert!(said.contains("new one join") || said.contains("new id"), "{how}: {said}");
-    assert!(!said.contains("panicked"), "{how}: {said}");
+    let output = federation.log(&format!("hub-{hub}"))[before..].to_owned();
+    assert_eq!(status.code(), Some(1), "{how}: {output}");
+    assert!(output.contains("new one join") || output.contains("new id"), "{how}: {output}");
+    assert!(!output.contains("panicked"), "{how}: {output}");
 }
 
 #[test]

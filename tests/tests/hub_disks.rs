@@ -13,17 +13,17 @@ const HUNG_LEADER: Duration = Duration::from_secs(10);
 /// Waits until a hub reports not ready with `words`, asserting that its process stays alive.
 #[track_caller]
 fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> String {
-    let said = wait_for(DEADLINE, "the hub to say why it is not ready", || {
+    let output = wait_for(DEADLINE, "the hub to say why it is not ready", || {
         if let Some(status) = federation.hub_ended(hub) {
             panic!("hub {hub} ended: {status}; {:?}", federation.last_log_lines(&format!("hub-{hub}")));
         }
         match ready(federation, hub) {
-            Err(said) if said.contains(words) => Ok(said),
+            Err(output) if output.contains(words) => Ok(output),
             other => Err(other),
         }
     });
     assert!(federation.log(&format!("hub-{hub}")).contains(words), "its log does not say so");
-    said
+    output
 }
 
 /// Fills a hub's disk, with another file or the hub's own writes, then frees the space.
@@ -141,8 +141,8 @@ fn hub_with_failed_disk_exits_without_acknowledging() {
             let status = federation.hub_ends(hub);
             assert!(!status.success() && status.code().is_some(), "it ends by itself, with an error: {status}");
             next_write(clients);
-            let said = federation.last_log_lines(&format!("hub-{hub}")).join(" ");
-            assert!(said.contains("the hub had to stop") && said.contains("cannot be written"), "{said}");
+            let output = federation.last_log_lines(&format!("hub-{hub}")).join(" ");
+            assert!(output.contains("the hub had to stop") && output.contains("cannot be written"), "{output}");
             federation.disks[hub - 1].start_again();
             federation.run_hub(hub);
             follows(federation, hub);

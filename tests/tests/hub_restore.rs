@@ -143,8 +143,8 @@ fn agents_keep_their_data_across_a_hub_restore() {
     reader.reads_on();
     link(&api, "before");
 
-    let said = api.fluvial(&["hub", "snapshot", "save", snapshot, "--password", &password]).unwrap();
-    assert!(said.contains("objects"), "{said}");
+    let output = api.fluvial(&["hub", "snapshot", "save", snapshot, "--password", &password]).unwrap();
+    assert!(output.contains("objects"), "{output}");
     let inspected: Value =
         serde_json::from_str(&api.fluvial(&["hub", "snapshot", "inspect", snapshot, "-o", "json"]).unwrap()).unwrap();
     assert_eq!((&inspected["trustDomain"], &inspected["epoch"]), (&"fluvial.local".into(), &1.into()));
@@ -183,7 +183,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     let restore = ["hub", "snapshot", "restore", snapshot, "--data-dir", hub.to_str().unwrap(), "--listen", &listen];
     let rest = ["--kubeconfig", kubeconfig.to_str().unwrap(), "--password", &password];
     let made = Command::new(fluvial_tests::bed::fluvial_bin()).args(restore).args(rest).output().unwrap();
-    fluvial_tests::federation::said(made).unwrap();
+    fluvial_tests::federation::stdout_of(made).unwrap();
     federation.run_hub(1);
     let restored = Api { kubeconfig: kubeconfig.clone() };
     wait_for(DEADLINE, "the restored hub answers", || restored.kubectl(&["get", "namespace", "default"]));
@@ -238,8 +238,8 @@ fn agents_keep_their_data_across_a_hub_restore() {
     // Ending the grace period removes exactly what the hub does not know.
     lost_reader.reads_on();
     lost_reader.end();
-    let said = restored.fluvial(&["hub", "snapshot", "settle"]).unwrap();
-    assert!(said.contains("is over"), "{said}");
+    let output = restored.fluvial(&["hub", "snapshot", "settle"]).unwrap();
+    assert!(output.contains("is over"), "{output}");
     wait_for(DEADLINE, "the unknown mount goes", || if lost.is_there() { Err("it is there") } else { Ok(()) });
     reader.reads_on();
     cache_ready(&restored, "cached");
@@ -302,7 +302,7 @@ fn restore_rejects_incomplete_or_foreign_files_with_a_reason() {
     damaged[whole.len() / 2] ^= 4;
     assert!(restore(&damaged, &password).contains("is damaged"));
     assert!(restore(&whole[..whole.len() / 2], &password).contains("ends too early"));
-    assert!(restore(b"a file\n", &password).contains("no snapshot of a Fluvial hub"));
+    assert!(restore(b"a file\n", &password).contains("not a snapshot of a Fluvial hub"));
     let mut newer = whole;
     newer[16] = 9;
     let newer = restore(&newer, &password);

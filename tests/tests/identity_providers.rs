@@ -42,8 +42,8 @@ fn oidc_token_grants_its_users_roles() {
     );
     up.api.apply(&provider).unwrap();
     wait_for(DEADLINE, "the provider to count", || me(&issuer.token("one", &whole)));
-    let said = me(&issuer.token("one", &whole)).unwrap();
-    assert!(said.contains("corp:ann") && said.contains("corp:vision"), "{said}");
+    let output = me(&issuer.token("one", &whole)).unwrap();
+    assert!(output.contains("corp:ann") && output.contains("corp:vision"), "{output}");
 
     // Permissions come from roles bound to the provider's group claim.
     let ann = || bearer(&up, &issuer.token("one", &whole));
@@ -84,6 +84,6 @@ fn oidc_token_grants_its_users_roles() {
     up.api.kubectl(&["delete", "identityproviders", "corp"]).unwrap();
     wait_for(DEADLINE, "the token to be worthless", || match me(&token) {
         Err(_) => Ok(()),
-        Ok(said) => Err(said),
+        Ok(output) => Err(output),
     });
 }

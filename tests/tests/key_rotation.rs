@@ -137,7 +137,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     clients.judge();
     callers.end();
     wait_for(DEADLINE, "the former administrator to be refused", || match former.kubectl(&["get", "namespaces"]) {
-        Ok(said) => Err(said),
+        Ok(output) => Err(output),
         Err(_) => Ok(()),
     });
     for hub in [1, 2, 3, joined] {
@@ -158,10 +158,10 @@ fn ca_rotation_under_load_drops_no_requests() {
     for member in ["alpha", "beta", "gamma"] {
         federation.api.wait_until("cluster", member, "/status/state", |state| state == "Ready");
     }
-    let trail = federation.api.fluvial(&["audit", "--limit", "100000", "-o", "json"]).unwrap();
+    let audit_log = federation.api.fluvial(&["audit", "--limit", "100000", "-o", "json"]).unwrap();
     for verb in ["rotate", "finish", "retire"] {
         assert!(
-            trail.contains(&format!("\"verb\":\"{verb}\"")) || trail.contains(&format!("\"verb\": \"{verb}\"")),
+            audit_log.contains(&format!("\"verb\":\"{verb}\"")) || audit_log.contains(&format!("\"verb\": \"{verb}\"")),
             "{verb} is not in the trail"
         );
     }

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use fluvial_tests::bed::bed_bin;
-use fluvial_tests::federation::{DEADLINE, Up, said};
+use fluvial_tests::federation::{DEADLINE, Up, stdout_of};
 use fluvial_tests::tree;
 
 fn dataset(name: &str, uri: &str) -> String {
@@ -79,7 +79,7 @@ fn every_verb_does_what_its_users_expect() {
     fs::set_permissions(&editor, fs::Permissions::from_mode(0o700)).unwrap();
     let mut edit = Command::new(bed_bin("kubectl"));
     edit.arg("--kubeconfig").arg(&api.kubeconfig).args(["edit", "dataset", "one"]).env("KUBE_EDITOR", &editor);
-    said(edit.output().unwrap()).unwrap();
+    stdout_of(edit.output().unwrap()).unwrap();
     let one = api.get("dataset", "one").unwrap();
     assert_eq!(one["metadata"]["annotations"]["note"], "edited");
     assert_eq!(one["metadata"]["labels"], serde_json::json!({ "team": "vision" }));
@@ -103,15 +103,15 @@ fn every_verb_does_what_its_users_expect() {
             let _ = line.send(read);
         }
     });
-    let mut told = vec![lines.recv_timeout(DEADLINE).unwrap()];
+    let mut message = vec![lines.recv_timeout(DEADLINE).unwrap()];
     kubectl(&["delete", "dataset", "two"]);
-    while !told.iter().any(|line| line.starts_with("DELETED")) {
-        told.push(lines.recv_timeout(DEADLINE).unwrap_or_else(|_| panic!("{told:?}")));
+    while !message.iter().any(|line| line.starts_with("DELETED")) {
+        message.push(lines.recv_timeout(DEADLINE).unwrap_or_else(|_| panic!("{message:?}")));
     }
     watch.kill().unwrap();
     watch.wait().unwrap();
     reading.join().unwrap();
-    assert!(told[0].starts_with("EVENT") && told[1].starts_with("ADDED"), "{told:?}");
+    assert!(message[0].starts_with("EVENT") && message[1].starts_with("ADDED"), "{message:?}");
     kubectl(&["delete", "datasets", "-l", "team=vision"]);
     assert_eq!(kubectl(&["get", "datasets", "-o", "name"]), "");
 
@@ -147,7 +147,7 @@ fn manifests_work_in_any_order_and_with_any_tool(up: &Up, uri: &str) {
     let helm = |arguments: &[&str]| {
         let mut helm = Command::new(bed_bin("helm"));
         helm.env("HOME", up.folder()).arg("--kubeconfig").arg(&api.kubeconfig).arg("--namespace=3d-vision");
-        said(helm.args(arguments).output().unwrap()).unwrap();
+        stdout_of(helm.args(arguments).output().unwrap()).unwrap();
     };
     helm(&["install", "data", chart.to_str().unwrap(), "--create-namespace"]);
     let apply = format!("-n 3d-vision apply --server-side -f {}/templates", chart.display());

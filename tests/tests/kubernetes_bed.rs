@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use fluvial_tests::federation::{DEADLINE, said};
+use fluvial_tests::federation::{DEADLINE, stdout_of};
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster, Image, Node};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn wait_for_phase(cluster: &Cluster, node: &Node, name: &str, phase: &str) {
 
 /// The kernel's id of a namespace, such as `net:[4026532177]`, as seen by `command`.
 fn namespace(mut command: Command, kind: &str) -> String {
-    said(command.arg(format!("/proc/self/ns/{kind}")).output().unwrap()).unwrap().trim().to_owned()
+    stdout_of(command.arg(format!("/proc/self/ns/{kind}")).output().unwrap()).unwrap().trim().to_owned()
 }
 
 /// Processes and mounts of this machine that have to do with any of `places`: namespaces, control groups and folders.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use fluvial_tests::bed::{bed_bin, fluvial_bin};
-use fluvial_tests::federation::said;
+use fluvial_tests::federation::stdout_of;
 use fluvial_tests::kubernetes::deployed;
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use serde_json::Value;
 const NAMESPACE: &str = "--namespace=somewhere";
 
 fn run(command: &mut Command) -> String {
-    said(command.output().unwrap()).unwrap()
+    stdout_of(command.output().unwrap()).unwrap()
 }
 
 /// The objects of a manifest, by kind and name; without the namespace, which Helm makes by itself.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fluvial_tests::engines;
-use fluvial_tests::federation::said;
+use fluvial_tests::federation::stdout_of;
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{Image, Installation, Node, deployed};
 use fluvial_tests::minio::Minio;
@@ -114,7 +114,7 @@ fn remove(bed: &Bed) {
     for node in [&bed.installation.node, &bed.two] {
         wait_for(LONG, "no directory and no mount to be left", || {
             let script = "ls /var/lib/fluvial/engines; grep -e /fluvial/engines/ -e '/kubelet/.*csi' /proc/mounts; :";
-            let left = said(node.command("sh").args(["-c", script]).output().unwrap())?;
+            let left = stdout_of(node.command("sh").args(["-c", script]).output().unwrap())?;
             if left.is_empty() { Ok(()) } else { Err(left) }
         });
     }
@@ -274,7 +274,7 @@ impl Case<'_> {
         let before = container();
         let mut kill = self.bed.installation.node.command("ctr");
         kill.args(["--namespace=k8s.io", "tasks", "kill", "--all", "--signal=KILL"]);
-        said(kill.arg(before.trim_start_matches("containerd://")).output().unwrap()).unwrap();
+        stdout_of(kill.arg(before.trim_start_matches("containerd://")).output().unwrap()).unwrap();
         wait_for(LONG, "a new container", || if container() == before { Err(self.name) } else { Ok(()) });
         self.until_serving();
     }
@@ -351,7 +351,7 @@ impl Case<'_> {
             r#"cd /var/lib/kubelet/pods/*/volumes/*csi/default-vineyard/mount && exec timeout 120 "$0" -c "$1""#;
         let code = format!("import numpy, vineyard\nclient = vineyard.connect('vineyard.sock')\n{code}");
         wait_for(LONG, "Python to succeed", || {
-            said(node.command("sh").args(["-c", script]).arg(&python).arg(&code).output().unwrap())
+            stdout_of(node.command("sh").args(["-c", script]).arg(&python).arg(&code).output().unwrap())
         });
     }
 

@@ -234,10 +234,11 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     pod["metadata"]["labels"] = json!({ "serverless.fluid.io/inject": "true" });
     pod["spec"]["terminationGracePeriodSeconds"] = json!(30);
     bed.cluster.create(&pod.to_string()).unwrap();
-    let said = || bed.cluster.kubectl(&["logs", "alone", "--all-containers", "--prefix"]).unwrap_or_else(|error| error);
+    let output =
+        || bed.cluster.kubectl(&["logs", "alone", "--all-containers", "--prefix"]).unwrap_or_else(|error| error);
     wait_for(LONG, "a pod that reads by itself to end", || match bed.cluster.get("pod", "alone") {
         Some(pod) if pod["status"]["phase"] == "Succeeded" => Ok(()),
-        other => Err(format!("{}\n{}\n{}", other.unwrap_or_default()["status"], said(), bed.logs())),
+        other => Err(format!("{}\n{}\n{}", other.unwrap_or_default()["status"], output(), bed.logs())),
     });
     assert_eq!(bed.cluster.kubectl(&["logs", "alone", "--container=main"]).unwrap().trim(), expected);
     let done = bed.cluster.get("pod", "alone").unwrap();
@@ -254,10 +255,10 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
         wait_for(LONG, "a pod to read by itself", || {
             let pod = bed.cluster.get("pod", "killed").unwrap_or_default();
             let restarts = pod["status"]["containerStatuses"][0]["restartCount"].as_u64();
-            let said = bed.cluster.kubectl(&["logs", "killed", "--container=main"])?;
+            let output = bed.cluster.kubectl(&["logs", "killed", "--container=main"])?;
             match restarts {
-                Some(now) if now >= starts && said.starts_with(expected) => Ok(()),
-                _ => Err(format!("{said}\n{}\n{}", pod["status"], bed.logs())),
+                Some(now) if now >= starts && output.starts_with(expected) => Ok(()),
+                _ => Err(format!("{output}\n{}\n{}", pod["status"], bed.logs())),
             }
         });
     };

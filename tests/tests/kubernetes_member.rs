@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use fluvial_tests::federation::{DEADLINE, Federation, said};
+use fluvial_tests::federation::{DEADLINE, Federation, stdout_of};
 use fluvial_tests::kubernetes::{Cluster, Member, SCARCE};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::promise::promised;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 fn source(folder: PathBuf) -> (String, String) {
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("large"), tree::bytes(1, 64 << 20)).unwrap();
-    let sum = said(Command::new("sha256sum").arg(folder.join("large")).output().unwrap()).unwrap();
+    let sum = stdout_of(Command::new("sha256sum").arg(folder.join("large")).output().unwrap()).unwrap();
     let digest = sum.split(' ').next().unwrap();
     (folder.display().to_string(), format!("{digest}  /data/large"))
 }
@@ -64,7 +64,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     assert_eq!((processes.len(), mounts), (1, 3), "one mount, shown to two pods");
 
     for _ in 0..2 {
-        said(member.node.command("kill").arg("-KILL").args(member.mounts().0).output().unwrap()).unwrap();
+        stdout_of(member.node.command("kill").arg("-KILL").args(member.mounts().0).output().unwrap()).unwrap();
         member.until_read_again("first", &expected);
     }
     // The agent opens files, so readers wait until it restarts.
@@ -72,7 +72,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     member.run_agent();
     member.until_read_again("second", &expected);
     member.federation.api.wait_until("cluster", "k", "/status/state", |state| state == "Ready");
-    said(member.node.command("kill").arg("-KILL").args(member.mounts().0).output().unwrap()).unwrap();
+    stdout_of(member.node.command("kill").arg("-KILL").args(member.mounts().0).output().unwrap()).unwrap();
     member.until_read_again("first", &expected);
     member.until_read_again("second", &expected);
 
@@ -93,8 +93,8 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     };
     let seen = |pointer, expected: &str| {
         wait_for(DEADLINE, "the view to change", || {
-            let said = member.cluster.kubectl(&["get", "dataset", "view", "--namespace=team", pointer])?;
-            if said == expected { Ok(()) } else { Err(format!("{said}\n{}", member.log())) }
+            let output = member.cluster.kubectl(&["get", "dataset", "view", "--namespace=team", pointer])?;
+            if output == expected { Ok(()) } else { Err(format!("{output}\n{}", member.log())) }
         });
     };
     let (phase, reason) = ("--output=jsonpath={.status.phase}", "--output=jsonpath={.status.conditions[0].reason}");
@@ -353,8 +353,8 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let foreign = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: foreign}, spec: {mounts: [{mountPoint: 'juicefs:///'}]}}\n---\n\
                    {apiVersion: data.fluid.io/v1alpha1, kind: JuiceFSRuntime, metadata: {name: foreign}}";
     cluster.apply(foreign).unwrap();
-    let said = cluster.wait_until("dataset", "foreign", "/status/phase", |phase| phase == "Failed");
-    assert!(said["status"]["conditions"].to_string().contains("scheme \\\"juicefs\\\" is not supported"), "{said}");
+    let output = cluster.wait_until("dataset", "foreign", "/status/phase", |phase| phase == "Failed");
+    assert!(output["status"]["conditions"].to_string().contains("scheme \\\"juicefs\\\" is not supported"), "{output}");
 
     let misspelt = format!("'s3://data', options: {{endpoint: '{}', regoin: x}}", minio.endpoint);
     cluster.apply(&foreign.replace("foreign", "misspelt").replace("'juicefs:///'", &misspelt)).unwrap();

@@ -66,8 +66,8 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     let plan: Value = serde_json::from_str(&plan).unwrap();
     assert_eq!(plan["seconds"], json!(3.0), "{plan}");
     assert!((plan["cost"].as_f64().unwrap() - 0.0056623).abs() < 1e-6, "{plan}");
-    let said = api.fluvial(&["migrate", "one", "--to", "s3", "--dry-run"]).unwrap();
-    assert!(said.contains("At least:   3 s") && said.contains("link egress carries"), "{said}");
+    let output = api.fluvial(&["migrate", "one", "--to", "s3", "--dry-run"]).unwrap();
+    assert!(output.contains("At least:   3 s") && output.contains("link egress carries"), "{output}");
 
     let began = Instant::now();
     api.begin_migration("one", "one", "s3");

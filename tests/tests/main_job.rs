@@ -22,10 +22,10 @@ fn demo_runs_on_any_folder_and_cleans_up() {
     let output =
         Command::new(fluvial_bin()).args(["demo", "--source"]).arg(&source).env("TMPDIR", &temporary).output().unwrap();
 
-    let (said, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{said}\n{errors}");
-    assert!(said.contains("61 files") && said.contains("all the same"), "{said}");
-    assert!(said.contains("[9/9]") && said.contains("done in"), "{said}");
+    let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{text}\n{errors}");
+    assert!(text.contains("61 files") && text.contains("all the same"), "{text}");
+    assert!(text.contains("[9/9]") && text.contains("done in"), "{text}");
     assert!(!errors.contains("ERROR"), "{errors}");
     assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo removes what it wrote");
 }

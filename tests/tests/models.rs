@@ -34,8 +34,8 @@ fn reader(how: &str, mounted: &Path, originals: &Path) -> Child {
 fn saw_all(how: &str, reader: Child) {
     let output = reader.wait_with_output().unwrap();
     assert!(output.status.success(), "{how}: {}", String::from_utf8_lossy(&output.stderr));
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let mut numbers = said.split_whitespace().map(|number| number.parse::<u64>().unwrap());
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let mut numbers = text.split_whitespace().map(|number| number.parse::<u64>().unwrap());
     let (tensors, bytes) = (numbers.next().unwrap(), numbers.next().unwrap());
     assert_eq!(tensors, SHARDS * (SHARD_MIB / 4 + 3) + 2, "{how}");
     assert!(bytes > (SHARDS * SHARD_MIB) << 20, "{how}: {bytes} bytes");

@@ -39,8 +39,8 @@ fn fsx(kind: HomeKind, operations: u32) {
         fs::write(&settings, weights).unwrap();
         let mut command = Command::new(bed_bin("fsx"));
         command.args(["-N", &operations.to_string(), "-S", &seed, "-P"]).arg(folder).arg("-f").arg(&settings);
-        let (good, said) = run(command.arg(mount.join("file")));
-        assert!(good, "FLUVIAL_SEED={seed}: {said}");
+        let (good, output) = run(command.arg(mount.join("file")));
+        assert!(good, "FLUVIAL_SEED={seed}: {output}");
     });
 }
 
@@ -58,7 +58,7 @@ fn fsx_passes_on_a_bucket() {
 fn fio(kind: HomeKind, megabytes: u32) {
     with_mount(kind, |mount, folder| {
         for (pattern, block) in [("write", "1m"), ("randwrite", "16k"), ("randrw", "64k")] {
-            let (good, said) = run(Command::new("fio").current_dir(folder).args([
+            let (good, output) = run(Command::new("fio").current_dir(folder).args([
                 "--name=job",
                 "--numjobs=4",
                 "--thread",
@@ -72,7 +72,7 @@ fn fio(kind: HomeKind, megabytes: u32) {
                 &format!("--size={megabytes}m"),
                 &format!("--directory={}", mount.display()),
             ]));
-            assert!(good && !said.contains("verify:"), "{pattern}: {said}");
+            assert!(good && !output.contains("verify:"), "{pattern}: {output}");
         }
     });
 }
@@ -109,14 +109,14 @@ fn pjdfstest_fails_where_it_is_expected_to_and_nowhere_else() {
                     naptime = 0.01\nallow_remount = false\n[dummy_auth]\n\
                     entries = [[\"nobody\", \"nogroup\"], [\"daemon\", \"daemon\"]]\n";
         fs::write(&settings, text).unwrap();
-        let (_, said) = run(Command::new(bed_bin("pjdfstest")).arg("-c").arg(&settings).arg("-p").arg(&directory));
+        let (_, output) = run(Command::new(bed_bin("pjdfstest")).arg("-c").arg(&settings).arg("-p").arg(&directory));
         let (mut passed, mut failed, mut used) = (0, BTreeSet::new(), BTreeSet::new());
         let covers = |pattern: &str, name: &str| match pattern.strip_prefix('*') {
             Some(end) => name.ends_with(end),
             None => name == pattern,
         };
         let mut unexpected = Vec::new();
-        for line in said.lines() {
+        for line in output.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             let [name, outcome] = words[..] else { continue };
             let reason = list.keys().find(|pattern| covers(pattern, name));
@@ -135,9 +135,9 @@ fn pjdfstest_fails_where_it_is_expected_to_and_nowhere_else() {
             }
         }
         let unused: Vec<&String> = list.keys().filter(|pattern| !used.contains(*pattern)).collect();
-        assert!(unexpected.is_empty(), "{unexpected:#?}\n{said}");
+        assert!(unexpected.is_empty(), "{unexpected:#?}\n{output}");
         assert!(unused.is_empty(), "these never fail: {unused:?}");
         eprintln!("{passed} passed, {} failed as expected", failed.len());
-        assert!(passed > 170, "{said}");
+        assert!(passed > 170, "{output}");
     });
 }

@@ -124,8 +124,8 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let fifo = Command::new("mkfifo").arg(at("fifo")).stderr(Stdio::piped()).output().unwrap();
     assert!(String::from_utf8_lossy(&fifo.stderr).contains("not permitted"), "{fifo:?}");
     let set = "import os,sys\ntry: os.setxattr(sys.argv[1],'user.a',b'1')\nexcept OSError as e: print(e.errno)";
-    let said = Command::new("python3").args(["-c", set]).arg(at("first")).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&said.stdout).trim(), "95", "{said:?}");
+    let output = Command::new("python3").args(["-c", set]).arg(at("first")).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "95", "{output:?}");
 
     promised("writable-mounts/rescan");
     let reader = Mounted { directory: up.folder().join("reader") };
@@ -411,9 +411,9 @@ fn rejected_writable_mount_suggests_a_fix() {
         let shown = directory.to_str().unwrap().to_owned();
         api.fluvial(&["mount", dataset, &shown, "--cluster", member, "--detach", "--timeout", "20s"]).unwrap_err()
     };
-    let said = refused(&api, "set", "a", "two");
-    assert!(said.contains("writes to the dataset already") && said.contains("ReadWriteOnce"), "{said}");
-    assert!(said.contains("--read-only"), "{said}");
+    let output = refused(&api, "set", "a", "two");
+    assert!(output.contains("writes to the dataset already") && output.contains("ReadWriteOnce"), "{output}");
+    assert!(output.contains("--read-only"), "{output}");
     let reader = Mounted { directory: federation.folder().join("two") };
     api.fluvial(&["mount", "set", reader.directory.to_str().unwrap(), "--read-only", "--detach"]).unwrap();
     reader.end(&api);
@@ -429,11 +429,11 @@ fn rejected_writable_mount_suggests_a_fix() {
     assert!(home.is_dir());
     let patch = serde_json::json!({ "spec": { "mounts": [{ "mountPoint": uri, "name": "set", "path": "/" }] } });
     api.kubectl(&["patch", "dataset", "set", "--type", "merge", "-p", &patch.to_string()]).unwrap();
-    let said = refused(&api, "set", "a", "three");
-    assert!(said.contains("homes are never written") && said.contains("\"store\""), "{said}");
+    let output = refused(&api, "set", "a", "three");
+    assert!(output.contains("homes are never written") && output.contains("\"store\""), "{output}");
     let yaml = "{apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: web}, spec: {accessModes:                 [ReadWriteMany], mounts: [{mountPoint: 'https://example.com/x', name: x}]}}";
     api.apply(yaml).unwrap();
-    let said = refused(&api, "web", "a", "four");
-    assert!(said.contains("https://example.com/x cannot be written"), "{said}");
+    let output = refused(&api, "web", "a", "four");
+    assert!(output.contains("https://example.com/x cannot be written"), "{output}");
     federation.member_arguments.clear();
 }

@@ -147,8 +147,9 @@ fn lookalike_names_stay_distinct_and_unsupported_entries_are_reported() {
         .arg(mount.directory.join("name"))
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&attributes.stdout).into_owned() + &String::from_utf8_lossy(&attributes.stderr);
-    assert!(said.starts_with("[]") || said.contains("not supported"), "{said}");
+    let output =
+        String::from_utf8_lossy(&attributes.stdout).into_owned() + &String::from_utf8_lossy(&attributes.stderr);
+    assert!(output.starts_with("[]") || output.contains("not supported"), "{output}");
 
     // The mount is busy: a process has it as its working directory.
     let mut inside = Command::new("sleep").arg("60").current_dir(&mount.directory).spawn().unwrap();
@@ -266,8 +267,8 @@ fn failed_mount_reports_why_and_shadows_no_files() {
         mount.directory.display()
     );
     api.apply(&second).unwrap();
-    let told = api.wait_until("datasetmount", "z", "/status/phase", |phase| phase == "Failed");
-    assert!(told["status"]["message"].as_str().unwrap().contains("has this directory already"), "{told}");
+    let message = api.wait_until("datasetmount", "z", "/status/phase", |phase| phase == "Failed");
+    assert!(message["status"]["message"].as_str().unwrap().contains("has this directory already"), "{message}");
     api.fluvial(&["unmount", "z"]).unwrap();
     assert_eq!(tree::difference(&source, &mount.directory), "", "the first one is not touched");
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use fluvial_tests::federation::{Federation, said};
+use fluvial_tests::federation::{Federation, stdout_of};
 use fluvial_tests::random::{Random, number, seed};
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
@@ -136,7 +136,7 @@ impl World {
     }
 
     /// Each operation's status by name, from any hub.
-    fn standings(&self, kinds: &BTreeMap<String, &str>) -> Result<BTreeMap<String, Value>, String> {
+    fn phases(&self, kinds: &BTreeMap<String, &str>) -> Result<BTreeMap<String, Value>, String> {
         let kinds: BTreeSet<&str> = kinds.values().copied().collect();
         let kinds = kinds.into_iter().collect::<Vec<_>>().join(",");
         let get = ["get", "--request-timeout=10s", &kinds, "-o", "json"];
@@ -166,14 +166,14 @@ impl World {
 
 /// The first successful answer from a hub, or else the last error.
 fn any<T>(hubs: &[usize], ask: impl Fn(usize) -> Result<T, String>) -> Result<T, String> {
-    let mut said = Err("no hub runs".to_owned());
+    let mut output = Err("no hub runs".to_owned());
     for hub in hubs {
-        said = ask(*hub);
-        if said.is_ok() {
+        output = ask(*hub);
+        if output.is_ok() {
             break;
         }
     }
-    said
+    output
 }
 
 #[test]
@@ -202,20 +202,20 @@ fn every_operation_ends_well_whoever_is_killed_meanwhile() {
             world.kill();
         }
         wait_for(LONG, "the operations to end", || {
-            let standings = world.standings(&made)?;
+            let phases = world.phases(&made)?;
             let is_over = |name: &String| {
-                let phase = standings.get(name).map_or(&Value::Null, |status| &status["phase"]);
+                let phase = phases.get(name).map_or(&Value::Null, |status| &status["phase"]);
                 ["Complete", "Failed", "Cancelled"].iter().any(|end| phase == end)
             };
             let open: Vec<_> = made.keys().filter(|name| !is_over(name)).collect();
-            let shown = |name: &&String| format!("{name} {}: {:?}", made[*name], standings.get(*name));
+            let shown = |name: &&String| format!("{name} {}: {:?}", made[*name], phases.get(*name));
             if open.is_empty() { Ok(()) } else { Err(open.iter().map(shown).collect::<Vec<_>>().join("\n")) }
         });
     }
 
-    let standings = wait_for(LONG, "a hub to answer", || world.standings(&made));
-    let bad: Vec<_> = made.keys().filter(|name| standings[*name]["phase"] != "Complete").collect();
-    let shown: Vec<_> = bad.iter().map(|name| format!("{name} {}: {}", made[*name], standings[*name])).collect();
+    let phases = wait_for(LONG, "a hub to answer", || world.phases(&made));
+    let bad: Vec<_> = made.keys().filter(|name| phases[*name]["phase"] != "Complete").collect();
+    let shown: Vec<_> = bad.iter().map(|name| format!("{name} {}: {}", made[*name], phases[*name])).collect();
     assert!(bad.is_empty(), "after {} kills:\n{}", world.killed, shown.join("\n"));
     for (name, kind) in &made {
         let number: usize = name.trim_start_matches("op-").parse().unwrap();
@@ -225,7 +225,7 @@ fn every_operation_ends_well_whoever_is_killed_meanwhile() {
     let backups = made.values().filter(|kind| **kind == "DataBackup").count() + 1;
     let mut restic = Command::new("restic");
     restic.args(["--no-cache", "snapshots", "--json", "--repo"]).arg(world.federation.folder().join("vault"));
-    let snapshots = said(restic.env("RESTIC_PASSWORD", "correct horse").output().unwrap()).unwrap();
+    let snapshots = stdout_of(restic.env("RESTIC_PASSWORD", "correct horse").output().unwrap()).unwrap();
     let snapshots: Value = serde_json::from_str(&snapshots).unwrap();
     assert_eq!(snapshots.as_array().map(Vec::len), Some(backups));
     println!("{} operations, {} kills", made.len(), world.killed);

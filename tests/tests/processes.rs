@@ -25,9 +25,9 @@ const SUMS: &str = "find . -type f -exec sha256sum {} + | LC_ALL=C sort";
 
 /// Runs a shell script in `folder` and returns its output.
 fn say(folder: &Path, script: &str) -> String {
-    let said = Command::new("sh").args(["-c", script]).current_dir(folder).output().unwrap();
-    assert!(said.status.success());
-    String::from_utf8(said.stdout).unwrap()
+    let output = Command::new("sh").args(["-c", script]).current_dir(folder).output().unwrap();
+    assert!(output.status.success());
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// The local pids whose command line matches.

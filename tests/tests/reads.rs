@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use fluvial_tests::bed::{bed_bin, free_port};
-use fluvial_tests::federation::{Api, DEADLINE, Federation, Process, Up, said};
+use fluvial_tests::federation::{Api, DEADLINE, Federation, Process, Up, stdout_of};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
@@ -120,7 +120,7 @@ fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
         .args(["-c", &script])
         .arg(bed_bin("rclone"))
         .output();
-    assert_eq!(said(rclone.unwrap()).unwrap(), "default/\nsmall");
+    assert_eq!(stdout_of(rclone.unwrap()).unwrap(), "default/\nsmall");
 
     // The large file is not placed, so it is cached when it is read.
     api.fluvial(&["cluster", "label", "b", "gpu=yes"]).unwrap();

@@ -8,7 +8,7 @@ use fluvial_tests::bed::{bed_bin, fluvial_bin, repo_root};
 use serde_json::Value;
 
 /// Runs a command, asserts success and returns its output.
-fn said(command: &mut Command) -> String {
+fn stdout_of(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{command:?}: {text}");
@@ -29,11 +29,11 @@ fn find(folder: &Path, end: &str) -> PathBuf {
 fn unpack_image(image: &Path, root: &Path) {
     let blobs = root.with_file_name("image");
     fs::create_dir_all(&blobs).unwrap();
-    said(Command::new("tar").arg("-xf").arg(image).arg("-C").arg(&blobs));
+    stdout_of(Command::new("tar").arg("-xf").arg(image).arg("-C").arg(&blobs));
     let manifest: Value = serde_json::from_reader(File::open(blobs.join("manifest.json")).unwrap()).unwrap();
     fs::create_dir_all(root).unwrap();
     let layer = blobs.join(manifest[0]["Layers"][0].as_str().unwrap());
-    said(Command::new("tar").arg("-xf").arg(layer).arg("-C").arg(root));
+    stdout_of(Command::new("tar").arg("-xf").arg(layer).arg("-C").arg(root));
 }
 
 #[test]
@@ -41,12 +41,14 @@ fn released_binary_runs_the_demo_without_rust() {
     let folder = tempfile::tempdir().unwrap();
     let (program, files) = (folder.path().join("fluvial"), folder.path().join("files"));
     // Most of a debug build is debug info.
-    said(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
-    said(Command::new(repo_root().join("deploy/release.py")).arg("--program").arg(&program).arg("--out").arg(&files));
-    said(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&files));
+    stdout_of(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
+    stdout_of(
+        Command::new(repo_root().join("deploy/release.py")).arg("--program").arg(&program).arg("--out").arg(&files),
+    );
+    stdout_of(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&files));
 
     let archive = find(&files, ".tar.gz");
-    said(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(folder.path()));
+    stdout_of(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(folder.path()));
     let unpacked = folder.path().join(archive.file_name().unwrap().to_str().unwrap().trim_end_matches(".tar.gz"));
     let bill: Value = serde_json::from_reader(File::open(unpacked.join("fluvial.spdx.json")).unwrap()).unwrap();
     assert!(bill["packages"].as_array().unwrap().len() > 300, "{bill}");
@@ -54,17 +56,18 @@ fn released_binary_runs_the_demo_without_rust() {
     assert!(licences.contains("tokio 1.") && unpacked.join("LICENSE").is_file());
 
     let environment = folder.path().join("environment");
-    said(Command::new(bed_bin("python-sdk")).args(["-m", "venv"]).arg(&environment));
+    stdout_of(Command::new(bed_bin("python-sdk")).args(["-m", "venv"]).arg(&environment));
     // The SDK's dependencies come from the test bed, so pip checks them without a network.
-    let packages = |python| said(Command::new(python).args(["-c", "import site; print(site.getsitepackages()[0])"]));
+    let packages =
+        |python| stdout_of(Command::new(python).args(["-c", "import site; print(site.getsitepackages()[0])"]));
     let link = Path::new(packages(environment.join("bin/python")).trim()).join("bed.pth");
     fs::write(link, packages(bed_bin("python-sdk"))).unwrap();
-    said(Command::new(environment.join("bin/pip")).args(["install", "--no-index"]).arg(find(&files, ".whl")));
+    stdout_of(Command::new(environment.join("bin/pip")).args(["install", "--no-index"]).arg(find(&files, ".whl")));
     let mut python = Command::new(environment.join("bin/python"));
     python.arg(repo_root().join("sdk/python/tests/installed.py"));
-    said(python.env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path()));
+    stdout_of(python.env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path()));
     let mut demo = Command::new(environment.join("bin/fluvial"));
-    assert_whole(&said(demo.arg("demo").env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path())));
+    assert_whole(&stdout_of(demo.arg("demo").env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path())));
 
     // An image has no shell and no library but its own.
     let root = folder.path().join("root");
@@ -75,7 +78,7 @@ fn released_binary_runs_the_demo_without_rust() {
     let mut container = Command::new("unshare");
     container.args(["--mount", "--pid", "--fork", "--kill-child"]).arg(format!("--mount-proc={}/proc", root.display()));
     container.arg("chroot").arg(&root).args(["/fluvial", "demo"]);
-    assert_whole(&said(container.env_remove("HOME").env_remove("CARGO_HOME").env_remove("TMPDIR")));
-    let chart = said(Command::new(bed_bin("helm")).args(["lint"]).arg(find(&files, ".tgz")));
+    assert_whole(&stdout_of(container.env_remove("HOME").env_remove("CARGO_HOME").env_remove("TMPDIR")));
+    let chart = stdout_of(Command::new(bed_bin("helm")).args(["lint"]).arg(find(&files, ".tgz")));
     assert!(chart.contains("0 chart(s) failed"), "{chart}");
 }

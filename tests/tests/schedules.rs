@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use fluvial_tests::faults::{follows, wait_for_new_leader};
-use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, said};
+use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -93,7 +93,7 @@ fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
     };
     let on_end = "  policy: OnEvent\n  trigger: { events: [{ event: OperationEnded, operation: { kind: DataLoad, name: first } }] }\n";
     load("second", on_end).unwrap();
-    api.wait_until("dataload", "second", "/status/message", |said| said == "waits for its event");
+    api.wait_until("dataload", "second", "/status/message", |output| output == "waits for its event");
 
     for count in 1..=2 {
         api.fluvial(&["load", "tree", "--name", "first", "--wait", "--timeout", "60s"]).unwrap();
@@ -138,9 +138,9 @@ fn redelivered_cloud_event_triggers_one_run() {
         "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataLoad", "metadata": { "name": "on-built", "namespace": "default" },
         "spec": { "dataset": { "name": "tree", "namespace": "default" }, "policy": "OnEvent", "trigger": trigger },
     }).to_string()).unwrap();
-    api.wait_until("dataload", "on-built", "/status/message", |said| said == "waits for its event");
+    api.wait_until("dataload", "on-built", "/status/message", |output| output == "waits for its event");
 
-    let tell = |id: &str, kind: &str| {
+    let notify = |id: &str, kind: &str| {
         let token = format!("authorization: Bearer {}", hook["token"].as_str().unwrap());
         let attributes = [("specversion", "1.0"), ("source", "/ci"), ("id", id), ("type", kind)];
         let mut curl = Command::new("curl");
@@ -148,12 +148,12 @@ fn redelivered_cloud_event_triggers_one_run() {
         for (name, value) in attributes {
             curl.args(["--header", &format!("ce-{name}: {value}")]);
         }
-        said(curl.arg(hook["events"].as_str().unwrap()).output().unwrap()).unwrap()
+        stdout_of(curl.arg(hook["events"].as_str().unwrap()).output().unwrap()).unwrap()
     };
-    assert_eq!([tell("1", "org.example.other"), tell("2", "org.example.built")], [r#"{"new":1}"#; 2]);
+    assert_eq!([notify("1", "org.example.other"), notify("2", "org.example.built")], [r#"{"new":1}"#; 2]);
     let first = complete(api, "on-built", 1);
-    assert_eq!(tell("2", "org.example.built"), r#"{"new":0}"#);
-    tell("3", "org.example.built");
+    assert_eq!(notify("2", "org.example.built"), r#"{"new":0}"#);
+    notify("3", "org.example.built");
     let both = complete(api, "on-built", 2);
     assert_eq!(both[..1], first);
 }

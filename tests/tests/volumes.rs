@@ -78,9 +78,9 @@ fn csi_sanity_finds_nothing_wrong_with_the_driver() {
     let in_state = |state: &str| specs.iter().filter(|spec| spec["State"] == state).count();
     assert!(in_state("passed") > 30, "{output}");
     let skipped = specs.iter().filter(|spec| spec["State"] == "skipped");
-    let said: BTreeSet<&str> = skipped.map(|spec| spec["Failure"]["Message"].as_str().unwrap_or_default()).collect();
+    let text: BTreeSet<&str> = skipped.map(|spec| spec["Failure"]["Message"].as_str().unwrap_or_default()).collect();
     let unexplained: Vec<_> =
-        said.iter().filter(|message| !SKIPPED.iter().any(|(known, _)| message.ends_with(known))).collect();
+        text.iter().filter(|message| !SKIPPED.iter().any(|(known, _)| message.ends_with(known))).collect();
     assert!(unexplained.is_empty(), "skipped without a reason of ours: {unexplained:#?}");
     // csi-sanity asks about a volume at the nonexistent `some/path`.
     assert!(!Path::new("some").exists(), "who asks changes nothing");
@@ -151,10 +151,10 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
 
 /// Runs a shell script as an unprivileged user and returns its output.
 fn as_nobody(script: &str) -> String {
-    let said = Command::new("sh").args(["-c", script]).uid(NOBODY).gid(NOBODY).output().unwrap();
+    let output = Command::new("sh").args(["-c", script]).uid(NOBODY).gid(NOBODY).output().unwrap();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    assert!(said.status.success(), "{script}: {}", text(&said.stderr));
-    text(&said.stdout)
+    assert!(output.status.success(), "{script}: {}", text(&output.stderr));
+    text(&output.stdout)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -67,14 +67,14 @@ impl Drop for RunningServer {
     }
 }
 
-/// Serves requests on `listener` with the handler `front`, on at most `connections` connections at a time.
+/// Serves requests on `listener` with the handler `handler`, on at most `connections` connections at a time.
 ///
 /// # Errors
 /// If the listener has no address.
 pub fn serve(
     listener: impl Into<Listener>,
     guard: Guard,
-    front: Arc<dyn RequestHandler>,
+    handler: Arc<dyn RequestHandler>,
     connections: usize,
 ) -> io::Result<RunningServer> {
     let listener = listener.into();
@@ -83,10 +83,10 @@ pub fn serve(
     let tasks = TaskTracker::new();
     let acceptor = Acceptor {
         guard: Arc::new(guard),
-        front,
+        handler,
         connections: Arc::new(Semaphore::new(connections)),
         handshakes: Arc::new(Semaphore::new(MAX_HANDSHAKES)),
-        strangers: Arc::default(),
+        unauthenticated: Arc::default(),
         ending: ending.clone(),
         tasks: tasks.clone(),
     };
@@ -96,10 +96,10 @@ pub fn serve(
 
 struct Acceptor {
     guard: Arc<Guard>,
-    front: Arc<dyn RequestHandler>,
+    handler: Arc<dyn RequestHandler>,
     connections: Arc<Semaphore>,
     handshakes: Arc<Semaphore>,
-    strangers: Arc<UnauthenticatedConnections>,
+    unauthenticated: Arc<UnauthenticatedConnections>,
     ending: ShutdownSignals,
     tasks: TaskTracker,
 }
@@ -126,10 +126,10 @@ impl Acceptor {
     }
 
     fn spawn(&self, socket: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
-        let Some(stranger) = self.strangers.enter(address.ip()) else {
+        let Some(stranger) = self.unauthenticated.enter(address.ip()) else {
             return debug!(%address, "too many connections from this address have not shown credentials");
         };
-        let (guard, front) = (self.guard.clone(), self.front.clone());
+        let (guard, handler) = (self.guard.clone(), self.handler.clone());
         let (handshakes, ending, tasks) = (self.handshakes.clone(), self.ending.clone(), self.tasks.clone());
         self.tasks.spawn(async move {
             let _permit = permit;
@@ -144,7 +144,7 @@ impl Acceptor {
             };
             let Some(peer) = identify(&stream, address, &guard) else { return };
             let stranger = peer.verified.is_none().then_some(stranger);
-            let connection = Connection { stream, peer, guard, front, ending, tasks, stranger };
+            let connection = Connection { stream, peer, guard, handler, ending, tasks, stranger };
             if connection.is_reverse() { Box::pin(connection.hand_over()).await } else { Box::pin(connection.run()).await }
         });
     }
@@ -160,11 +160,11 @@ async fn handshake(
 ) -> io::Result<Box<TlsStream<Stream>>> {
     socket.set_nodelay(true)?;
     // Wait for the ClientHello without a permit, so that a silent client blocks nobody.
-    let begun = LazyConfigAcceptor::new(ClientHello::default(), socket).await?;
+    let started = LazyConfigAcceptor::new(ClientHello::default(), socket).await?;
     // Take the per-address permit first, so that a stalling address holds only a few global permits.
-    let _own = stranger.turn().await;
-    let _turn = handshakes.acquire().await.map_err(io::Error::other)?;
-    let stream = tokio::time::timeout(PERMIT_TIMEOUT, begun.into_stream(guard.credentials.server_config())).await;
+    let _own = stranger.permit().await;
+    let _permit = handshakes.acquire().await.map_err(io::Error::other)?;
+    let stream = tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(guard.credentials.server_config())).await;
     stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(|stream| Box::new(TlsStream::Server(stream)))
 }
 

@@ -54,7 +54,7 @@ pub(super) struct Connection {
     pub(super) stream: Box<TlsStream<Stream>>,
     pub(super) peer: Peer,
     pub(super) guard: Arc<Guard>,
-    pub(super) front: Arc<dyn RequestHandler>,
+    pub(super) handler: Arc<dyn RequestHandler>,
     pub(super) ending: ShutdownSignals,
     pub(super) tasks: TaskTracker,
     /// Set if the peer has no certificate. Such a connection can be evicted by newer ones.
@@ -64,15 +64,15 @@ pub(super) struct Connection {
 impl Connection {
     /// Serves requests until either side closes the connection, or it expires or is revoked.
     pub(super) async fn run(self) {
-        let Self { stream, peer, guard, front, ending, tasks, stranger } = self;
+        let Self { stream, peer, guard, handler, ending, tasks, stranger } = self;
         // Streams of this connection end with it, whoever ends it.
         let life = ending.now.child_token();
         let _end_streams = life.clone().drop_guard();
-        let builder = builder(front.limits(&peer), TrackedExecutor { tasks, life: life.clone() });
+        let builder = builder(handler.limits(&peer), TrackedExecutor { tasks, life: life.clone() });
         let service = {
             let peer = peer.clone();
             hyper::service::service_fn(move |request| {
-                let answer = fluvial_seams::carried(front.answer(&peer, request));
+                let answer = fluvial_seams::carried(handler.answer(&peer, request));
                 async move { Ok::<_, Infallible>(answer.await) }
             })
         };

@@ -48,7 +48,7 @@ impl Connection {
             if self.peer.verified.as_ref().is_none_or(|verified| self.guard.denied.check(verified).is_err()) {
                 return "peer certificate was revoked, or none was presented";
             }
-            match self.front.reversed(&self.peer, &purpose) {
+            match self.handler.reversed(&self.peer, &purpose) {
                 Some(inside) => carry(self.stream, inside).await,
                 None => "nobody waits for it",
             }
@@ -79,7 +79,7 @@ async fn carry(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'static
     }
 }
 
-/// Serves requests with `front` on a connection that this side dialled for `purpose`, until either side closes it or
+/// Serves requests with `handler` on a connection that this side dialled for `purpose`, until either side closes it or
 /// the future is dropped. Returns whether any request arrived; if not, the peer did not expect the connection.
 ///
 /// # Errors
@@ -88,22 +88,22 @@ pub async fn answer(
     stream: tokio_rustls::client::TlsStream<Stream>,
     purpose: &str,
     guard: Arc<Guard>,
-    front: Arc<dyn RequestHandler>,
+    handler: Arc<dyn RequestHandler>,
 ) -> io::Result<bool> {
     let mut stream = Box::new(TlsStream::Client(stream));
     let address: SocketAddr = stream.get_ref().0.peer_addr()?;
     let Some(peer) = identify(&stream, address, &guard) else { return Ok(false) };
     let mut word = vec![u8::try_from(purpose.len()).map_err(io::Error::other)?];
     word.extend_from_slice(purpose.as_bytes());
-    let said = async {
+    let reported = async {
         stream.write_all(&word).await?;
         stream.flush().await
     };
-    tokio::time::timeout(PURPOSE_WITHIN, said).await??;
+    tokio::time::timeout(PURPOSE_WITHIN, reported).await??;
     let asked = Arc::new(AtomicBool::new(false));
     let ending = ShutdownSignals { soon: CancellationToken::new(), now: CancellationToken::new() };
-    let front = Arc::new(RequestTracker { front, asked: asked.clone() });
-    let connection = Connection { stream, peer, guard, front, ending, tasks: TaskTracker::new(), stranger: None };
+    let handler = Arc::new(RequestTracker { handler, asked: asked.clone() });
+    let connection = Connection { stream, peer, guard, handler, ending, tasks: TaskTracker::new(), stranger: None };
     let never_asked = async {
         tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
         if asked.load(Ordering::Relaxed) {
@@ -119,17 +119,17 @@ pub async fn answer(
 
 /// A handler wrapper that records whether a request has arrived.
 struct RequestTracker {
-    front: Arc<dyn RequestHandler>,
+    handler: Arc<dyn RequestHandler>,
     asked: Arc<AtomicBool>,
 }
 
 impl RequestHandler for RequestTracker {
     fn limits(&self, peer: &Peer) -> Limits {
-        self.front.limits(peer)
+        self.handler.limits(peer)
     }
 
     fn answer(&self, peer: &Peer, request: axum::http::Request<hyper::body::Incoming>) -> Answer {
         self.asked.store(true, Ordering::Relaxed);
-        self.front.answer(peer, request)
+        self.handler.answer(peer, request)
     }
 }

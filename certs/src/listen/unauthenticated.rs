@@ -39,7 +39,7 @@ struct Inner {
 #[derive(Debug)]
 struct Address {
     present: usize,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// The slot of one unauthenticated connection, released on drop.
@@ -48,7 +48,7 @@ pub(super) struct UnauthenticatedSlot {
     all: Arc<UnauthenticatedConnections>,
     number: u64,
     address: IpAddr,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     displaced: CancellationToken,
 }
 
@@ -61,13 +61,13 @@ impl UnauthenticatedConnections {
     pub(super) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedSlot> {
         let address = network(address);
         let mut inner = self.inner();
-        let new = || Address { present: 0, turns: Arc::new(Semaphore::new(HANDSHAKES_PER_ADDRESS)) };
+        let new = || Address { present: 0, permits: Arc::new(Semaphore::new(HANDSHAKES_PER_ADDRESS)) };
         let of_address = inner.addresses.entry(address).or_insert_with(new);
         if of_address.present >= PER_ADDRESS {
             return None;
         }
         of_address.present += 1;
-        let turns = of_address.turns.clone();
+        let permits = of_address.permits.clone();
         if inner.present.len() >= MAX
             && let Some((_, oldest)) = inner.present.pop_first()
         {
@@ -77,7 +77,7 @@ impl UnauthenticatedConnections {
         inner.last += 1;
         let (number, displaced) = (inner.last, CancellationToken::new());
         inner.present.insert(number, displaced.clone());
-        Some(UnauthenticatedSlot { all: self.clone(), number, address, turns, displaced })
+        Some(UnauthenticatedSlot { all: self.clone(), number, address, permits, displaced })
     }
 }
 
@@ -88,8 +88,8 @@ impl UnauthenticatedSlot {
     }
 
     /// Waits for a per-address handshake permit.
-    pub(super) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.turns.acquire().await.ok()
+    pub(super) async fn permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.permits.acquire().await.ok()
     }
 }
 

@@ -120,12 +120,17 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
 }
 
 /// Creates an operation, and follows it if that is asked for.
-async fn create<R: Resource>(client: &Client, mut wish: R, dataset: &str, begin: &operation::StartArgs) -> Result<()> {
+async fn create<R: Resource>(
+    client: &Client,
+    mut request: R,
+    dataset: &str,
+    begin: &operation::StartArgs,
+) -> Result<()> {
     let namespace = in_path("namespace", begin.namespace.of(client))?.to_owned();
     match &begin.name {
-        Some(name) => wish.meta_mut().name.clone_from(name),
-        None => wish.meta_mut().generate_name = format!("{dataset}-"),
+        Some(name) => request.meta_mut().name.clone_from(name),
+        None => request.meta_mut().generate_name = format!("{dataset}-"),
     }
-    let (name, made) = operation::make(client, &wish).await?;
+    let (name, made) = operation::make(client, &request).await?;
     operation::begun(client, (&R::INFO, &namespace, &name), &made, begin).await
 }

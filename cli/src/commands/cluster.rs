@@ -107,7 +107,7 @@ async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
 }
 
 /// Removes a cluster, and waits for that if `within` is set. Reports what is cleaned up and what remains through
-/// `tell`.
+/// `on_progress`.
 ///
 /// # Errors
 /// If an API call fails, or on timeout, in which case the removal continues.
@@ -115,7 +115,7 @@ pub(crate) async fn remove(
     client: &Client,
     name: &str,
     within: Option<Duration>,
-    tell: &mut impl FnMut(&str),
+    on_progress: &mut impl FnMut(&str),
 ) -> Result<()> {
     let path = path(name)?;
     let all =
@@ -129,10 +129,10 @@ pub(crate) async fn remove(
     if !caches.is_empty() {
         let bytes = caches.iter().filter_map(|cache| cache.status.as_ref()).map(|status| status.cached_bytes).sum();
         let many = output::count(caches.len() as u64, "cache", "caches");
-        tell(&format!("taking away {many} in \"{name}\" ({})", output::bytes(bytes)));
+        on_progress(&format!("taking away {many} in \"{name}\" ({})", output::bytes(bytes)));
     }
     if !storages.is_empty() {
-        tell(&format!(
+        on_progress(&format!(
             "warning: storages that belong to \"{name}\" stay, with what is in them: {}",
             storages.join(", ")
         ));

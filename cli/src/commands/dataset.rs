@@ -116,7 +116,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Create(arguments) => {
             let mounts = mounts::read(&arguments.mounts)?;
-            let wish = CreateParams {
+            let request = CreateParams {
                 name: arguments.name,
                 mounts,
                 labels: arguments.labels.into_iter().collect(),
@@ -126,7 +126,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             };
             let client = client::connect(kubeconfig).await?;
             let namespace = arguments.namespace.of(&client);
-            let made = create(&client, namespace, wish).await?;
+            let made = create(&client, namespace, request).await?;
             let name = &made.metadata.name;
             let created = format!("dataset.data.fluid.io/{name} created");
             if !arguments.wait {
@@ -200,14 +200,14 @@ pub(crate) struct CreateParams {
 ///
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
-pub(crate) async fn create(client: &Client, namespace: &str, wish: CreateParams) -> Result<Dataset> {
-    let CreateParams { name, mut mounts, labels, rescan_every, access_modes, options } = wish;
-    let keeper = options_secret(namespace, &name, options.secret);
+pub(crate) async fn create(client: &Client, namespace: &str, request: CreateParams) -> Result<Dataset> {
+    let CreateParams { name, mut mounts, labels, rescan_every, access_modes, options } = request;
+    let secret = options_secret(namespace, &name, options.secret);
     let local = |mount: &Mount| mount.mount_point.starts_with("file://");
     let all = mounts.iter().all(local);
     for mount in mounts.iter_mut().filter(|mount| all || !local(mount)) {
         mount.options.clone_from(&options.plain);
-        mount.encrypt_options = keeper.references(false);
+        mount.encrypt_options = secret.references(false);
     }
     let mut dataset = Dataset::new(namespace, &name, DatasetSpec { mounts, access_modes, ..DatasetSpec::default() });
     dataset.metadata.labels = labels;
@@ -215,7 +215,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, wish: CreateParams)
     let object = dataset.to_value().context("writing the dataset as JSON")?;
     in_path("namespace", namespace)?;
     let path = objects::path(&Dataset::INFO, namespace, None);
-    let made = options::create_with(client, &path, &object, &keeper).await?;
+    let made = options::create_with(client, &path, &object, &secret).await?;
     Dataset::from_value(&made).context("reading the hub's response")
 }
 

@@ -141,8 +141,9 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
 
     show.step(&format!("the dataset \"{DATASET}\" is what lies in {}", source.display()))?;
     let mount = Mount { mount_point: file_uri(source)?, path: "/".into(), ..Mount::default() };
-    let wish = dataset::CreateParams { name: DATASET.into(), mounts: vec![mount], ..dataset::CreateParams::default() };
-    dataset::create(&client, NAMESPACE, wish).await?;
+    let request =
+        dataset::CreateParams { name: DATASET.into(), mounts: vec![mount], ..dataset::CreateParams::default() };
+    dataset::create(&client, NAMESPACE, request).await?;
     let listed = dataset::scanned(&client, NAMESPACE, DATASET, DATA_LIMIT, "").await?;
     show.done(&format!("{}, version {}", dataset::totals(DATASET, &listed), short(listed.root.as_deref())))?;
 
@@ -169,9 +170,9 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
     show.done("answered from the catalog, linearizable")?;
 
     show.step("the cluster onprem is removed")?;
-    let mut told = Vec::new();
-    cluster::remove(&client, ONPREM, Some(STEP_LIMIT), &mut |line: &str| told.push(line.to_owned())).await?;
-    told.iter().try_for_each(|line| show.note(line))?;
+    let mut reported = Vec::new();
+    cluster::remove(&client, ONPREM, Some(STEP_LIMIT), &mut |line: &str| reported.push(line.to_owned())).await?;
+    reported.iter().try_for_each(|line| show.note(line))?;
     show.done("its cache is emptied and its certificate revoked")?;
 
     show.step("the dataset is still whole in the cloud")?;
@@ -225,14 +226,14 @@ async fn place_cache(client: &Client) -> Result<String> {
 /// Migrates the dataset, with a progress bar on a terminal, and returns a summary.
 async fn move_to_cloud(client: &Client) -> Result<String> {
     let name = format!("{DATASET}-to-cloud");
-    let wish = migrate::CreateParams {
+    let request = migrate::CreateParams {
         dataset: DATASET.into(),
         to: STORE.into(),
         mode: MigrateMode::Copy,
         name: name.clone(),
         ..migrate::CreateParams::default()
     };
-    migrate::create(client, NAMESPACE, &wish).await?;
+    migrate::create(client, NAMESPACE, &request).await?;
     let status = migrate::follow(client, NAMESPACE, &name, DATA_LIMIT, &mut Progress::stderr()).await?;
     migrate::complete(&name, &status)?;
     let route = status.plan.map(|plan| format!("{} by {}", plan.route, plan.executor)).unwrap_or_default();

@@ -52,11 +52,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let token: SecretString = URL_SAFE_NO_PAD.encode(rand::random::<[u8; TOKEN_BYTES]>()).into();
     let values = BTreeMap::from([(KEY.to_owned(), token.clone())]);
     let secret = format!("{name}-hook-token");
-    let keeper = OptionsSecret::new(namespace, secret.clone(), format!("sourcehook.{name}"), values);
+    let options_secret = OptionsSecret::new(namespace, secret.clone(), format!("sourcehook.{name}"), values);
     let reference = SecretKeySelector { name: secret, key: KEY.to_owned(), ..Default::default() };
     let hook = SourceHook::new(namespace, &name, SourceHookSpec { token_secret_ref: reference });
     let hook = hook.to_value().context("writing the hook as JSON")?;
-    options::create_with(&client, &objects::path(&SourceHook::INFO, namespace, None), &hook, &keeper).await?;
+    options::create_with(&client, &objects::path(&SourceHook::INFO, namespace, None), &hook, &options_secret).await?;
     if let Some(file) = ca_file {
         std::fs::write(&file, ca).with_context(|| format!("writing {}", file.display()))?;
     }

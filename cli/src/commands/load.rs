@@ -47,7 +47,7 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
-    let (name, made) = operation::make(&client, &wish(&namespace, &arguments)).await?;
+    let (name, made) = operation::make(&client, &new_operation(&namespace, &arguments)).await?;
     let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
         let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
@@ -57,7 +57,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     operation::begun(&client, named, &made, &arguments.begin).await
 }
 
-fn wish(namespace: &str, arguments: &Arguments) -> DataLoad {
+fn new_operation(namespace: &str, arguments: &Arguments) -> DataLoad {
     let target = |path: &String| LoadTarget { path: path.clone(), replicas: None };
     let (policy, schedule, trigger) = arguments.when.fields();
     let spec = DataLoadSpec {

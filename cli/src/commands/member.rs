@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use fluvial_member_agent::platform::host::{Marks, TierConfig};
+use fluvial_member_agent::platform::host::{TierConfig, Watermarks};
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
 use secrecy::SecretString;
 
@@ -144,15 +144,16 @@ pub(super) fn tier(text: &str) -> Result<TierConfig, String> {
     if !["MEM", "SSD", "HDD"].contains(&medium) {
         return Err(wrong("the medium must be MEM, SSD or HDD"));
     }
-    let (rest, marks) = match rest.rsplit_once(':').and_then(|(before, last)| Some((before, last.split_once('-')?))) {
-        Some((before, (high, low))) if before.contains(':') => {
-            let number = |text: &str| text.parse::<u8>().ok().filter(|number| (1..=100).contains(number));
-            let marks = number(high).zip(number(low)).filter(|(high, low)| low <= high);
-            let wrong = || wrong("its marks (watermarks) must be two numbers from 1 to 100, the higher one first");
-            (before, marks.map(|(high, low)| Marks { high, low }).ok_or_else(wrong)?)
-        }
-        _ => (rest, Marks::default()),
-    };
+    let (rest, watermarks) =
+        match rest.rsplit_once(':').and_then(|(before, last)| Some((before, last.split_once('-')?))) {
+            Some((before, (high, low))) if before.contains(':') => {
+                let number = |text: &str| text.parse::<u8>().ok().filter(|number| (1..=100).contains(number));
+                let watermarks = number(high).zip(number(low)).filter(|(high, low)| low <= high);
+                let wrong = || wrong("its marks (watermarks) must be two numbers from 1 to 100, the higher one first");
+                (before, watermarks.map(|(high, low)| Watermarks { high, low }).ok_or_else(wrong)?)
+            }
+            _ => (rest, Watermarks::default()),
+        };
     let (dir, quota_bytes) = match rest.rsplit_once(':') {
         Some((dir, size)) => (dir, Some(bytes(size).ok_or_else(|| wrong("the size is not a valid number of bytes"))?)),
         None => (rest, None),
@@ -160,7 +161,7 @@ pub(super) fn tier(text: &str) -> Result<TierConfig, String> {
     if dir.is_empty() {
         return Err(wrong("no folder specified"));
     }
-    Ok(TierConfig { medium: medium.to_owned(), dir: dir.into(), quota_bytes, marks })
+    Ok(TierConfig { medium: medium.to_owned(), dir: dir.into(), quota_bytes, watermarks })
 }
 
 /// Parses a positive size such as `1048576`, `512Mi` or `20Gi` into bytes.
@@ -307,12 +308,13 @@ mod tests {
             medium: medium.into(),
             dir: dir.into(),
             quota_bytes,
-            marks: Marks::default(),
+            watermarks: Watermarks::default(),
         };
         assert_eq!(tier("SSD=/cache"), Ok(expected("SSD", "/cache", None)));
         assert_eq!(tier("MEM=/dev/shm/f:512Mi"), Ok(expected("MEM", "/dev/shm/f", Some(512 << 20))));
         assert_eq!(tier("HDD=d:1"), Ok(expected("HDD", "d", Some(1))));
-        let marked = TierConfig { marks: Marks { high: 80, low: 60 }, ..expected("SSD", "/c", Some(1 << 30)) };
+        let marked =
+            TierConfig { watermarks: Watermarks { high: 80, low: 60 }, ..expected("SSD", "/c", Some(1 << 30)) };
         assert_eq!(tier("SSD=/c:1Gi:80-60"), Ok(marked));
         for bad in ["SSD=/c:1Gi:60-80", "SSD=/c:1Gi:80-", "SSD=/c:1Gi:101-60", "SSD=/c:1Gi:80-0"] {
             assert!(tier(bad).unwrap_err().contains("its marks"), "{bad}");

@@ -99,7 +99,7 @@ pub(crate) struct CreateParams {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
-    let wish = CreateParams {
+    let request = CreateParams {
         dataset: arguments.dataset,
         to: arguments.to,
         mode: arguments.mode.into(),
@@ -111,7 +111,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         when: arguments.when,
         name: arguments.begin.name.clone().unwrap_or_default(),
     };
-    let made = create(&client, &namespace, &wish).await?;
+    let made = create(&client, &namespace, &request).await?;
     let name = made.metadata.name.clone();
     if arguments.dry_run {
         let named = (&DataMigrate::INFO, namespace.as_str(), name.as_str());
@@ -127,27 +127,27 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn create(client: &Client, namespace: &str, wish: &CreateParams) -> Result<DataMigrate> {
-    let dataset = Some(DatasetRef { name: wish.dataset.clone(), ..DatasetRef::default() });
-    let (policy, schedule, trigger) = wish.when.fields();
+pub(crate) async fn create(client: &Client, namespace: &str, request: &CreateParams) -> Result<DataMigrate> {
+    let dataset = Some(DatasetRef { name: request.dataset.clone(), ..DatasetRef::default() });
+    let (policy, schedule, trigger) = request.when.fields();
     let spec = DataMigrateSpec {
         from: DataEnd { dataset, ..DataEnd::default() },
-        to: DataEnd { storage: Some(StorageRef { name: wish.to.clone() }), ..DataEnd::default() },
-        mode: wish.mode,
-        verify: wish.verify,
-        parallelism: wish.parallelism,
-        max_cost: wish.max_cost,
-        priority: wish.priority,
-        dry_run: wish.dry_run,
+        to: DataEnd { storage: Some(StorageRef { name: request.to.clone() }), ..DataEnd::default() },
+        mode: request.mode,
+        verify: request.verify,
+        parallelism: request.parallelism,
+        max_cost: request.max_cost,
+        priority: request.priority,
+        dry_run: request.dry_run,
         policy,
         schedule,
         trigger,
-        ttl_seconds_after_finished: wish.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
+        ttl_seconds_after_finished: request.dry_run.then_some(operation::DRY_RUN_TTL_SECONDS),
         ..DataMigrateSpec::default()
     };
-    let mut operation = DataMigrate::new(namespace, &wish.name, spec);
-    if wish.name.is_empty() {
-        operation.metadata.generate_name = format!("{}-", wish.dataset);
+    let mut operation = DataMigrate::new(namespace, &request.name, spec);
+    if request.name.is_empty() {
+        operation.metadata.generate_name = format!("{}-", request.dataset);
     }
     let (_, made) = operation::make(client, &operation).await?;
     DataMigrate::from_value(&made).context("reading the hub's response")

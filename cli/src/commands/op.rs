@@ -193,8 +193,14 @@ async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: b
 ///
 /// # Errors
 /// If the API call fails.
-async fn change(client: &Client, namespace: &str, name: &str, field: &str, wished: bool) -> Result<&'static KindInfo> {
-    let patch = json!({ "spec": { field: wished } });
+async fn change(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    field: &str,
+    requested: bool,
+) -> Result<&'static KindInfo> {
+    let patch = json!({ "spec": { field: requested } });
     let info = operation::find(client, namespace, name).await?;
     client::write(client, Method::PATCH, &operation::path(info, namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
     Ok(info)

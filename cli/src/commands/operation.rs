@@ -83,9 +83,10 @@ pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn make<R: Resource>(client: &Client, wish: &R) -> Result<(String, Value)> {
-    let object = wish.to_value().context("writing the operation as JSON")?;
-    let path = client::with_query(&objects::path(&R::INFO, &wish.meta().namespace, None), [client::REQUIRE_REFERENCES]);
+pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<(String, Value)> {
+    let object = request.to_value().context("writing the operation as JSON")?;
+    let path =
+        client::with_query(&objects::path(&R::INFO, &request.meta().namespace, None), [client::REQUIRE_REFERENCES]);
     let made = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
     let name = R::from_value(&made).context("reading the hub's response")?.meta().name.clone();
     Ok((name, made))
@@ -175,7 +176,7 @@ pub(crate) async fn wait(
             bail!("{}", goes_on(namespace, name, "interrupted while waiting"));
         }
     };
-    let ended = standing(&status)?;
+    let ended = common_status(&status)?;
     match form {
         output::Form::Table => output::print(&format!("{}{}", summary(name, &ended), dry_run_plan(&status)))?,
         form => output::value(&status, form)?,
@@ -263,7 +264,7 @@ pub(crate) async fn follow(
         match client::get(client, &path, JSON).await {
             Ok(object) => {
                 let status = object.get("status").cloned().unwrap_or_default();
-                let mut now = if status.is_null() { CommonStatus::default() } else { standing(&status)? };
+                let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
                 if now.phase == OperationPhase::Pending
                     && !now.message.is_empty()
                     && let Some(dataset) = dataset_of(&object)
@@ -277,7 +278,7 @@ pub(crate) async fn follow(
                     break Ok(status);
                 }
             }
-            Err(failure) if failure.may_pass() => progress.trouble(&failure.to_string()),
+            Err(failure) if failure.may_pass() => progress.show_error(&failure.to_string()),
             Err(failure) if failure.is_not_found() => {
                 break Err(anyhow::anyhow!("operation \"{name}\" was deleted before it finished"));
             }
@@ -316,7 +317,7 @@ fn summary(name: &str, status: &CommonStatus) -> String {
     format!("{name}: {}{moved}{took}: {}", status.phase.as_str(), status.message)
 }
 
-fn standing(status: &Value) -> Result<CommonStatus> {
+fn common_status(status: &Value) -> Result<CommonStatus> {
     serde_json::from_value(status.clone()).context("reading the hub's response")
 }
 

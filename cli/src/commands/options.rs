@@ -231,21 +231,21 @@ impl OptionsSecret {
 ///
 /// # Errors
 /// If the API call fails.
-pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, keeper: &OptionsSecret) -> Result<Value> {
+pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, secret: &OptionsSecret) -> Result<Value> {
     let trial = client::with_query(path, [("dryRun", "All")]);
     client::write(client, Method::POST, &trial, Some((JSON, object))).await?;
-    keeper.store(client).await?;
+    secret.store(client).await?;
     let made = match client::write(client, Method::POST, path, Some((JSON, object))).await {
         Ok(made) => made,
         Err(failure) => {
             // Keep the Secret if the outcome is unknown, since the object may have been created.
-            if failure.code().is_some_and(|code| code != 504) && !keeper.values.is_empty() {
-                let _ = client::write(client, Method::DELETE, &keeper.path(), None).await;
+            if failure.code().is_some_and(|code| code != 504) && !secret.values.is_empty() {
+                let _ = client::write(client, Method::DELETE, &secret.path(), None).await;
             }
             return Err(failure.into());
         }
     };
-    keeper.set_owner(client, &made).await?;
+    secret.set_owner(client, &made).await?;
     Ok(made)
 }
 
@@ -299,9 +299,9 @@ mod tests {
     #[test]
     fn the_spec_refers_to_each_value_and_holds_none() {
         let sorted = sort(BTreeMap::new(), map(&[("token", "hunter2")])).unwrap();
-        let keeper = OptionsSecret::new("default", "s-options".to_owned(), "storage.s".to_owned(), sorted.secret);
+        let secret = OptionsSecret::new("default", "s-options".to_owned(), "storage.s".to_owned(), sorted.secret);
         assert_eq!(
-            serde_json::to_value(keeper.references(true)).unwrap(),
+            serde_json::to_value(secret.references(true)).unwrap(),
             json!([{ "name": "token", "valueFrom": { "secretKeyRef": { "name": "s-options", "key": "token", "namespace": "default" } } }])
         );
     }

@@ -76,23 +76,23 @@ pub(crate) fn supervise(arguments: &Supervise) -> Result<()> {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
-    let (name, made) = operation::make(&client, &wish(&namespace, &arguments)?).await?;
+    let (name, made) = operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
     let named = (&DataProcess::INFO, namespace.as_str(), name.as_str());
     if !arguments.dry_run {
         return operation::begun(&client, named, &made, &arguments.begin).await;
     }
     let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
-    let said = |field: &str| planned.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
-    if said("phase") != "Complete" {
-        bail!("the process cannot be run: {}: {}", said("reason"), said("message"));
+    let value_of = |field: &str| planned.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
+    if value_of("phase") != "Complete" {
+        bail!("the process cannot be run: {}: {}", value_of("reason"), value_of("message"));
     }
     if arguments.begin.output != output::Form::Table {
         return output::value(&planned, arguments.begin.output);
     }
-    output::print(&output::plain(&said("message")))
+    output::print(&output::plain(&value_of("message")))
 }
 
-fn wish(namespace: &str, arguments: &Arguments) -> Result<DataProcess> {
+fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> {
     let environment: Vec<Value> =
         arguments.environment.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
     let processor = match &arguments.script {

@@ -72,7 +72,7 @@ impl Progress {
     }
 
     /// Shows why the status is currently unavailable.
-    pub(crate) fn trouble(&mut self, why: &str) {
+    pub(crate) fn show_error(&mut self, why: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(why.to_owned()),
             None if self.lines || self.reason.is_some() => self.line(why.to_owned()),

@@ -173,10 +173,10 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     let mut secret = options.secret;
     secret.extend(password.secret);
     let name = &arguments.name;
-    let keeper =
+    let options_secret =
         OptionsSecret::new(SECRETS_IN, format!("{name}-repository-options"), format!("repository.{name}"), secret);
     let (password, encrypt_options): (Vec<_>, Vec<_>) =
-        keeper.references(true).into_iter().partition(|option| option.name == PASSWORD);
+        options_secret.references(true).into_iter().partition(|option| option.name == PASSWORD);
     let password = password.into_iter().next().context("the repository needs a password")?;
     let spec = BackupRepositorySpec {
         uri: location_uri(&arguments.uri).context("--uri")?,
@@ -189,7 +189,8 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     };
     let object = BackupRepository::new("", name, spec).to_value().context("writing the repository as JSON")?;
     let made =
-        options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &keeper).await?;
+        options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret)
+            .await?;
     let made = BackupRepository::from_value(&made).context("reading the hub's response")?;
     if arguments.no_wait {
         return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &made);

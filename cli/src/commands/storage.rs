@@ -107,11 +107,11 @@ async fn check(client: &Client, name: &str) -> Result<Option<String>> {
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, options: SplitOptions) -> Result<Storage> {
-    let keeper =
+    let secret =
         OptionsSecret::new(SECRETS_IN, format!("{name}-storage-options"), format!("storage.{name}"), options.secret);
-    let spec = StorageSpec { options: options.plain, encrypt_options: keeper.references(true), ..spec };
+    let spec = StorageSpec { options: options.plain, encrypt_options: secret.references(true), ..spec };
     let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);
-    let made = options::create_with(client, &path, &storage, &keeper).await?;
+    let made = options::create_with(client, &path, &storage, &secret).await?;
     Storage::from_value(&made).context("reading the hub's response")
 }

@@ -45,12 +45,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let client = client::connect(kubeconfig).await?;
     match command {
         Command::Create { cluster, hub, ttl, print } => {
-            let wish = if hub {
+            let request = if hub {
                 json!({ "hub": true, "ttlSeconds": ttl })
             } else {
                 json!({ "cluster": cluster, "ttlSeconds": ttl })
             };
-            let answer = client::post(&client, TOKENS, &wish).await?;
+            let answer = client::post(&client, TOKENS, &request).await?;
             let answer: Value = serde_json::from_str(&answer).context("reading the hub's response")?;
             let line = answer.get("command").and_then(Value::as_str).context("the hub's response has no command")?;
             let token = answer.get("token").and_then(Value::as_str).context("the hub's response has no token")?;

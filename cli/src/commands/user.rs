@@ -85,8 +85,8 @@ fn credentials(name: &str) -> Result<String> {
 async fn give(client: &Client, settings: &std::path::Path, name: &str, credential: Credential) -> Result<()> {
     let Credential { token, ttl, file } = credential;
     let path = credentials(name)?;
-    let ask = async |wish: Value| -> Result<Value> {
-        let answer = client::post(client, &path, &wish).await?;
+    let ask = async |request: Value| -> Result<Value> {
+        let answer = client::post(client, &path, &request).await?;
         serde_json::from_str(&answer).context("reading the hub's response")
     };
     let (user, answer) = if token {

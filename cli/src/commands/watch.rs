@@ -100,10 +100,10 @@ impl Watch<'_> {
         self.list().await?;
         let mut pause = PAUSES.0;
         loop {
-            let begun = Instant::now();
+            let started = Instant::now();
             // A watch without a version would not report what was deleted meanwhile, so list until that succeeds.
             let ended = if self.version.is_empty() { self.list().await } else { self.stream().await };
-            if begun.elapsed() > PAUSES.1 {
+            if started.elapsed() > PAUSES.1 {
                 pause = PAUSES.0;
             }
             match ended {
@@ -216,20 +216,20 @@ fn line(what: &str, kind: &Kind, everywhere: bool, object: &Value) -> String {
     } else {
         String::new()
     };
-    let facts = [
+    let fields = [
         ("generation", "/metadata/generation"),
         ("state", "/status/state"),
         ("phase", "/status/phase"),
         ("reason", "/status/reason"),
         ("message", "/message"),
     ];
-    let facts = facts.iter().filter_map(|(label, pointer)| {
+    let fields = fields.iter().filter_map(|(label, pointer)| {
         let value = object.pointer(pointer).map(output::cell).filter(|text| !text.is_empty())?;
         Some(format!("{label}={value}"))
     });
     let deleting = (!meta(object, "deletionTimestamp").is_empty()).then(|| "deleting".to_owned());
-    let facts: Vec<String> = facts.chain(deleting).collect();
-    format!("{what:<8}   {place}{name}   {}", facts.join(" ")).trim_end().to_owned()
+    let fields: Vec<String> = fields.chain(deleting).collect();
+    format!("{what:<8}   {place}{name}   {}", fields.join(" ")).trim_end().to_owned()
 }
 
 #[cfg(test)]

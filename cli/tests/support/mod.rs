@@ -53,7 +53,7 @@ pub fn fluvial() -> Command {
 }
 
 /// What a command printed, or why it failed.
-pub fn said(output: Output) -> Result<String, String> {
+pub fn stdout_of(output: Output) -> Result<String, String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
@@ -69,7 +69,7 @@ pub fn first_hub(folder: &Path) -> (Hub, PathBuf) {
         .arg(&kubeconfig)
         .output()
         .unwrap();
-    said(init).unwrap();
+    stdout_of(init).unwrap();
     (Hub::run(data_dir), kubeconfig)
 }
 

@@ -60,8 +60,8 @@ impl Deref for Received {
 pub async fn read(body: Body) -> Result<Received, ApiError> {
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(body)).await;
     let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })??;
-    let turn = if receiving.is_some() { Some(turn(&WORKED_ON).await?) } else { None };
-    Ok(Received { bytes, _turn: turn })
+    let permit = if receiving.is_some() { Some(permit(&WORKED_ON).await?) } else { None };
+    Ok(Received { bytes, _turn: permit })
 }
 
 async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {
@@ -74,16 +74,16 @@ async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)
             return Err(ApiError::TooLarge { limit: MAX_BODY });
         }
         if bytes.len() + data.len() > SMALL && receiving.is_none() {
-            receiving = Some(turn(&RECEIVED).await?);
+            receiving = Some(permit(&RECEIVED).await?);
         }
         bytes.extend_from_slice(&data);
     }
     Ok((bytes.freeze(), receiving))
 }
 
-async fn turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
-    match tokio::time::timeout(PERMIT_TIMEOUT, turns.clone().acquire_owned()).await {
-        Ok(Ok(turn)) => Ok(turn),
+async fn permit(permits: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
+    match tokio::time::timeout(PERMIT_TIMEOUT, permits.clone().acquire_owned()).await {
+        Ok(Ok(permit)) => Ok(permit),
         Ok(Err(_)) | Err(_) => Err(ApiError::TooManyRequests {
             message: "too many large request bodies are already being read: try again".into(),
         }),

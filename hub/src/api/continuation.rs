@@ -67,9 +67,9 @@ mod tests {
     #[test]
     fn token_is_rejected_if_altered_or_for_another_collection() {
         let vault = Vault::new(&Zeroizing::new([3; crate::vault::KEY_BYTES]));
-        let place = Continuation { revision: Revision(7), after: "/registry/x/y/z".into() };
-        let token = place.seal(&vault, "/registry/x/y/").unwrap();
-        assert_eq!(Continuation::open(&token, &vault, "/registry/x/y/").unwrap(), place);
+        let continuation = Continuation { revision: Revision(7), after: "/registry/x/y/z".into() };
+        let token = continuation.seal(&vault, "/registry/x/y/").unwrap();
+        assert_eq!(Continuation::open(&token, &vault, "/registry/x/y/").unwrap(), continuation);
         assert!(Continuation::open(&token, &vault, "/registry/core/secrets/").is_err());
         let other = Vault::new(&Zeroizing::new([4; crate::vault::KEY_BYTES]));
         assert!(Continuation::open(&token, &other, "/registry/x/y/").is_err());

@@ -38,7 +38,7 @@ pub(super) fn check(
     let is = |other: &KindInfo| info.group == other.group && info.plural == other.plural;
     let same = |field: &str| old.is_some_and(|old| old.get(field) == new.get(field));
     let (caller, rights) = caller(extensions);
-    let place = target.namespace_text();
+    let namespace = target.namespace_text();
     if is(&Role::INFO) || is(&ClusterRole::INFO) {
         let rules: Vec<PolicyRule> =
             serde_json::from_value(new.get("rules").cloned().unwrap_or_default()).unwrap_or_default();
@@ -49,7 +49,7 @@ pub(super) fn check(
         return if same("roleRef") && same("subjects") {
             Ok(())
         } else {
-            gives(&rights, &caller, target, place, new, &role)
+            gives(&rights, &caller, target, namespace, new, &role)
         };
     }
     if is(&User::INFO) && !same("spec") {
@@ -71,11 +71,11 @@ fn writes(
     object: &Value,
     rules: &[PolicyRule],
 ) -> Result<(), ApiError> {
-    let (place, name) = (target.namespace_text(), stored::meta(object, "name"));
-    if authorize(rights, caller, Verb::Escalate, role_on(target.kind.info.plural, place, name)).is_ok() {
+    let (namespace, name) = (target.namespace_text(), stored::meta(object, "name"));
+    if authorize(rights, caller, Verb::Escalate, role_on(target.kind.info.plural, namespace, name)).is_ok() {
         return Ok(());
     }
-    within(rights, caller, place, rules).map_err(|missing| refused(target, name, caller, &missing))
+    within(rights, caller, namespace, rules).map_err(|missing| refused(target, name, caller, &missing))
 }
 
 /// Checks that the caller may bind this role.
@@ -83,32 +83,33 @@ fn gives(
     rights: &Rights,
     caller: &Caller,
     target: &Target,
-    place: &str,
+    namespace: &str,
     object: &Value,
     role: &RoleRef,
 ) -> Result<(), ApiError> {
-    let (plural, home) = if role.kind == "Role" { (Role::INFO.plural, place) } else { (ClusterRole::INFO.plural, "") };
+    let (plural, home) =
+        if role.kind == "Role" { (Role::INFO.plural, namespace) } else { (ClusterRole::INFO.plural, "") };
     // `bind` in a namespace is enough to bind a ClusterRole there.
-    if authorize(rights, caller, Verb::Bind, role_on(plural, place, &role.name)).is_ok() {
+    if authorize(rights, caller, Verb::Bind, role_on(plural, namespace, &role.name)).is_ok() {
         return Ok(());
     }
-    let rules = rights.policy().rules_of(place, role).map(<[PolicyRule]>::to_vec);
+    let rules = rights.policy().rules_of(namespace, role).map(<[PolicyRule]>::to_vec);
     let Some(rules) = rules else {
         let info = if home.is_empty() { ClusterRole::INFO } else { Role::INFO };
         return Err(ApiError::NotFound(Subject::new(&info, &role.name)));
     };
     let name = stored::meta(object, "name");
-    within(rights, caller, place, &rules).map_err(|missing| refused(target, name, caller, &missing))
+    within(rights, caller, namespace, &rules).map_err(|missing| refused(target, name, caller, &missing))
 }
 
 /// Checks that the caller's permissions in namespace `place` cover `rules`.
-fn within(rights: &Rights, caller: &Caller, place: &str, rules: &[PolicyRule]) -> Result<(), Ungranted> {
+fn within(rights: &Rights, caller: &Caller, namespace: &str, rules: &[PolicyRule]) -> Result<(), Ungranted> {
     let Some(who) = caller.who() else { return Err(Ungranted::Parts(rules.to_vec())) };
     if who.is_master() {
         return Ok(());
     }
     let policy = rights.policy();
-    let owned: Vec<&PolicyRule> = policy.rules(who, place).collect();
+    let owned: Vec<&PolicyRule> = policy.rules(who, namespace).collect();
     ungranted(&owned, rules).map_or(Ok(()), Err)
 }
 

@@ -147,10 +147,10 @@ async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool)
         if version.is_some_and(|version| version != Revision(0)) {
             return bad("specifying resourceVersion is not allowed when using continue");
         }
-        let place = Continuation::open(token, &state.objects.vault, prefix)?;
-        at_least(state, place.revision).await?;
-        request.after = Some(place.after);
-        request.revision = Some(place.revision);
+        let continuation = Continuation::open(token, &state.objects.vault, prefix)?;
+        at_least(state, continuation.revision).await?;
+        request.after = Some(continuation.after);
+        request.revision = Some(continuation.revision);
         request.consistency = Consistency::Stale;
         return Ok(request);
     }
@@ -196,8 +196,8 @@ pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Re
             }
             let unread = position + 1 < count || page.more;
             if limit.is_some_and(|limit| objects.len() >= limit) && unread {
-                let place = Continuation { revision: page.revision, after: kv.key.clone() };
-                let next = place.seal(&state.objects.vault, &prefix)?;
+                let continuation = Continuation { revision: page.revision, after: kv.key.clone() };
+                let next = continuation.seal(&state.objects.vault, &prefix)?;
                 let remaining = selection.is_everything().then_some(page.remaining);
                 return Ok(Listed { objects, revision: page.revision, next, remaining });
             }

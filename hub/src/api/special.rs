@@ -46,7 +46,7 @@ pub async fn query(
     state: &ApiState,
     headers: &HeaderMap,
     bytes: &[u8],
-    sight: &RowFilter,
+    row_filter: &RowFilter,
 ) -> Result<Response, ApiError> {
     let value = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
     let question: QueryRequest = serde_json::from_value(value)
@@ -55,7 +55,7 @@ pub async fn query(
         // Once this read is answered, everything acknowledged before has been applied here.
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     }
-    let answer = state.catalog.query(&question.sql, question.format, sight).await?;
+    let answer = state.catalog.query(&question.sql, question.format, row_filter).await?;
     let mut response = Response::new(Body::from(answer.bytes));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.media_type));
     Ok(response)

@@ -70,7 +70,7 @@ struct WatchState {
 /// Invalid options, or a store error before the first event. Later errors are sent as events.
 pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: &Parts) -> Result<Response, ApiError> {
     let shape = shape(&parts.headers)?;
-    let place = match caller(&parts.extensions).0.0 {
+    let slot = match caller(&parts.extensions).0.0 {
         Some(identity) => Some(state.watches.enter(&identity.path())?),
         None => None,
     };
@@ -138,7 +138,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         extensions: parts.extensions.clone(),
         waiting,
         over: false,
-        _place: place,
+        _place: slot,
     };
     Ok(stream_response(futures::stream::unfold(stage, next)))
 }

@@ -53,7 +53,7 @@ impl Budget {
 struct State {
     waiting: EntryBuffer,
     known: Budget,
-    strangers: Budget,
+    unauthenticated: Budget,
 }
 
 /// The audit buffer for denials, failures and Secret reads, shared between clones.
@@ -70,7 +70,7 @@ impl Notes {
         let state = State {
             waiting: EntryBuffer::default(),
             known: Budget::new(AUTHENTICATED_RATE),
-            strangers: Budget::new(UNAUTHENTICATED_RATE),
+            unauthenticated: Budget::new(UNAUTHENTICATED_RATE),
         };
         Self { store, state: Arc::new(Mutex::new(state)) }
     }
@@ -104,11 +104,11 @@ impl Notes {
     fn due(&self) -> Vec<Entry> {
         let now = Instant::now();
         let mut state = self.state();
-        let (known, strangers) = (state.known.left(now), state.strangers.left(now));
-        let due = state.waiting.take(known as usize, strangers as usize);
+        let (known, unauthenticated) = (state.known.left(now), state.unauthenticated.left(now));
+        let due = state.waiting.take(known as usize, unauthenticated as usize);
         let without = due.iter().filter(|entry| entry.user.is_empty()).count();
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-        state.strangers.spend(count(without), now);
+        state.unauthenticated.spend(count(without), now);
         state.known.spend(count(due.len() - without), now);
         due
     }

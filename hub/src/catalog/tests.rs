@@ -246,7 +246,7 @@ async fn waiting_for_a_query_permit_times_out() {
     let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
     let (first, second) = tokio::join!(engine.query(endless, Format::Json, &RowFilter::All), async {
         // Wait until the first query holds the only permit.
-        while engine.turns.available_permits() > 0 {
+        while engine.permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
         engine.query("SELECT 1", Format::Json, &RowFilter::All).await

@@ -60,7 +60,7 @@ impl Follower {
     }
 
     async fn once(&self) -> Result<(), KeyError> {
-        let _turn = self.keys.turn.lock().await;
+        let _guard = self.keys.turn.lock().await;
         let mut holdings = BTreeMap::new();
         for key in SharedKey::ALL {
             match stored(&self.objects, key).await? {
@@ -73,7 +73,7 @@ impl Follower {
         if !holdings.is_empty() {
             // Renew the hub's certificate first, so that the report is true for it too.
             self.certificate.refresh().map_err(|error| KeyError::Certificate(Box::new(error)))?;
-            self.say(&holdings).await?;
+            self.publish(&holdings).await?;
         }
         Ok(())
     }
@@ -173,11 +173,11 @@ impl Follower {
     }
 
     /// Reports the keys that this hub holds, if they changed.
-    async fn say(&self, holdings: &BTreeMap<SharedKey, HubKeyState>) -> Result<(), KeyError> {
+    async fn publish(&self, holdings: &BTreeMap<SharedKey, HubKeyState>) -> Result<(), KeyError> {
         let key = holding_key(self.own);
         let value = serde_json::to_vec(holdings).map_err(KeyError::Json)?;
-        let said = self.objects.store.get(&key, Consistency::Stale).await?;
-        if said.is_none_or(|kv| kv.value != value) {
+        let reported = self.objects.store.get(&key, Consistency::Stale).await?;
+        if reported.is_none_or(|kv| kv.value != value) {
             self.objects.store.txn(Txn { ops: vec![Op::Put { key, value }], ..Txn::default() }).await?;
         }
         Ok(())

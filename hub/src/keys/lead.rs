@@ -45,7 +45,7 @@ pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result
     let Some((rotation, revision)) = stored(objects, key).await? else { return Ok(None) };
     let consistency = Consistency::Linearizable;
     let listing = objects.store.list(ListRequest { prefix: HELD.to_owned(), consistency, ..ListRequest::default() });
-    let said: BTreeMap<u64, BTreeMap<SharedKey, HubKeyState>> = listing
+    let reported: BTreeMap<u64, BTreeMap<SharedKey, HubKeyState>> = listing
         .await?
         .items
         .iter()
@@ -56,7 +56,7 @@ pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result
         .collect();
     let fleet = admitted_hubs(objects, consistency).await?.into_iter().filter(|hub| !hub.leaving);
     let hubs: BTreeMap<u64, Option<HubKeyState>> =
-        fleet.map(|hub| (hub.id, said.get(&hub.id).and_then(|said| said.get(&key)).cloned())).collect();
+        fleet.map(|hub| (hub.id, reported.get(&hub.id).and_then(|reported| reported.get(&key)).cloned())).collect();
     let seals = key == SharedKey::Secrets && rotation.phase == Phase::Use;
     let unsealed = if seals { unsealed(objects).await? } else { Vec::new() };
     let step = step(key, &rotation, &hubs, unsealed.is_empty(), now);

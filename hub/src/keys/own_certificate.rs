@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::address::server_names;
 use crate::clock::SharedClock;
-use crate::data_dir::{Home, HubRecord};
+use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::keys::{Keys, Trust};
 
@@ -23,7 +23,7 @@ const AT_START: f64 = 0.5;
 
 /// Generates and saves a key and certificate for the hub.
 pub(crate) fn issue(
-    home: &Home,
+    home: &DataDirectory,
     authority: &Authority,
     certificates: &str,
     record: &HubRecord,
@@ -43,7 +43,7 @@ pub(crate) fn issue(
 
 /// The hub's own certificate, in force for its connections.
 pub struct OwnCertificate {
-    home: Home,
+    home: DataDirectory,
     keys: Arc<Keys>,
     record: HubRecord,
     clock: SharedClock,
@@ -65,7 +65,7 @@ impl OwnCertificate {
     /// # Errors
     /// If issuing or saving fails.
     pub fn open(
-        home: Home,
+        home: DataDirectory,
         keys: Arc<Keys>,
         record: HubRecord,
         clock: SharedClock,
@@ -97,7 +97,7 @@ impl OwnCertificate {
     }
 
     fn renewed_by(&self, jitter: f64) -> Result<(), RunError> {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let bundle = usable(&self.home, &self.keys.trust(), &self.record, self.clock.now(), self.lifetime, jitter)?;
         let current = self.credentials.current();
         if bundle.chain() != current.bundle.chain() || bundle.roots() != current.bundle.roots() {
@@ -136,7 +136,7 @@ impl OwnCertificate {
 /// The kept certificate, or a new one if it is due by `jitter`, lives longer than is wanted now, is of another authority, or
 /// cannot be used.
 fn usable(
-    home: &Home,
+    home: &DataDirectory,
     Trust { issuing, certificates }: &Trust,
     record: &HubRecord,
     now: Timestamp,

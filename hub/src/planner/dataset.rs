@@ -45,13 +45,13 @@ async fn look(
     name: DatasetName,
     stored: Option<KeyValue>,
 ) -> Result<Option<DatasetName>, ObjectError> {
-    let is_told = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
+    let is_reported = match stored.map(|kv| context.objects.decode::<Dataset>(&kv)) {
         Some(Ok(dataset)) => plan(context, informer, &name, dataset).await?,
         // Skip it: the informer cache has already logged the decode error.
         Some(Err(_)) => true,
         None => forget(context, informer, &name).await?,
     };
-    Ok((!is_told).then_some(name))
+    Ok((!is_reported).then_some(name))
 }
 
 /// Cleans up after a deleted dataset.
@@ -108,14 +108,14 @@ async fn plan(
     }
     put_runtimes(&mut change, informer, name, &next.status);
     change.commit_for(context, name.key(), Some(revision)).await?;
-    tell(context, informer, name, next.cache_locations).await
+    write_statuses(context, informer, name, next.cache_locations).await
 }
 
 /// Writes the dataset's CacheLocations. Returns false if more remain.
 ///
 /// They are written after the assignments and in batches: a dataset in thousands of clusters has as many locations, and
 /// newer requests must not wait behind them.
-async fn tell(
+async fn write_statuses(
     context: &PlannerContext,
     informer: &InformerCache,
     name: &DatasetName,
@@ -124,7 +124,7 @@ async fn tell(
     let located: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
     let is_news = |location: &CacheLocation| {
         let known = informer.locations.get(name.namespace(), &location.metadata.name);
-        known.is_none_or(|known| !informer.locations.says(known, location.status.as_ref()))
+        known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
     };
     let mut news: Vec<CacheLocation> = locations.into_iter().filter(is_news).collect();
     let is_all = news.len() <= LOCATIONS_AT_ONCE;
@@ -134,7 +134,7 @@ async fn tell(
         |location: &&CacheLocation| informer.locations.get(name.namespace(), &location.metadata.name).is_some();
     let keys: Vec<String> = news.iter().filter(is_known).map(Resource::key).collect();
     let stored = gather::read(&context.objects, &CacheLocation::INFO.prefix(), &keys).await?;
-    let mut told = Change::default();
+    let mut reported = Change::default();
     for mut location in news {
         let known = stored.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
         if known.as_ref().is_some_and(|known| informer.locations.are_alike(&known.object, &location)) {
@@ -148,10 +148,10 @@ async fn tell(
                 location.metadata.creation_timestamp = Some(context.clock.now());
             }
         }
-        told.put(context, &location, known.map(|known| known.revision))?;
+        reported.put(context, &location, known.map(|known| known.revision))?;
     }
-    retire_locations(&mut told, informer, name, &located);
-    told.commit_alone(context).await?;
+    retire_locations(&mut reported, informer, name, &located);
+    reported.commit_alone(context).await?;
     Ok(is_all)
 }
 

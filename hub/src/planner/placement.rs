@@ -29,7 +29,7 @@ pub(super) async fn reconcile(
         observed_generation: placement.metadata.generation,
         clusters: decision.clusters.clone(),
         datasets: u64::try_from(chosen.len()).unwrap_or(u64::MAX),
-        reasons: decision.told(REASONS),
+        reasons: decision.top_reasons(REASONS),
         conditions: previous.conditions.clone(),
     };
     if informer.decisions.get(key).is_none_or(|old| old.clusters != decision.clusters) {

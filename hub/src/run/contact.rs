@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 
 use crate::address::advertised;
 use crate::data_dir::EtcdOptions;
-use crate::data_dir::{Home, HubRecord};
+use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::peers::{dial, split_address};
 use crate::vault::KEY_BYTES;
@@ -51,7 +51,7 @@ pub fn join(options: JoinOptions) -> BoxFuture<'static, Result<HubRecord, RunErr
         let token: JoinToken = options.token.expose_secret().parse().map_err(RunError::Token)?;
         let advertise = advertised(options.advertise, options.listen)?;
         let hub = hub_address(&options.hub_url)?;
-        let home = Home::new(&options.data_dir);
+        let home = DataDirectory::new(&options.data_dir);
         home.prepare()?;
         // Persist the key first: a retry can reuse the token only with the same key.
         let key = match home.key() {

@@ -10,7 +10,7 @@ use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
 
 use crate::clock::{Clock as _, SystemClock};
-use crate::data_dir::Home;
+use crate::data_dir::DataDirectory;
 use crate::error::RunError;
 
 /// One year. The admin certificate is issued on a hub's machine and renewed by issuing another.
@@ -22,7 +22,7 @@ const ADMIN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 /// # Errors
 /// If the directory holds no hub.
 pub fn admin_kubeconfig(data_dir: &Path, url: &str) -> Result<String, RunError> {
-    let home = Home::new(data_dir);
+    let home = DataDirectory::new(data_dir);
     let authority = home.authority()?;
     let key = KeyPair::generate().map_err(RunError::Key)?;
     let admin = Identity::User { name: "admin".to_owned(), groups: vec!["system:masters".to_owned()] };

@@ -69,7 +69,7 @@ pub async fn run(
             () = wait_for_disk_recovery(&hub, &data_dir, failure.kind, pause) => {}
         }
         hub.shutdown().await;
-        tracing::info!(after = failure.reason, "the hub starts anew");
+        tracing::info!(after = failure.reason, "the hub is restarting");
         hub = loop {
             match Hub::start(config()).await {
                 Ok(hub) => break hub,

@@ -15,7 +15,7 @@ use crate::address::advertised;
 use crate::api::defaults::{ensure_defaults, ensure_roles};
 use crate::clock::{Clock as _, SharedClock, SystemClock, fresh_uid};
 use crate::data_dir::EtcdOptions;
-use crate::data_dir::{Home, HubRecord};
+use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, hub_key};
 use crate::keys::own_certificate;
@@ -56,7 +56,7 @@ pub struct InitReport {
 pub fn init(options: InitOptions) -> Result<InitReport, RunError> {
     let advertise = advertised(options.advertise, options.listen)?;
     let now = SystemClock.now();
-    let home = Home::new(&options.data_dir);
+    let home = DataDirectory::new(&options.data_dir);
     home.prepare()?;
     let authority = Authority::generate(options.trust_domain, now).map_err(RunError::Issue)?;
     home.write_authority(&authority, &authority.cert_pem())?;

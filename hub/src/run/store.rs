@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use super::LogLimits;
 use crate::catalog::CatalogSource;
-use crate::data_dir::{EtcdOptions, Home, HubRecord};
+use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
 use crate::error::RunError;
 use crate::peers::{Dialler, Hub as HubMember, Membership};
 
@@ -45,7 +45,7 @@ pub(super) struct StoreOptions {
 impl HubStore {
     /// Opens the store named in `record`.
     pub(super) async fn open(
-        home: &Home,
+        home: &DataDirectory,
         record: &HubRecord,
         options: StoreOptions,
         dialler: &Dialler,
@@ -163,7 +163,7 @@ impl HubStore {
 }
 
 async fn open_raft(
-    home: &Home,
+    home: &DataDirectory,
     record: &HubRecord,
     timings: Timings,
     log: LogLimits,
@@ -184,7 +184,7 @@ async fn open_raft(
 
 #[cfg(not(feature = "etcd"))]
 async fn open_etcd(
-    _: &Home,
+    _: &DataDirectory,
     _: &HubRecord,
     _: EtcdOptions,
     _: Option<SecretString>,
@@ -195,7 +195,7 @@ async fn open_etcd(
 
 #[cfg(feature = "etcd")]
 async fn open_etcd(
-    home: &Home,
+    home: &DataDirectory,
     record: &HubRecord,
     options: EtcdOptions,
     password: Option<SecretString>,

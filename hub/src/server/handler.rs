@@ -59,24 +59,24 @@ impl listen::RequestHandler for RequestHandler {
     }
 
     fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer {
-        let (front, peer) = (self.clone(), peer.clone());
+        let (handler, peer) = (self.clone(), peer.clone());
         Box::pin(async move {
             let started = tokio::time::Instant::now();
             let is_grpc = is_grpc(request.uri().path(), request.headers());
             let (method, uri) = (request.method().clone(), request.uri().clone());
             let mut origin = Origin::new(&peer);
-            let response = match front.admit(&peer, &mut origin, request).await {
+            let response = match handler.admit(&peer, &mut origin, request).await {
                 Ok((router, request)) => match router.oneshot(request.map(Body::new)).await {
                     Ok(response) => response,
                     Err(never) => match never {},
                 },
                 Err(refusal) => *refusal,
             };
-            front.services.requests.record(is_grpc, &response, started.elapsed());
+            handler.services.requests.record(is_grpc, &response, started.elapsed());
             if Call::may_matter(is_grpc, &uri, &response)
-                && let Some(entry) = Call::new(origin, is_grpc, &method, &uri).note(&response, front.clock.now())
+                && let Some(entry) = Call::new(origin, is_grpc, &method, &uri).note(&response, handler.clock.now())
             {
-                front.notes.put(entry);
+                handler.notes.put(entry);
             }
             response
         })

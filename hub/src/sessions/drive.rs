@@ -128,7 +128,7 @@ impl Session {
         Box::pin(claim::alone(&self.context, &self.cluster, &report)).await?;
         // Subscribe before reading, so that a concurrent change is seen twice rather than missed.
         let secrets = self.context.secrets.subscribe();
-        let place = self.context.registry.enter(&self.cluster, &report.instance);
+        let entry = self.context.registry.enter(&self.cluster, &report.instance);
         self.context.liveness.heard(&self.cluster, Duration::ZERO);
         let cursor = Revision(hello.cursor);
         let feed = Box::pin(Feed::open(&self.context.objects, &self.cluster, hello.epoch == epoch, cursor)).await;
@@ -137,7 +137,7 @@ impl Session {
         let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
         self.send(ToAgent::Welcome(v1::Welcome { epoch, full: feed.full, hubs, recovering })).await?;
         let caught_up = caught_up(self.context.recovering.clone(), recovering);
-        self.talk(inbound, feed, secrets, place, caught_up).await
+        self.talk(inbound, feed, secrets, entry, caught_up).await
     }
 
     async fn hello(&self, inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, End> {
@@ -159,7 +159,7 @@ impl Session {
         mut inbound: Streaming<v1::AgentMessage>,
         feed: Feed,
         mut secrets: broadcast::Receiver<Option<Arc<str>>>,
-        mut place: SessionEntry,
+        mut entry: SessionEntry,
         caught_up: impl Future<Output = ()>,
     ) -> Result<End, End> {
         let Feed { mut watch, mut queue, .. } = feed;
@@ -179,17 +179,17 @@ impl Session {
             talk.renew_after_ms = Some(self.renewal_wait());
         }
         let mut caught_up = std::pin::pin!(caught_up);
-        let mut heard = Instant::now();
+        let mut last_received = Instant::now();
         let mut tick = tokio::time::interval(HEARTBEAT);
         let mut life =
             std::pin::pin!(tokio::time::sleep(LIFE.mul_f64(rand::random_range(1.0 - LIFE_SPREAD..1.0 + LIFE_SPREAD))));
         loop {
             tokio::select! {
-                said = inbound.message() => {
-                    let Ok(Some(said)) = said else { return Ok(End::Left) };
-                    heard = Instant::now();
+                received = inbound.message() => {
+                    let Ok(Some(received)) = received else { return Ok(End::Left) };
+                    last_received = Instant::now();
                     self.context.liveness.heard(&self.cluster, Duration::ZERO);
-                    self.hear(said, &inbox, &mut talk)?;
+                    self.receive(received, &inbox, &mut talk)?;
                 }
                 events = watch.next() => queue.note(&events.map_err(|error| store_status(&error))?),
                 change = secrets.recv() => match change {
@@ -203,14 +203,14 @@ impl Session {
                         room.send(Box::new(Ok(message(next))));
                     }
                 }
-                question = place.questions.recv(), if talk.asked.len() < MAX_ASKED => {
+                question = entry.questions.recv(), if talk.asked.len() < MAX_ASKED => {
                     // The registry drops the sender only when this session is replaced.
                     let Some(question) = question else { return Err(taken_over()) };
                     talk.ask(question.ask, question.answer);
                 }
                 status = writing.as_mut() => return Err(status.into()),
                 _ = tick.tick() => {
-                    if heard.elapsed() > UNREACHABLE_AFTER {
+                    if last_received.elapsed() > UNREACHABLE_AFTER {
                         return Err(Status::deadline_exceeded("the agent stopped responding").into());
                     }
                     talk.forget_abandoned();
@@ -223,7 +223,7 @@ impl Session {
                 }
                 Ok(()) = authorities.changed() => talk.renew_after_ms = Some(self.renewal_wait()),
                 Ok(()) = rates.changed() => talk.rates.note(&rates.borrow_and_update(), &self.cluster),
-                () = place.replaced.cancelled() => return Err(taken_over()),
+                () = entry.replaced.cancelled() => return Err(taken_over()),
                 () = life.as_mut() => return Ok(End::Move),
                 // The recovery is over: make the agent reconnect and resync.
                 () = caught_up.as_mut() => return Ok(End::Move),
@@ -238,10 +238,10 @@ impl Session {
         rand::random_range(0..=sessions.saturating_mul(RENEWAL_MS))
     }
 
-    fn hear(&self, said: v1::AgentMessage, inbox: &Inbox, talk: &mut ControlMessages) -> Result<(), Status> {
+    fn receive(&self, message: v1::AgentMessage, inbox: &Inbox, talk: &mut ControlMessages) -> Result<(), Status> {
         let unreadable =
             |what, error: serde_json::Error| Status::invalid_argument(format!("{what} cannot be read: {error}"));
-        match said.message {
+        match message.message {
             Some(FromAgent::Heartbeat(heartbeat)) => talk.heartbeat = Some(heartbeat.sequence),
             Some(FromAgent::Report(report)) => {
                 let content = serde_json::from_slice(&report.report).map_err(|error| unreadable("a report", error))?;

@@ -142,7 +142,7 @@ pub async fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
             continue;
         }
         if let Err(status) = peers.send_beats_to_leader(beats).await {
-            tracing::debug!(%status, "failed to tell the leader about heartbeats from agents");
+            tracing::debug!(%status, "failed to forward agent heartbeats to the leader");
         }
     }
 }

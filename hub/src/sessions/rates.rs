@@ -52,7 +52,7 @@ pub struct Rates {
 /// One session's latest allocations, and whether they are still unsent.
 #[derive(Debug, Default)]
 pub(super) struct RateSender {
-    told: (Shares, Option<Instant>),
+    last_sent: (Shares, Option<Instant>),
     waiting: bool,
 }
 
@@ -61,8 +61,8 @@ impl RateSender {
     /// renewals.
     pub(super) fn note(&mut self, reckoned: &Allocations, cluster: &str) {
         let own = reckoned.shares.get(cluster).cloned().unwrap_or_default();
-        let news = own != self.told.0 || (!own.is_empty() && reckoned.confirmed != self.told.1);
-        self.told = (own, reckoned.confirmed);
+        let news = own != self.last_sent.0 || (!own.is_empty() && reckoned.confirmed != self.last_sent.1);
+        self.last_sent = (own, reckoned.confirmed);
         self.waiting |= news;
     }
 
@@ -72,7 +72,7 @@ impl RateSender {
 
     /// The latest allocations, if unsent.
     pub(super) fn take(&mut self) -> Option<v1::Rates> {
-        let (shares, confirmed) = &self.told;
+        let (shares, confirmed) = &self.last_sent;
         let left = confirmed.map_or(Duration::ZERO, |since| LEASE.saturating_sub(since.elapsed()));
         std::mem::take(&mut self.waiting).then(|| v1::Rates {
             lease_ms: u64::try_from(left.as_millis()).unwrap_or(0),
@@ -254,29 +254,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn agent_gets_its_own_rate_changes_and_renewals_with_remaining_lease() {
-        let mut telling = RateSender::default();
+        let mut sender = RateSender::default();
         let start = Instant::now();
-        telling.note(&reckoned(&[("m", Some(7))], Some(start)), "b");
-        assert_eq!(telling.take(), None, "another cluster's shares are no news");
+        sender.note(&reckoned(&[("m", Some(7))], Some(start)), "b");
+        assert_eq!(sender.take(), None, "another cluster's shares are no news");
 
         tokio::time::advance(Duration::from_secs(4)).await;
-        telling.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(start)), "a");
-        let told = telling.take().unwrap();
-        assert_eq!(told.lease_ms, 26_000);
-        let rates: Vec<_> = told.rates.iter().map(|r| (r.operation.as_str(), r.bytes_per_second)).collect();
+        sender.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(start)), "a");
+        let reported = sender.take().unwrap();
+        assert_eq!(reported.lease_ms, 26_000);
+        let rates: Vec<_> = reported.rates.iter().map(|r| (r.operation.as_str(), r.bytes_per_second)).collect();
         assert_eq!(rates, [("m", Some(7)), ("n", None)]);
-        telling.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(start)), "a");
-        assert_eq!(telling.take(), None, "nothing is new");
+        sender.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(start)), "a");
+        assert_eq!(sender.take(), None, "nothing is new");
 
         let renewed = Instant::now();
-        telling.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(renewed)), "a");
-        assert_eq!(telling.take().unwrap().lease_ms, 30_000);
+        sender.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(renewed)), "a");
+        assert_eq!(sender.take().unwrap().lease_ms, 30_000);
         tokio::time::advance(LEASE * 2).await;
-        telling.note(&reckoned(&[("m", Some(9))], Some(renewed)), "a");
-        assert_eq!(telling.take().unwrap().lease_ms, 0, "a hub that is cut off gives no leases");
-        telling.note(&reckoned(&[], Some(renewed)), "a");
-        assert_eq!(telling.take().unwrap().rates, []);
-        telling.note(&reckoned(&[], Some(Instant::now())), "a");
-        assert_eq!(telling.take(), None, "an agent without transfers is left in peace");
+        sender.note(&reckoned(&[("m", Some(9))], Some(renewed)), "a");
+        assert_eq!(sender.take().unwrap().lease_ms, 0, "a hub that is cut off gives no leases");
+        sender.note(&reckoned(&[], Some(renewed)), "a");
+        assert_eq!(sender.take().unwrap().rates, []);
+        sender.note(&reckoned(&[], Some(Instant::now())), "a");
+        assert_eq!(sender.take(), None, "an agent without transfers is left in peace");
     }
 }

@@ -150,8 +150,8 @@ mod tests {
     #[tokio::test]
     async fn request_fails_immediately_when_the_session_ends() {
         let registry = Arc::new(Registry::default());
-        let place = registry.enter("a", "one");
-        let ending = async move { drop(place) };
+        let entry = registry.enter("a", "one");
+        let ending = async move { drop(entry) };
         let (answer, ()) = tokio::join!(registry.ask("a", v1::Ask::default()), ending);
         assert_eq!(answer, Err(AskError::Gone { cluster: "a".into() }));
     }

@@ -45,7 +45,7 @@ use super::format::{Contents, Reader, inspect};
 use crate::address::advertised;
 use crate::blocks::Blocks;
 use crate::clock::{Clock as _, SystemClock, fresh_uid};
-use crate::data_dir::{Home, HubRecord};
+use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::hub_registry::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
 use crate::keys::own_certificate;
@@ -136,7 +136,7 @@ impl RestoredCounters {
 struct Restoring {
     above: RestoredCounters,
     now: Timestamp,
-    home: Home,
+    home: DataDirectory,
     cluster: String,
     advertise: String,
     seeding: Seeding,
@@ -148,7 +148,7 @@ impl Restoring {
     fn begin(contents: &Contents, staging: &Path, advertise: String) -> Result<Self, SnapshotError> {
         let now = SystemClock.now();
         let above = RestoredCounters::snapshot(contents.header.revision, contents.header.epoch, now);
-        let (home, cluster) = (Home::new(staging), fresh_uid());
+        let (home, cluster) = (DataDirectory::new(staging), fresh_uid());
         let seed = Seed {
             dir: home.store(),
             node_id: above.hub,
@@ -169,8 +169,8 @@ impl Restoring {
             .map_err(|error| SnapshotError::damaged(format!("its authority: {error}")))?;
         let data_key = keys.data_key.as_ref().try_into().map(Zeroizing::new);
         let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has another length than expected"))?;
-        self.home.write_authority(&authority, &keys.ca).map_err(RunError::Home)?;
-        self.home.write_data_key(&data_key).map_err(RunError::Home)?;
+        self.home.write_authority(&authority, &keys.ca).map_err(RunError::DataDirectory)?;
+        self.home.write_data_key(&data_key).map_err(RunError::DataDirectory)?;
         let blocks = Blocks::open(&self.home.blocks())?;
         while let Some(record) = reader.record()? {
             match record {
@@ -256,7 +256,7 @@ impl Restoring {
         self.seeding.put(EPOCH_KEY, epoch.to_string().as_bytes())?;
         self.seeding.finish()?;
         own_certificate::issue(&self.home, authority, certificates, &record, self.now, LEAF_LIFETIME)?;
-        self.home.write_record(&record).map_err(RunError::Home)?;
+        self.home.write_record(&record).map_err(RunError::DataDirectory)?;
         Ok((record, revision, epoch))
     }
 }

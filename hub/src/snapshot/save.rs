@@ -66,7 +66,7 @@ pub struct Saver {
     keys: Arc<Keys>,
     cluster: String,
     clock: SharedClock,
-    turn: Arc<Semaphore>,
+    permit: Arc<Semaphore>,
 }
 
 impl std::fmt::Debug for Saver {
@@ -78,7 +78,7 @@ impl std::fmt::Debug for Saver {
 impl Saver {
     #[must_use]
     pub fn new(objects: Objects, blocks: Blocks, keys: Arc<Keys>, cluster: String, clock: SharedClock) -> Self {
-        Self { objects, blocks, keys, cluster, clock, turn: Arc::new(Semaphore::new(1)) }
+        Self { objects, blocks, keys, cluster, clock, permit: Arc::new(Semaphore::new(1)) }
     }
 
     /// Starts a snapshot of the current store and returns its byte stream.
@@ -90,14 +90,14 @@ impl Saver {
         derivation: Derivation,
         key: Zeroizing<[u8; KEY_BYTES]>,
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>, SaveError> {
-        let turn = self.turn.clone().try_acquire_owned().map_err(|_| SaveError::Busy)?;
+        let permit = self.permit.clone().try_acquire_owned().map_err(|_| SaveError::Busy)?;
         let epoch = epoch(&self.objects).await?;
         let first = self.objects.store.list(ListRequest { limit: Some(PAGE), ..ListRequest::default() }).await?;
         let (chunks, taken) = mpsc::channel(CHUNKS);
         let (saver, runtime) = (self.clone(), Handle::current());
         tokio::task::spawn_blocking(move || {
             let outlet = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
-            if let Err(error) = saver.write(outlet, (derivation, key), epoch, first, &runtime, turn) {
+            if let Err(error) = saver.write(outlet, (derivation, key), epoch, first, &runtime, permit) {
                 tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot breaks off");
                 // The client may be gone, and detects the truncation in any case.
                 let _ = chunks.try_send(Err(io::Error::other(error)));
@@ -114,7 +114,7 @@ impl Saver {
         epoch: u64,
         first: Listing,
         runtime: &Handle,
-        _turn: OwnedSemaphorePermit,
+        _permit: OwnedSemaphorePermit,
     ) -> Result<(), SaveError> {
         let revision = first.revision;
         let source = Source {

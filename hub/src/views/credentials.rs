@@ -73,14 +73,14 @@ pub(super) async fn create(
     if body.len() > MAX_BODY {
         return Err(ApiError::TooLarge { limit: MAX_BODY });
     }
-    let wish: CredentialRequest = serde_json::from_slice(&body)
+    let request: CredentialRequest = serde_json::from_slice(&body)
         .map_err(|error| ApiError::BadRequest(format!("expected {{\"csr\": PEM}} or {{\"token\": true}}: {error}")))?;
-    let life = wish.lifetime()?;
+    let life = request.lifetime()?;
     let user = user(&state, &name).await?;
     let origin = Origin::of(&extensions);
     let (caller, rights) = caller(&extensions);
     authorize_impersonation(&rights, &caller, &name, &user.object.spec.groups)?;
-    match (&wish.csr, wish.token) {
+    match (&request.csr, request.token) {
         (Some(csr), false) => certificate(&state, &user, csr, life, &origin).await,
         (None, true) => token(&state, &user, life, &origin).await,
         _ => Err(ApiError::BadRequest("specify either csr (for a certificate) or token, but not both".into())),

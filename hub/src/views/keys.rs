@@ -83,23 +83,23 @@ pub(super) async fn change(
     }
     let key = SharedKey::named(&key)
         .ok_or_else(|| ApiError::BadRequest(format!("key \"{}\": must be authority or secrets", printable(&key))))?;
-    let wish: RotationRequest = serde_json::from_slice(&body).map_err(|error| {
+    let request: RotationRequest = serde_json::from_slice(&body).map_err(|error| {
         ApiError::BadRequest(format!("expected {{\"action\": \"rotate\"}}, \"finish\" or \"undo\": {error}"))
     })?;
     let origin = Origin::of(&extensions);
-    if wish.now && wish.action != Action::Finish {
+    if request.now && request.action != Action::Finish {
         return Err(ApiError::BadRequest("now: is for finish alone".into()));
     }
     let clock = &state.issuer.clock;
-    let objects = state.objects.recorded(&origin, act(wish.action.verb(), key), 200, clock);
+    let objects = state.objects.recorded(&origin, act(request.action.verb(), key), 200, clock);
     let none = || ApiError::NotNow { message: format!("no rotation of the {key} key is under way") };
-    match wish.action {
+    match request.action {
         Action::Rotate => {
             state.issuer.keys.rotate(key, &objects, clock).await?;
         }
         Action::Finish => {
-            finish(&state, key, wish.now, &extensions).await?;
-            let when = if wish.now { Finish::Now } else { Finish::WhenSettled };
+            finish(&state, key, request.now, &extensions).await?;
+            let when = if request.now { Finish::Now } else { Finish::WhenSettled };
             let asked = lead::ask_to_finish(&objects, key, when).await;
             asked.map_err(failed)?.then_some(()).ok_or_else(none)?;
         }

@@ -43,8 +43,8 @@ pub(super) struct DiffQuery {
     to: Option<String>,
 }
 
-async fn turn(state: &ViewsState) -> Result<OwnedSemaphorePermit, ApiError> {
-    let waiting = tokio::time::timeout(TREE_PERMIT_TIMEOUT, state.turns.clone().acquire_owned()).await;
+async fn permit(state: &ViewsState) -> Result<OwnedSemaphorePermit, ApiError> {
+    let waiting = tokio::time::timeout(TREE_PERMIT_TIMEOUT, state.permits.clone().acquire_owned()).await;
     let busy = || ApiError::TooManyRequests { message: "too many trees are being read: try again".to_owned() };
     waiting.map_err(|_| busy())?.map_err(|_| busy())
 }
@@ -68,9 +68,9 @@ pub(super) async fn reading<T: Send + 'static>(
     state: &ViewsState,
     work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let turn = turn(state).await?;
+    let permit = permit(state).await?;
     let done = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         work()
     });
     let stopped = |_| ApiError::Internal { message: "reading the tree was stopped".to_owned() };
@@ -141,12 +141,12 @@ pub(super) async fn diff(
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let (from, to) = (version(&dataset, Some(&query.from))?, version(&dataset, query.to.as_deref())?);
-    let turn = turn(&state).await?;
+    let permit = permit(&state).await?;
     let (lines, reader) = mpsc::channel(LINES_AHEAD);
     let get = state.blocks.getter();
     // Ends when the diff is complete or the client disconnects.
     tokio::task::spawn_blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         compare(from, to, &get, |line| lines.blocking_send(line).is_ok());
     });
     let lines = ReceiverStream::new(reader).map(|line| {

@@ -63,7 +63,7 @@ impl Backend {
         Self { files, stop, handle, writes: Arc::default() }
     }
 
-    fn tell<T>(&self, result: Result<T, TransferError>) -> RusticResult<T> {
+    fn convert_error<T>(&self, result: Result<T, TransferError>) -> RusticResult<T> {
         result.map_err(|error| {
             self.stop.fail(error.into());
             Stop::placeholder_error()
@@ -72,15 +72,15 @@ impl Backend {
 
     fn behind(&self, id: &Id, parts: Vec<Bytes>) {
         self.writes.wait(WRITES, true);
-        let mut turn = WritePermit { writes: self.writes.clone(), stop: self.stop.clone(), done: false };
+        let mut permit = WritePermit { writes: self.writes.clone(), stop: self.stop.clone(), done: false };
         let (files, name) = (self.files.clone(), name_of(id));
         let write = move || {
-            if !turn.stop.stopped()
+            if !permit.stop.stopped()
                 && let Err(error) = files.write(RepositoryPath::In(Folder::Data, &name), &parts)
             {
-                turn.stop.fail(error.into());
+                permit.stop.fail(error.into());
             }
-            turn.done = true;
+            permit.done = true;
         };
         self.handle.spawn_blocking(write);
     }
@@ -106,25 +106,25 @@ fn located(kind: FileType, name: &str) -> RepositoryPath<'_> {
 
 impl ReadBackend for Backend {
     fn location(&self) -> String {
-        self.files.place().to_owned()
+        self.files.backend().to_owned()
     }
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
         let small = |size: u64| u32::try_from(size).unwrap_or(u32::MAX);
         let Some(folder) = folder(kind) else {
-            let size = self.tell(self.files.config_size())?;
+            let size = self.convert_error(self.files.config_size())?;
             return Ok(size.map(|size| (Id::default(), small(size))).into_iter().collect());
         };
-        let listed = self.tell(self.files.list(folder))?;
+        let listed = self.convert_error(self.files.list(folder))?;
         Ok(listed.into_iter().filter_map(|(name, size)| Some((name.parse().ok()?, small(size)))).collect())
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.tell(self.files.read(located(kind, &name_of(id))))
+        self.convert_error(self.files.read(located(kind, &name_of(id))))
     }
 
     fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
-        self.tell(self.files.read_range(located(kind, &name_of(id)), offset.into(), length.into()))
+        self.convert_error(self.files.read_range(located(kind, &name_of(id)), offset.into(), length.into()))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {
@@ -134,7 +134,7 @@ impl ReadBackend for Backend {
 
 impl WriteBackend for Backend {
     fn create(&self) -> RusticResult<()> {
-        self.tell(self.files.create())
+        self.convert_error(self.files.create())
     }
 
     fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
@@ -146,7 +146,7 @@ impl WriteBackend for Backend {
         if self.stop.stopped() {
             return Err(Stop::placeholder_error());
         }
-        self.tell(self.files.write(located(kind, &name_of(id)), content.slice()))
+        self.convert_error(self.files.write(located(kind, &name_of(id)), content.slice()))
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
@@ -154,6 +154,6 @@ impl WriteBackend for Backend {
         if self.stop.stopped() {
             return Err(Stop::placeholder_error());
         }
-        self.tell(self.files.remove(located(kind, &name_of(id))))
+        self.convert_error(self.files.remove(located(kind, &name_of(id))))
     }
 }

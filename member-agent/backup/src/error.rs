@@ -12,62 +12,64 @@ pub enum BackupError {
     #[error(transparent)]
     Transfer(#[from] TransferError),
     /// None of the repository's keys opens with the password.
-    #[error("open repository {place}: the password is wrong")]
+    #[error("open repository {backend}: the password is wrong")]
     WrongPassword {
         /// The repository.
-        place: String,
+        backend: String,
     },
     /// No repository exists at the location.
-    #[error("open repository {place}: there is none; create it with `fluvial repository create`")]
+    #[error("open repository {backend}: there is none; create it with `fluvial repository create`")]
     NoRepository {
         /// The location.
-        place: String,
+        backend: String,
     },
     /// A repository that this release cannot use.
-    #[error("open repository {place}: unsupported format {version}; only 1 and 2 can be used")]
+    #[error("open repository {backend}: unsupported format {version}; only 1 and 2 can be used")]
     Version {
         /// The repository.
-        place: String,
+        backend: String,
         /// Its format.
         version: u32,
     },
     /// Somebody else holds a lock that excludes this work.
-    #[error("repository {place} is locked by {holder}")]
+    #[error("repository {backend} is locked by {holder}")]
     Locked {
         /// The repository.
-        place: String,
+        backend: String,
         /// The lock's process, host and time.
         holder: String,
     },
     /// Our lock could not be renewed, and others will soon consider it stale.
-    #[error("repository {place}: the lock could not be renewed for {minutes} minutes, so nothing more will be written")]
+    #[error(
+        "repository {backend}: the lock could not be renewed for {minutes} minutes, so nothing more will be written"
+    )]
     LockLost {
         /// The repository.
-        place: String,
+        backend: String,
         /// Minutes since the last renewal.
         minutes: u64,
     },
     /// The repository is corrupt.
-    #[error("repository {place} is damaged: {what}")]
+    #[error("repository {backend} is damaged: {what}")]
     Damaged {
         /// The repository.
-        place: String,
+        backend: String,
         /// What was found.
         what: String,
     },
     /// No snapshot matches.
-    #[error("repository {place}: there is no snapshot {wanted}")]
+    #[error("repository {backend}: there is no snapshot {wanted}")]
     NoSnapshot {
         /// The repository.
-        place: String,
+        backend: String,
         /// What was asked for.
         wanted: String,
     },
     /// Several snapshots match the id prefix.
-    #[error("repository {place}: more than one snapshot begins with {wanted}; write more of its id")]
+    #[error("repository {backend}: more than one snapshot begins with {wanted}; write more of its id")]
     Ambiguous {
         /// The repository.
-        place: String,
+        backend: String,
         /// What was asked for.
         wanted: String,
     },
@@ -80,12 +82,12 @@ pub enum BackupError {
         path: String,
     },
     /// The repository cannot be used or decoded for another reason.
-    #[error("{op}: repository {place}: {message}")]
+    #[error("{op}: repository {backend}: {message}")]
     Repository {
         /// What was being done.
         op: &'static str,
         /// The repository.
-        place: String,
+        backend: String,
         /// The `rustic_core` error message.
         message: String,
     },
@@ -114,12 +116,12 @@ impl BackupError {
     }
 
     /// Converts a `rustic_core` error, with a one-line message.
-    pub(crate) fn library(op: &'static str, place: &str, error: &RusticError) -> Self {
-        let place = place.to_owned();
+    pub(crate) fn library(op: &'static str, backend: &str, error: &RusticError) -> Self {
+        let backend = backend.to_owned();
         if error.is_incorrect_password() {
-            return Self::WrongPassword { place };
+            return Self::WrongPassword { backend };
         }
-        Self::Repository { op, place, message: error.display_log() }
+        Self::Repository { op, backend, message: error.display_log() }
     }
 
     pub(crate) fn file(op: &'static str, file: &std::path::Path, source: io::Error) -> Self {

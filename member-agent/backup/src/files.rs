@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, StorageBackend};
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend};
 use fluvial_transfer::{Location, TransferError};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -53,7 +53,7 @@ pub(crate) const CONFIG: &str = "config";
 
 /// A repository's files.
 pub(crate) struct Files {
-    place: String,
+    backend: String,
     at: At,
 }
 
@@ -66,7 +66,7 @@ impl Files {
     /// Opens the location without contacting it. Store requests run on `handle`.
     pub(crate) fn open(location: &Location, handle: Handle) -> Result<Self, TransferError> {
         let root = location.open()?;
-        let place = location.shown();
+        let backend = location.shown();
         let at = match location.uri.strip_prefix("file://") {
             Some(directory) => At::Directory(PathBuf::from(directory)),
             None => {
@@ -77,16 +77,16 @@ impl Files {
                 At::Store { root, folders: Folder::ALL.iter().map(below).collect::<Result<_, _>>()?, handle }
             }
         };
-        Ok(Self { place, at })
+        Ok(Self { backend, at })
     }
 
     /// A display name without secrets.
-    pub(crate) fn place(&self) -> &str {
-        &self.place
+    pub(crate) fn backend(&self) -> &str {
+        &self.backend
     }
 
     fn failed(&self, op: &'static str, path: &str) -> impl Fn(io::Error) -> TransferError {
-        move |error| TransferError::io(op, &self.place, path, error)
+        move |error| TransferError::io(op, &self.backend, path, error)
     }
 
     /// Creates a local repository's subdirectories.
@@ -104,7 +104,7 @@ impl Files {
     pub(crate) fn config_size(&self) -> Result<Option<u64>, TransferError> {
         let size = match &self.at {
             At::Directory(root) => {
-                fs::metadata(root.join(CONFIG)).map(|found| found.len()).map_err(self.failed("look at", CONFIG))
+                fs::metadata(root.join(CONFIG)).map(|found| found.len()).map_err(self.failed("stat", CONFIG))
             }
             At::Store { root, handle, .. } => {
                 handle.block_on(root.stat(&relative(CONFIG)?)).map(|found| size_of(&found.entry))
@@ -238,7 +238,7 @@ fn list_directory(directory: &Path, spread: bool) -> io::Result<Vec<(String, u64
     Ok(found)
 }
 
-fn list_store(place: &Arc<dyn StorageBackend>, handle: &Handle) -> Result<Vec<(String, u64)>, TransferError> {
+fn list_store(backend: &Arc<dyn StorageBackend>, handle: &Handle) -> Result<Vec<(String, u64)>, TransferError> {
     let (sender, mut receiver) = mpsc::channel::<Found>(LISTING_QUEUE);
     handle.block_on(async {
         let mut found = Vec::new();
@@ -249,7 +249,7 @@ fn list_store(place: &Arc<dyn StorageBackend>, handle: &Handle) -> Result<Vec<(S
             }
             Ok(())
         };
-        tokio::try_join!(place.list(Detail::Tags, sender), collect)?;
+        tokio::try_join!(backend.list(Detail::Tags, sender), collect)?;
         Ok(found)
     })
 }
@@ -288,7 +288,7 @@ mod tests {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let root = Location::new(format!("file://{}", directory.path().display())).open().unwrap();
         let at = At::Store { root, folders: Vec::new(), handle: runtime.handle().clone() };
-        assert_eq!(Files { place: String::new(), at }.read(RepositoryPath::Config).unwrap().len(), 3 << 20);
+        assert_eq!(Files { backend: String::new(), at }.read(RepositoryPath::Config).unwrap().len(), 3 << 20);
     }
 
     #[test]

@@ -132,7 +132,7 @@ impl Lock {
     /// # Errors
     /// [`BackupError::Locked`], and what the repository reports.
     pub(crate) fn take(files: Arc<Files>, key: &MasterKey, exclusive: bool, stop: Stop) -> Result<Self, BackupError> {
-        let damaged = || BackupError::Damaged { place: files.place().to_owned(), what: "its key".to_owned() };
+        let damaged = || BackupError::Damaged { backend: files.backend().to_owned(), what: "its key".to_owned() };
         let cipher = Cipher::new(key).ok_or_else(damaged)?;
         let shared =
             Arc::new(Shared { files, cipher, exclusive, stop, name: Mutex::default(), given_up: Condvar::new() });
@@ -177,19 +177,19 @@ impl Shared {
             };
             let Some(content) = self.cipher.open(&sealed) else {
                 let what = format!("lock {name} cannot be read");
-                return Err(BackupError::Damaged { place: self.files.place().to_owned(), what });
+                return Err(BackupError::Damaged { backend: self.files.backend().to_owned(), what });
             };
             if content.is_abandoned(&name, now) {
                 self.files.remove(RepositoryPath::In(Folder::Locks, &name))?;
             } else if self.exclusive || content.exclusive {
-                return Err(BackupError::Locked { place: self.files.place().to_owned(), holder: content.holder() });
+                return Err(BackupError::Locked { backend: self.files.backend().to_owned(), holder: content.holder() });
             }
         }
         Ok(())
     }
 
     fn write(&self) -> Result<String, BackupError> {
-        let damaged = || BackupError::Damaged { place: self.files.place().to_owned(), what: "its key".to_owned() };
+        let damaged = || BackupError::Damaged { backend: self.files.backend().to_owned(), what: "its key".to_owned() };
         let sealed = self.cipher.seal(&Content::own(self.exclusive)).ok_or_else(damaged)?;
         let name = hex::encode(Sha256::digest(&sealed));
         // Register before writing, so that other tasks in this process do not consider the lock stale.
@@ -233,7 +233,7 @@ impl Shared {
                     tracing::warn!(error = &error as &dyn std::error::Error, "a lock could not be renewed");
                     if renewed.elapsed() > LOST {
                         let minutes = renewed.elapsed().as_secs() / 60;
-                        self.stop.fail(BackupError::LockLost { place: self.files.place().to_owned(), minutes });
+                        self.stop.fail(BackupError::LockLost { backend: self.files.backend().to_owned(), minutes });
                     }
                 }
             }

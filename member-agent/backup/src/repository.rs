@@ -113,7 +113,7 @@ impl Repository {
         }
         let (files, stop, backends) = backends(target, handle, cancel)?;
         let bare = rustic_core::Repository::new(&options(), &backends);
-        let bare = bare.map_err(|error| BackupError::library("make", files.place(), &error))?;
+        let bare = bare.map_err(|error| BackupError::library("make", files.backend(), &error))?;
         files.create()?;
         let mut config = ConfigOptions::default();
         config.set_version = Some(2);
@@ -126,7 +126,7 @@ impl Repository {
         key.hostname = Some("fluvial".to_owned());
         key.with_created = true;
         let made = bare.init(&credentials(target), &key, &config);
-        let made = made.map_err(|error| BackupError::library("make", files.place(), &error));
+        let made = made.map_err(|error| BackupError::library("make", files.backend(), &error));
         stop.settle(made)?;
         Ok(true)
     }
@@ -137,28 +137,28 @@ impl Repository {
     /// [`BackupError::NoRepository`], [`BackupError::WrongPassword`], [`BackupError::Version`], or a backend error.
     pub fn open(target: &Target, handle: &Handle, cancel: CancellationToken) -> Result<Self, BackupError> {
         let (files, stop, backends) = backends(target, handle, cancel)?;
-        let place = files.place().to_owned();
+        let backend = files.backend().to_owned();
         if files.config_size()?.is_none() {
-            return Err(BackupError::NoRepository { place });
+            return Err(BackupError::NoRepository { backend });
         }
         let bare = rustic_core::Repository::new(&options(), &backends);
         let opened = bare
             .and_then(|bare| bare.open(&credentials(target)))
-            .map_err(|error| BackupError::library("open", &place, &error));
+            .map_err(|error| BackupError::library("open", &backend, &error));
         let inner = stop.settle(opened)?;
         let version = inner.config().version;
         if !(1..=2).contains(&version) {
-            return Err(BackupError::Version { place, version });
+            return Err(BackupError::Version { backend, version });
         }
         Ok(Self { inner, files, stop, backends })
     }
 
-    fn place(&self) -> &str {
-        self.files.place()
+    fn backend(&self) -> &str {
+        self.files.backend()
     }
 
-    fn told<T>(&self, op: &'static str, result: rustic_core::RusticResult<T>) -> Result<T, BackupError> {
-        self.stop.settle(result.map_err(|error| BackupError::library(op, self.place(), &error)))
+    fn convert_error<T>(&self, op: &'static str, result: rustic_core::RusticResult<T>) -> Result<T, BackupError> {
+        self.stop.settle(result.map_err(|error| BackupError::library(op, self.backend(), &error)))
     }
 
     pub(crate) fn lock(&self, alone: bool) -> Result<Lock, BackupError> {
@@ -180,7 +180,7 @@ impl Repository {
     pub(crate) fn indexed(&self) -> Result<Arc<Indexed>, BackupError> {
         let again = rustic_core::Repository::new(&options(), &self.backends);
         let again = again.and_then(|bare| bare.open(&Credentials::Masterkey(self.inner.key())));
-        self.told("read the index", again.and_then(|open| open.to_indexed())).map(Arc::new)
+        self.convert_error("read the index", again.and_then(|open| open.to_indexed())).map(Arc::new)
     }
 
     /// The newest snapshots, the newest first, and how many there are at all.
@@ -194,22 +194,22 @@ impl Repository {
         all.truncate(MOST_SNAPSHOTS);
         let ours = all.iter().any(|snapshot| Dataset::of_tags(&snapshot.tags).is_some());
         let indexed = if ours { Some(self.indexed()?) } else { None };
-        let tell = |snapshot: &SnapshotFile| {
-            let mut told = tell(snapshot);
-            if let (Some(indexed), Some(dataset)) = (&indexed, &told.dataset) {
+        let summarize = |snapshot: &SnapshotFile| {
+            let mut summary = summarize(snapshot);
+            if let (Some(indexed), Some(dataset)) = (&indexed, &summary.dataset) {
                 // One that cannot be read is shown without its root: `check` says what is wrong with it.
-                if let Ok(Some(entry)) = entry(indexed, snapshot, dataset, self.place()) {
-                    (told.files, told.bytes) = (entry.totals.files, entry.totals.bytes);
-                    told.root = Some(entry.root);
+                if let Ok(Some(entry)) = entry(indexed, snapshot, dataset, self.backend()) {
+                    (summary.files, summary.bytes) = (entry.totals.files, entry.totals.bytes);
+                    summary.root = Some(entry.root);
                 }
             }
-            told
+            summary
         };
-        Ok((all.iter().map(tell).collect(), count))
+        Ok((all.iter().map(summarize).collect(), count))
     }
 
     pub(crate) fn all(&self) -> Result<Vec<SnapshotFile>, BackupError> {
-        self.told("list snapshots", self.inner.get_all_snapshots())
+        self.convert_error("list snapshots", self.inner.get_all_snapshots())
     }
 
     /// Finds a snapshot by id prefix or `latest`: the dataset's newest or, if it has none, the newest that Fluvial did
@@ -218,7 +218,7 @@ impl Repository {
     /// # Errors
     /// [`BackupError::NoSnapshot`], [`BackupError::Ambiguous`].
     pub(crate) fn find(&self, wanted: &str, dataset: &Dataset) -> Result<SnapshotFile, BackupError> {
-        let (place, told) = (self.place().to_owned(), wanted.to_owned());
+        let (backend, summary) = (self.backend().to_owned(), wanted.to_owned());
         let mut all = self.all()?;
         if wanted == "latest" {
             let own = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(dataset);
@@ -226,13 +226,16 @@ impl Repository {
             // `latest` never selects another dataset's snapshot.
             all.retain(|snapshot| if has_own { own(snapshot) } else { Dataset::of_tags(&snapshot.tags).is_none() });
             let wanted = format!("of {}/{}", dataset.namespace, dataset.name);
-            return all.into_iter().max_by(|a, b| a.time.cmp(&b.time)).ok_or(BackupError::NoSnapshot { place, wanted });
+            return all
+                .into_iter()
+                .max_by(|a, b| a.time.cmp(&b.time))
+                .ok_or(BackupError::NoSnapshot { backend, wanted });
         }
         all.retain(|snapshot| !wanted.is_empty() && snapshot.id.to_hex().as_str().starts_with(wanted));
         match all.len() {
-            0 => Err(BackupError::NoSnapshot { place, wanted: told }),
+            0 => Err(BackupError::NoSnapshot { backend, wanted: summary }),
             1 => Ok(all.remove(0)),
-            _ => Err(BackupError::Ambiguous { place, wanted: told }),
+            _ => Err(BackupError::Ambiguous { backend, wanted: summary }),
         }
     }
 
@@ -253,18 +256,18 @@ impl Repository {
             }
             let now = library_time::Zoned::now();
             for snapshots in datasets.into_values() {
-                let judged = self.told("apply retention", keep.apply(snapshots, &now))?;
+                let judged = self.convert_error("apply retention", keep.apply(snapshots, &now))?;
                 forgotten.extend(judged.into_iter().filter(|judged| !judged.keep).map(|judged| judged.snapshot.id));
             }
             if !forgotten.is_empty() {
-                self.told("forget snapshots", self.inner.delete_snapshots(&forgotten))?;
+                self.convert_error("forget snapshots", self.inner.delete_snapshots(&forgotten))?;
             }
         }
         // The lock is exclusive, so unused packs can be deleted immediately.
         let mut options = PruneOptions::default();
         options.instant_delete = true;
-        let plan = self.told("plan pruning", self.inner.prune_plan(&options))?;
-        self.told("prune", self.inner.prune(&options, plan))?;
+        let plan = self.convert_error("plan pruning", self.inner.prune_plan(&options))?;
+        self.convert_error("prune", self.inner.prune(&options, plan))?;
         Ok(forgotten.len())
     }
 
@@ -323,7 +326,7 @@ fn credentials(target: &Target) -> Credentials {
 }
 
 /// Summarizes a snapshot. The root is left unset; it comes from the entry.
-pub(crate) fn tell(snapshot: &SnapshotFile) -> Snapshot {
+pub(crate) fn summarize(snapshot: &SnapshotFile) -> Snapshot {
     let summary = snapshot.summary.clone().unwrap_or_default();
     let dataset = Dataset::of_tags(&snapshot.tags);
     // Do not count the entry and digest files.
@@ -346,16 +349,16 @@ pub(crate) fn entry(
     indexed: &Indexed,
     snapshot: &SnapshotFile,
     dataset: &Dataset,
-    place: &str,
+    backend: &str,
 ) -> Result<Option<Entry>, BackupError> {
     let Ok(node) = indexed.node_from_path(snapshot.tree, &dataset.catalog().join("dataset.json")) else {
         return Ok(None);
     };
     let mut text = Vec::new();
     let read = indexed.dump(&node, &mut text);
-    read.map_err(|error| BackupError::library("read the entry of a snapshot", place, &error))?;
+    read.map_err(|error| BackupError::library("read the entry of a snapshot", backend, &error))?;
     let what = |error: serde_json::Error| BackupError::Damaged {
-        place: place.to_owned(),
+        backend: backend.to_owned(),
         what: format!("the entry of snapshot {}: {error}", snapshot.id),
     };
     serde_json::from_slice(&text).map(Some).map_err(what)

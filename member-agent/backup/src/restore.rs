@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 use crate::BackupError;
 use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
-use crate::place::{SnapshotBackend, Top};
-use crate::repository::{Repository, Snapshot, Target, entry, tell};
+use crate::repository::{Repository, Snapshot, Target, entry, summarize};
 use crate::save::SavedDigests;
+use crate::snapshot_backend::{SnapshotBackend, Top};
 use crate::tree::{Selection, Walk, entry_of, mode_from_restic};
 
 /// What to restore, and where.
@@ -75,7 +75,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         copy.streams = job.streams;
         copy.memory = job.memory;
         let target = job.target.open_target()?;
-        let mount = OpenMount { path: RelativePath::root(), place: Arc::new(opened.place) };
+        let mount = OpenMount { path: RelativePath::root(), backend: Arc::new(opened.backend) };
         let copied = Box::pin(copy_between(copy, ctx, vec![mount], target)).await;
         drop(guard);
         // Dropping a lock waits for its thread and removes its file.
@@ -87,7 +87,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
 }
 
 struct Opened {
-    place: SnapshotBackend,
+    backend: SnapshotBackend,
     snapshot: Snapshot,
     entry: Option<Entry>,
     root: Option<Root>,
@@ -99,27 +99,27 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     let lock = repository.lock(false)?;
     let snapshot = repository.find(&job.snapshot, &job.dataset)?;
     let indexed = repository.indexed()?;
-    let at = repository.files.place();
+    let at = repository.files.backend();
     let owner = Dataset::of_tags(&snapshot.tags);
     let entry = owner.as_ref().map(|owner| entry(&indexed, &snapshot, owner, at)).transpose()?.flatten();
     let top = top(&repository, &indexed, &snapshot, owner.as_ref())?;
-    let mut told = tell(&snapshot);
-    told.root = entry.as_ref().map(|entry| entry.root.clone());
+    let mut summary = summarize(&snapshot);
+    summary.root = entry.as_ref().map(|entry| entry.root.clone());
     let selection = Selection(job.paths.clone());
-    let place = format!("snapshot {} in {at}", snapshot.id);
+    let backend = format!("snapshot {} in {at}", snapshot.id);
     let digests = match &owner {
         Some(owner) if entry.is_some() => Some(SavedDigests::open(&indexed, &snapshot, owner, at)?),
         _ => None,
     };
-    let root = repository.stop.settle(manifest(&indexed, top.tree, digests, &selection, blocks, &place))?;
+    let root = repository.stop.settle(manifest(&indexed, top.tree, digests, &selection, blocks, &backend))?;
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
     {
         let what = format!("snapshot {} has manifest root {root}, but its entry records {}", snapshot.id, entry.root);
-        return Err(BackupError::Damaged { place: at.to_owned(), what });
+        return Err(BackupError::Damaged { backend: at.to_owned(), what });
     }
-    let place = SnapshotBackend::new(place, indexed, top, selection, repository.stop.clone());
-    Ok(Opened { place, snapshot: told, entry, root, lock })
+    let backend = SnapshotBackend::new(backend, indexed, top, selection, repository.stop.clone());
+    Ok(Opened { backend, snapshot: summary, entry, root, lock })
 }
 
 /// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.
@@ -132,11 +132,11 @@ fn top(
     let paths: Vec<PathBuf> = snapshot.paths.iter().map(PathBuf::from).collect();
     let path = match (owner, paths.as_slice()) {
         (Some(owner), _) => owner.files(),
-        (None, [one]) => return foreign_top(indexed, snapshot.tree, one, repository.files.place()),
+        (None, [one]) => return foreign_top(indexed, snapshot.tree, one, repository.files.backend()),
         (None, _) => return Ok(Top { tree: snapshot.tree, mode: None }),
     };
     let node = indexed.node_from_path(snapshot.tree, &path);
-    let damaged = |what: String| BackupError::Damaged { place: repository.files.place().to_owned(), what };
+    let damaged = |what: String| BackupError::Damaged { backend: repository.files.backend().to_owned(), what };
     let node = node.map_err(|error| damaged(format!("snapshot {}: {}", snapshot.id, error.display_log())))?;
     let tree = node.subtree.ok_or_else(|| damaged(format!("snapshot {} has no directory", snapshot.id)))?;
     Ok(Top { tree, mode: node.meta.mode.map(mode_from_restic) })
@@ -145,10 +145,10 @@ fn top(
 /// The tree of the one `path` that restic backed up; for a file, the tree that holds it.
 ///
 /// A snapshot records the absolute path, but its tree has only the components that were typed: a suffix, or none for `.`.
-fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, place: &str) -> Result<Top, BackupError> {
+fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, backend: &str) -> Result<Top, BackupError> {
     let (mut top, mut tree, mut typed) = (Top { tree: root, mode: None }, root, PathBuf::new());
     for _ in path.components() {
-        let nodes = indexed.get_tree(&tree).map_err(|error| BackupError::library("read tree", place, &error))?.nodes;
+        let nodes = indexed.get_tree(&tree).map_err(|error| BackupError::library("read tree", backend, &error))?.nodes;
         let [only] = nodes.as_slice() else { break };
         typed.push(only.name());
         if path.ends_with(&typed) {
@@ -170,14 +170,14 @@ fn manifest(
     mut digests: Option<SavedDigests>,
     selection: &Selection,
     blocks: &BlockStore,
-    place: &str,
+    backend: &str,
 ) -> Result<Option<Root>, BackupError> {
     let digested = digests.is_some();
     let mut missing = selection.0.clone();
     let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
     // Digests are stored in path order for all files, so walk the whole tree.
     let all = if digested { Selection::default() } else { selection.clone() };
-    for step in Walk::new(indexed.clone(), top, all, place)? {
+    for step in Walk::new(indexed.clone(), top, all, backend)? {
         let (path, node) = step?;
         let digest: Option<Digest> = match (&mut digests, &node.node_type) {
             (Some(digests), NodeType::File) => digests.next()?,
@@ -187,12 +187,12 @@ fn manifest(
             continue;
         }
         missing.retain(|wanted| *wanted != path);
-        let entry = entry_of(&node, &path, place, digest)?;
+        let entry = entry_of(&node, &path, backend, digest)?;
         let pushed = builder.push(&path, entry);
         pushed.map_err(|error| TransferError::Build { why: error.to_string() })?;
     }
     if let Some(path) = missing.first() {
-        return Err(BackupError::NoPath { snapshot: place.to_owned(), path: path.to_string() });
+        return Err(BackupError::NoPath { snapshot: backend.to_owned(), path: path.to_string() });
     }
     let built = builder.finish().map_err(|error| TransferError::Build { why: error.to_string() })?;
     Ok(digested.then_some(built.root))

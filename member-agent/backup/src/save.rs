@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 
 use fluvial_model::manifest::{Entry as ManifestEntry, Root, Totals, walk};
+use fluvial_transfer::backend::Detail;
 use fluvial_transfer::listing::{Listing, OpenMount};
-use fluvial_transfer::place::Detail;
 use fluvial_transfer::{BlockStore, TransferError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -19,7 +19,7 @@ use crate::BackupError;
 use crate::digests::{self, Digests};
 use crate::entry::{Dataset, operation_tag};
 use crate::meter::Meter;
-use crate::repository::{Repository, Snapshot, Target, entry, tell};
+use crate::repository::{Repository, Snapshot, Target, entry, summarize};
 use crate::source::{Before, Catalog, Entries, Known, Shared, Source};
 use crate::tree::{Indexed, Selection, Walk, size_and_time};
 
@@ -110,7 +110,7 @@ fn run(
     let _shared = repository.lock(false)?;
     let stop = repository.stop.clone();
     let indexed = repository.indexed()?;
-    let place = repository.files.place();
+    let backend = repository.files.backend();
     if let Some(saved) = written_before(&repository, &indexed, &job)? {
         return Ok(saved);
     }
@@ -137,13 +137,13 @@ fn run(
         built: OnceLock::new(),
     });
     let before =
-        parent.as_ref().map(|parent| parent_files(&indexed, parent, &job.dataset, place)).transpose()?.flatten();
+        parent.as_ref().map(|parent| parent_files(&indexed, parent, &job.dataset, backend)).transpose()?.flatten();
     let manifest = job.source_root.map(|root| manifest_of(root, &blocks));
     let entries = Entries::new(shared.clone(), job.dataset.clone(), catalog.clone(), manifest, before);
     let source = Source { entries: Mutex::new(Some(entries)) };
     let options = SnapshotOptions::default().host(Some(job.host)).command(Some("fluvial backup".to_owned()));
     let snapshot = options.add_tags(&job.dataset.tags(&job.id)).and_then(|options| options.to_snapshot());
-    let snapshot = snapshot.map_err(|error| BackupError::library("back up", place, &error))?;
+    let snapshot = snapshot.map_err(|error| BackupError::library("back up", backend, &error))?;
     let mut parents = ParentOptions::default();
     match &parent {
         Some(parent) => parents.parents = vec![parent.id.to_hex().as_str().to_owned()],
@@ -153,10 +153,10 @@ fn run(
     backup.no_scan = true;
     backup.parent_opts = parents;
     let written = indexed.archive(&backup, &source, snapshot, &[job.dataset.files()]);
-    let written = written.map_err(|error| BackupError::library("back up", place, &error));
+    let written = written.map_err(|error| BackupError::library("back up", backend, &error));
     let written = stop.settle(written)?;
     let built = catalog.built.get().copied().ok_or_else(|| lost("the digests"))?;
-    let mut snapshot = tell(&written);
+    let mut snapshot = summarize(&written);
     (snapshot.files, snapshot.bytes) = (built.totals.files, built.totals.bytes);
     snapshot.root = Some(built.root.to_string());
     let bytes_read = shared.meter.counts.bytes_read.load(Ordering::Relaxed);
@@ -169,12 +169,12 @@ fn written_before(repository: &Repository, indexed: &Indexed, job: &Save) -> Res
     let Some(written) = repository.all()?.into_iter().find(|snapshot| snapshot.tags.contains(&tag)) else {
         return Ok(None);
     };
-    let place = repository.files.place();
-    let Some(entry) = entry(indexed, &written, &job.dataset, place)? else { return Ok(None) };
+    let backend = repository.files.backend();
+    let Some(entry) = entry(indexed, &written, &job.dataset, backend)? else { return Ok(None) };
     let damaged =
-        |_| BackupError::Damaged { place: place.to_owned(), what: format!("root {:?} of an entry", entry.root) };
+        |_| BackupError::Damaged { backend: backend.to_owned(), what: format!("root {:?} of an entry", entry.root) };
     let root: Root = entry.root.parse().map_err(damaged)?;
-    let mut snapshot = tell(&written);
+    let mut snapshot = summarize(&written);
     (snapshot.files, snapshot.bytes) = (entry.totals.files, entry.totals.bytes);
     snapshot.root = Some(entry.root.clone());
     Ok(Some(Saved { snapshot, root, totals: entry.totals, bytes_read: 0 }))
@@ -196,9 +196,9 @@ fn regular_files(listing: &Listing) -> Result<u64, BackupError> {
 }
 
 fn manifest_of(root: Root, blocks: &BlockStore) -> Known<ManifestEntry> {
-    let told = |source| BackupError::from(TransferError::Manifest { op: "back up", source });
+    let convert_error = |source| BackupError::from(TransferError::Manifest { op: "back up", source });
     let entries: Box<dyn Iterator<Item = _> + Send> =
-        Box::new(walk(root, blocks.getter()).map(move |entry| entry.map_err(told)));
+        Box::new(walk(root, blocks.getter()).map(move |entry| entry.map_err(convert_error)));
     entries.peekable()
 }
 
@@ -207,12 +207,12 @@ fn parent_files(
     indexed: &Arc<Indexed>,
     parent: &SnapshotFile,
     dataset: &Dataset,
-    place: &str,
+    backend: &str,
 ) -> Result<Option<Known<Before>>, BackupError> {
     let Ok(top) = indexed.node_from_path(parent.tree, &dataset.files()) else { return Ok(None) };
     let Some(tree) = top.subtree else { return Ok(None) };
-    let Ok(mut digests) = SavedDigests::open(indexed, parent, dataset, place) else { return Ok(None) };
-    let files = Walk::new(indexed.clone(), tree, Selection::default(), place)?.filter_map(move |step| match step {
+    let Ok(mut digests) = SavedDigests::open(indexed, parent, dataset, backend) else { return Ok(None) };
+    let files = Walk::new(indexed.clone(), tree, Selection::default(), backend)?.filter_map(move |step| match step {
         Ok((path, node)) if node.node_type == NodeType::File => {
             let (size, time) = size_and_time(&node.meta);
             Some(digests.next().map(|digest| (path, (size, time, digest))))
@@ -228,7 +228,7 @@ fn parent_files(
 pub(crate) struct SavedDigests {
     indexed: Arc<Indexed>,
     file: rustic_core::vfs::OpenFile,
-    place: String,
+    backend: String,
     offset: usize,
     page: bytes::Bytes,
 }
@@ -238,12 +238,13 @@ impl SavedDigests {
         indexed: &Arc<Indexed>,
         snapshot: &SnapshotFile,
         dataset: &Dataset,
-        place: &str,
+        backend: &str,
     ) -> Result<Self, BackupError> {
-        let told = |error| BackupError::library("read the digests of a snapshot", place, &error);
+        let convert_error = |error| BackupError::library("read the digests of a snapshot", backend, &error);
         let node = indexed.node_from_path(snapshot.tree, &dataset.catalog().join("digests"));
-        let file = indexed.open_file(&node.map_err(|error| told(*error))?).map_err(|error| told(*error))?;
-        Ok(Self { indexed: indexed.clone(), file, place: place.to_owned(), offset: 0, page: bytes::Bytes::new() })
+        let file =
+            indexed.open_file(&node.map_err(|error| convert_error(*error))?).map_err(|error| convert_error(*error))?;
+        Ok(Self { indexed: indexed.clone(), file, backend: backend.to_owned(), offset: 0, page: bytes::Bytes::new() })
     }
 
     /// The digest of the next file; `None` at the end.
@@ -252,7 +253,7 @@ impl SavedDigests {
         if self.page.is_empty() {
             let read = self.indexed.read_file_at(&self.file, self.offset, PAGE);
             self.page =
-                read.map_err(|error| BackupError::library("read the digests of a snapshot", &self.place, &error))?;
+                read.map_err(|error| BackupError::library("read the digests of a snapshot", &self.backend, &error))?;
             self.offset += self.page.len();
         }
         let length = digests::LENGTH as usize;

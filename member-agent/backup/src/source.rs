@@ -12,8 +12,8 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf as _, Bytes};
 use fluvial_model::manifest::{Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Root};
+use fluvial_transfer::backend::Detail;
 use fluvial_transfer::listing::{Listed, Listing, OpenMount};
-use fluvial_transfer::place::Detail;
 use fluvial_transfer::{BlockStore, TransferError};
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{ReadSource, ReadSourceEntry, ReadSourceOpen, RusticResult, jiff};
@@ -79,10 +79,10 @@ impl Shared {
     /// Asks for a part of a file.
     fn fetch(&self, row: &Listed, offset: u64) -> JoinHandle<Result<Bytes, TransferError>> {
         let mount = &self.mounts[row.mount];
-        let (place, tag) = (mount.place.clone(), row.tag.clone());
+        let (backend, tag) = (mount.backend.clone(), row.tag.clone());
         let path = row.path.strip_prefix(&mount.path).unwrap_or_else(|| row.path.clone());
         let length = size_of(&row.entry).saturating_sub(offset).min(PART);
-        self.handle.spawn(async move { place.read(&path, Some(&tag), offset, length).await })
+        self.handle.spawn(async move { backend.read(&path, Some(&tag), offset, length).await })
     }
 }
 
@@ -315,7 +315,7 @@ impl ReadSourceOpen for Opened {
     type Reader = Box<dyn Read + Send>;
 
     fn open(self) -> RusticResult<Self::Reader> {
-        let told = |catalog: &Catalog, result: Result<Box<dyn Read + Send>, BackupError>| {
+        let convert_error = |catalog: &Catalog, result: Result<Box<dyn Read + Send>, BackupError>| {
             result.map_err(|error| {
                 catalog.shared.stop.fail(error);
                 Stop::placeholder_error()
@@ -323,8 +323,8 @@ impl ReadSourceOpen for Opened {
         };
         match self {
             Self::File(file) => Ok(Box::new(FileReader::new(file))),
-            Self::Entry(catalog) => told(&catalog, catalog.read_entry()),
-            Self::Digests(catalog) => told(&catalog, catalog.clone().read_digests()),
+            Self::Entry(catalog) => convert_error(&catalog, catalog.read_entry()),
+            Self::Digests(catalog) => convert_error(&catalog, catalog.clone().read_digests()),
         }
     }
 }
@@ -388,8 +388,8 @@ impl FileReader {
         let part = shared.handle.block_on(part).map_err(cancelled)??;
         let expected = (self.size - self.came).min(PART);
         if part.len() as u64 != expected {
-            let place = shared.mounts[self.file.row.mount].place.name().to_owned();
-            return Err(TransferError::Changed { place, path: self.file.row.path.to_string() }.into());
+            let backend = shared.mounts[self.file.row.mount].backend.name().to_owned();
+            return Err(TransferError::Changed { backend, path: self.file.row.path.to_string() }.into());
         }
         self.hasher.update(&part);
         self.came += expected;
@@ -427,7 +427,7 @@ impl Read for FileReader {
                 }
                 self.part = self.next().map_err(|error| {
                     self.file.shared.stop.fail(error);
-                    io::Error::other("the file cannot be read; the reason is told elsewhere")
+                    io::Error::other("the file cannot be read; the reason is reported separately")
                 })?;
                 if self.part.is_empty() {
                     break;

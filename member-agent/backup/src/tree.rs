@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_transfer::TransferError;
-use fluvial_transfer::place::check_link;
+use fluvial_transfer::backend::check_link;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{IndexedFullStatus, TreeId, jiff};
 
@@ -47,11 +47,11 @@ pub(crate) fn size_and_time(meta: &Metadata) -> (u64, i64) {
 pub(crate) fn entry_of(
     node: &Node,
     path: &RelativePath,
-    place: &str,
+    backend: &str,
     digest: Option<Digest>,
 ) -> Result<Entry, TransferError> {
     let refuse = |why: &str| TransferError::BadEntry {
-        place: place.to_owned(),
+        backend: backend.to_owned(),
         name: path.as_str().escape_debug().to_string(),
         why: why.to_owned(),
     };
@@ -102,7 +102,7 @@ pub(crate) struct Walk {
     repository: Arc<Indexed>,
     selection: Selection,
     open: Vec<(RelativePath, std::vec::IntoIter<Node>)>,
-    place: String,
+    backend: String,
     ended: bool,
 }
 
@@ -111,16 +111,16 @@ impl Walk {
         repository: Arc<Indexed>,
         tree: TreeId,
         selection: Selection,
-        place: &str,
+        backend: &str,
     ) -> Result<Self, BackupError> {
-        let mut walk = Self { repository, selection, open: Vec::new(), place: place.to_owned(), ended: false };
+        let mut walk = Self { repository, selection, open: Vec::new(), backend: backend.to_owned(), ended: false };
         walk.enter(RelativePath::root(), tree)?;
         Ok(walk)
     }
 
     fn enter(&mut self, path: RelativePath, tree: TreeId) -> Result<(), BackupError> {
         let tree = self.repository.get_tree(&tree);
-        let tree = tree.map_err(|error| BackupError::library("read tree", &self.place, &error))?;
+        let tree = tree.map_err(|error| BackupError::library("read tree", &self.backend, &error))?;
         self.open.push((path, tree.nodes.into_iter()));
         Ok(())
     }
@@ -141,7 +141,7 @@ impl Walk {
                 Ok(path) => path,
                 Err(why) if self.selection.has(directory) => {
                     let name = format!("{directory}/{}", name.to_string_lossy().escape_debug());
-                    return Err(TransferError::BadEntry { place: self.place.clone(), name, why }.into());
+                    return Err(TransferError::BadEntry { backend: self.backend.clone(), name, why }.into());
                 }
                 Err(_) => continue,
             };

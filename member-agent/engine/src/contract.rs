@@ -97,7 +97,7 @@ impl Bed {
         CacheRequest {
             dataset: DatasetKey { namespace: "default".into(), name: name.into(), uid: format!("uid-{name}") },
             root,
-            sources: vec![OpenMount { path: RelativePath::root(), place: Location::new(uri).open().expect(WORKS) }],
+            sources: vec![OpenMount { path: RelativePath::root(), backend: Location::new(uri).open().expect(WORKS) }],
             paths: Vec::new(),
             pinned: false,
             on_demand: false,
@@ -335,7 +335,7 @@ async fn read(file: &OpenFile, offset: u64, length: usize) -> Result<Vec<u8>, En
     match &file.contents {
         Contents::Complete(held) => Ok(from(held)),
         Contents::Filling(held, filling) => filling.fill(offset, length as u64).await.map(|()| from(held)),
-        Contents::Through(through) => through.read(offset, length as u64).await.map(|bytes| bytes.to_vec()),
+        Contents::Through(reader) => reader.read(offset, length as u64).await.map(|bytes| bytes.to_vec()),
     }
 }
 

@@ -19,21 +19,21 @@
 //! which sees the whole fleet, decides what to remove. Also absent: mounts, retries and choosing a range's owner
 //! ([`share`] only requests ranges).
 
+mod access_order;
 mod fill;
 mod index;
 mod maintenance;
 mod open;
-mod order;
 mod origin;
 mod pagecache;
 mod partial;
+mod prefetch;
 mod provenance;
 mod replay;
 mod serve;
 pub mod share;
 mod store;
-mod through;
-mod warm;
+mod uncached;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -49,7 +49,7 @@ use fluvial_transfer::BlockStore;
 use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{Semaphore, watch};
 
-use self::maintenance::Upkeep;
+use self::maintenance::MaintenanceTask;
 use self::partial::Partials;
 use self::share::{Peers, Proofs, SharedRange};
 use self::store::Store;
@@ -64,7 +64,7 @@ pub const RANGE_BYTES: u64 = 8 << 20;
 /// The smallest unit that is fetched and tracked.
 pub const PART_BYTES: u64 = 1 << 20;
 /// The size of one readahead buffer for an uncached file.
-pub const PIECE_BYTES: u64 = through::PIECE;
+pub const PIECE_BYTES: u64 = uncached::PIECE;
 
 /// Limits on data buffered in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,20 +94,20 @@ pub struct Tier {
     /// The maximum total size of its files.
     pub quota_bytes: u64,
     /// Watermarks for background eviction.
-    pub marks: Marks,
+    pub watermarks: Watermarks,
 }
 
 /// A tier's watermarks, in percent of its quota. Above `high`, on-demand files are evicted until usage is at most
 /// `low`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Marks {
+pub struct Watermarks {
     /// Eviction starts above this.
     pub high: u8,
     /// Eviction stops at this.
     pub low: u8,
 }
 
-impl Default for Marks {
+impl Default for Watermarks {
     fn default() -> Self {
         Self { high: 95, low: 90 }
     }
@@ -115,11 +115,13 @@ impl Default for Marks {
 
 impl Tier {
     fn high_bytes(&self) -> u64 {
-        self.quota_bytes / 100 * u64::from(self.marks.high) + self.quota_bytes % 100 * u64::from(self.marks.high) / 100
+        self.quota_bytes / 100 * u64::from(self.watermarks.high)
+            + self.quota_bytes % 100 * u64::from(self.watermarks.high) / 100
     }
 
     fn low_bytes(&self) -> u64 {
-        self.quota_bytes / 100 * u64::from(self.marks.low) + self.quota_bytes % 100 * u64::from(self.marks.low) / 100
+        self.quota_bytes / 100 * u64::from(self.watermarks.low)
+            + self.quota_bytes % 100 * u64::from(self.watermarks.low) / 100
     }
 }
 
@@ -163,7 +165,7 @@ struct Shared {
     /// The sources of what was prepared since the start, by uid.
     mounts: Mutex<HashMap<String, Arc<Vec<OpenMount>>>>,
     stopped: watch::Sender<bool>,
-    upkeep: Upkeep,
+    maintenance: MaintenanceTask,
     orders: replay::Orders,
     /// Permits for access-pattern prefetch, and their total.
     replays: Semaphore,
@@ -199,7 +201,7 @@ impl NodeCache {
             partials: Partials::default(),
             mounts: Mutex::default(),
             stopped: watch::Sender::new(false),
-            upkeep: Upkeep::default(),
+            maintenance: MaintenanceTask::default(),
             orders: replay::Orders::default(),
             replays: Semaphore::new(replayed as usize),
             replayed,
@@ -317,7 +319,7 @@ impl Engine for NodeCache {
     }
 
     async fn warm(&self, request: &WarmRequest, progress: &watch::Sender<Warmed>) -> Result<Warmed, EngineError> {
-        self.unless_stopped("load", warm::warm(&self.shared, request, progress)).await
+        self.unless_stopped("load", prefetch::warm(&self.shared, request, progress)).await
     }
 
     async fn ahead(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError> {
@@ -335,10 +337,10 @@ impl Engine for NodeCache {
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {
         let uid = uid.to_owned();
         self.blocking("status", move |shared| {
-            let begun = shared.partials.bytes_there();
+            let partial_files = shared.partials.bytes_there();
             let (held, partial) = {
                 let inner = shared.store.lock();
-                (store::held(&inner, &uid, begun)?, inner.partial.contains_key(&uid))
+                (store::held(&inner, &uid, partial_files)?, inner.partial.contains_key(&uid))
             };
             let Some(held) = held else { return Ok(None) };
             let complete = held.cached_files == held.total_files;
@@ -364,10 +366,10 @@ impl Engine for NodeCache {
 
     async fn usage(&self) -> Result<Vec<NodeUsage>, EngineError> {
         self.blocking("usage", |shared| {
-            let begun = shared.partials.bytes_there();
-            let begun = store::begun(&shared.store.lock(), begun)?;
-            let begun: Vec<_> = begun.into_iter().map(|file| (file.tier, file.bytes)).collect();
-            Ok(vec![NodeUsage { media: shared.store.media(&begun), ..shared.node.clone() }])
+            let partial_files = shared.partials.bytes_there();
+            let partial_files = store::partial_files(&shared.store.lock(), partial_files)?;
+            let partial_files: Vec<_> = partial_files.into_iter().map(|file| (file.tier, file.bytes)).collect();
+            Ok(vec![NodeUsage { media: shared.store.media(&partial_files), ..shared.node.clone() }])
         })
         .await
     }

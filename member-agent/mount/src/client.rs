@@ -56,9 +56,9 @@ struct Link {
 
 impl Link {
     /// Sends a message that has no reply.
-    async fn tell(&self, message: &FromMount) {
+    async fn notify(&self, message: &FromMount) {
         if let Err(error) = wire::send(&self.socket, message, None::<&File>).await {
-            tracing::debug!(%error, "the agent was not told");
+            tracing::debug!(%error, "cannot notify the agent");
         }
     }
 }
@@ -123,7 +123,7 @@ impl Client {
     fn close(&self, (number, handle): (u64, u64)) {
         let link = self.link.borrow().clone().filter(|link| link.number == number);
         if let Some(link) = link {
-            self.runtime.spawn(async move { link.tell(&FromMount::Close { handle }).await });
+            self.runtime.spawn(async move { link.notify(&FromMount::Close { handle }).await });
         }
     }
 
@@ -156,10 +156,10 @@ impl Client {
     }
 
     /// Sends a one-way message, if connected.
-    async fn tell(&self, message: FromMount) {
+    async fn notify(&self, message: FromMount) {
         let link = self.link.borrow().clone();
         if let Some(link) = link {
-            link.tell(&message).await;
+            link.notify(&message).await;
         }
     }
 
@@ -315,7 +315,7 @@ impl Remote {
     /// Returns a handle on the current connection. Reopens the file after a reconnect, or if the agent invalidated the
     /// handle `lost`.
     async fn handle(&self, lost: Option<(u64, u64)>) -> io::Result<RemoteHandle> {
-        let _turn = self.opening.lock().await;
+        let _guard = self.opening.lock().await;
         loop {
             let link = self.client.link().await?;
             let (number, handle, file) = {
@@ -480,7 +480,7 @@ pub struct RemoteFiles(pub Arc<Client>);
 #[async_trait]
 impl Files for RemoteFiles {
     async fn ahead(&self, root: Root, paths: Vec<RelativePath>) {
-        self.0.tell(FromMount::Ahead { root, paths }).await;
+        self.0.notify(FromMount::Ahead { root, paths }).await;
     }
 
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync> {

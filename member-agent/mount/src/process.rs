@@ -175,7 +175,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         };
         let at = Where { directory: directory.clone(), source, access };
         let taken_over = file.map(|file| (file, init));
-        let begun = if let Some((staging, count)) = homes {
+        let started = if let Some((staging, count)) = homes {
             let (homes, staging) = match open_homes(&connection, count, &staging).await {
                 Ok(opened) => opened,
                 Err(error) => {
@@ -206,8 +206,8 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             };
             begin(at, taken_over, serve).await
         };
-        let (RunningSession { device, notifier, end, serving }, served) = match begun {
-            Ok(begun) => begun,
+        let (RunningSession { device, notifier, end, serving }, served) = match started {
+            Ok(started) => started,
             Err(error) => {
                 report_startup_failure(&connection, format!("mount {}: {error}", directory.display())).await;
                 return Err(ProcessError::Mount { directory: directory.display().to_string(), source: error });
@@ -271,8 +271,9 @@ async fn begin<F: Filesystem + 'static>(
     taken_over: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
 ) -> io::Result<(RunningSession, Served)> {
-    let begun = tokio::task::spawn_blocking(move || begin_session(&at, taken_over, serve)).await;
-    let (device, session, served) = begun.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))?;
+    let started = tokio::task::spawn_blocking(move || begin_session(&at, taken_over, serve)).await;
+    let (device, session, served) =
+        started.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")))?;
     let notifier = session.notifier();
     let (ended, end) = oneshot::channel();
     let serving = std::thread::Builder::new().name("session".to_owned()).spawn(move || {
@@ -346,7 +347,7 @@ impl Process {
                 tokio::select! {
                     ended = &mut end => return self.ended(Some(&socket), ended).await,
                     () = self.listen(&socket) => {}
-                    () = tell(&written, &socket) => {}
+                    () = notify(&written, &socket) => {}
                 }
                 self.client.disconnected();
                 alone_since = Instant::now();
@@ -380,7 +381,7 @@ impl Process {
 
     /// Handles the agent's messages until the connection breaks.
     async fn listen(&mut self, socket: &UnixSeqpacket) {
-        let mut told = PendingHomes::default();
+        let mut pending = PendingHomes::default();
         loop {
             let received = match wire::receive::<FromAgent>(socket).await {
                 Ok(Some(received)) => received,
@@ -394,13 +395,13 @@ impl Process {
                 Some(FromAgent::Version(version)) => self.show(version),
                 Some(FromAgent::Welcome { versions, homes, .. }) => {
                     versions.into_iter().for_each(|version| self.show(version));
-                    told = PendingHomes { count: homes.map_or(0, |(_, count)| count), specs: Vec::new() };
+                    pending = PendingHomes { count: homes.map_or(0, |(_, count)| count), specs: Vec::new() };
                 }
-                Some(FromAgent::Homes(count)) => told = PendingHomes { count, specs: Vec::new() },
+                Some(FromAgent::Homes(count)) => pending = PendingHomes { count, specs: Vec::new() },
                 Some(FromAgent::Home(spec)) => {
-                    told.specs.push(spec);
-                    if told.specs.len() == told.count {
-                        self.write_to(&std::mem::take(&mut told).specs).await;
+                    pending.specs.push(spec);
+                    if pending.specs.len() == pending.count {
+                        self.write_to(&std::mem::take(&mut pending).specs).await;
                     }
                 }
                 Some(FromAgent::Unmount) => self.remove_mount().await,
@@ -483,11 +484,11 @@ async fn gather(news: Arc<WriteNotifier>, written: Arc<Notify>) {
 }
 
 /// Notifies the agent of writes until sending fails.
-async fn tell(written: &Notify, socket: &UnixSeqpacket) {
+async fn notify(written: &Notify, socket: &UnixSeqpacket) {
     loop {
         written.notified().await;
         if let Err(error) = wire::send(socket, &FromMount::Written, None::<&File>).await {
-            tracing::debug!(%error, "the next agent is told of what was written");
+            tracing::debug!(%error, "the writes will be reported to the next agent");
             written.notify_one();
             return;
         }

@@ -81,7 +81,7 @@ pub struct Slot {
     /// The mount's status.
     state: watch::Sender<SlotState>,
     /// What a successor of the process needs.
-    estate: Mutex<TakeoverState>,
+    takeover: Mutex<TakeoverState>,
 }
 
 /// The state that a successor needs to take over a mount.
@@ -136,7 +136,7 @@ impl Slot {
             writes,
             unwanted: watch::Sender::new(false),
             state: watch::Sender::new(SlotState::default()),
-            estate: Mutex::default(),
+            takeover: Mutex::default(),
         }
     }
 
@@ -192,24 +192,24 @@ impl Slot {
         });
     }
 
-    fn estate(&self) -> MutexGuard<'_, TakeoverState> {
-        self.estate.lock().unwrap_or_else(PoisonError::into_inner)
+    fn takeover(&self) -> MutexGuard<'_, TakeoverState> {
+        self.takeover.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drops the takeover state, so the mount can no longer be taken over.
     pub fn drop_device(&self) {
-        *self.estate() = TakeoverState::default();
+        *self.takeover() = TakeoverState::default();
     }
 
     /// Whether a successor could take the mount over.
     #[must_use]
     pub fn has_device(&self) -> bool {
-        self.can_take_over(&self.estate())
+        self.can_take_over(&self.takeover())
     }
 
     /// Whether takeover is possible. Writable mounts need no open-file table: their handles die with the process.
-    fn can_take_over(&self, estate: &TakeoverState) -> bool {
-        estate.device.is_some() && (estate.table.is_some() || self.is_writable())
+    fn can_take_over(&self, takeover: &TakeoverState) -> bool {
+        takeover.device.is_some() && (takeover.table.is_some() || self.is_writable())
     }
 }
 
@@ -227,7 +227,7 @@ struct Connection {
     socket: Arc<UnixSeqpacket>,
     files: Mutex<HashMap<u64, Arc<ServedFile>>>,
     handles: AtomicU64,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 /// A mount process's first message.
@@ -278,7 +278,7 @@ pub fn serve(
             socket: Arc::new(socket),
             files: Mutex::default(),
             handles: AtomicU64::new(1),
-            turns: Semaphore::new(REQUESTS),
+            permits: Semaphore::new(REQUESTS),
         });
         let served = connection.clone().run(hello.pid, hello.serving, hello.versions).await;
         connection.slot.state.send_modify(|state| {
@@ -304,32 +304,32 @@ impl Connection {
         let first_homes = homes.borrow_and_update().clone();
         self.welcome(serving, first, &first_homes).await?;
         let mut requests = JoinSet::new();
-        let mut told = false;
+        let mut reported = false;
         loop {
             tokio::select! {
                 Some(_) = requests.join_next() => {}
                 changed = versions.changed() => {
                     let current = versions.borrow_and_update().last().copied();
                     if let (Ok(()), Some(version)) = (changed, current) {
-                        self.say(&FromAgent::Version(version)).await?;
+                        self.send(&FromAgent::Version(version)).await?;
                     }
                 }
                 Ok(()) = homes.changed() => {
                     let now = homes.borrow_and_update().clone();
-                    self.say(&FromAgent::Homes(now.len())).await?;
+                    self.send(&FromAgent::Homes(now.len())).await?;
                     self.send_homes(&now).await?;
                 }
-                () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !told => {
-                    told = true;
-                    self.say(&FromAgent::Unmount).await?;
+                () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !reported => {
+                    reported = true;
+                    self.send(&FromAgent::Unmount).await?;
                 }
                 received = wire::receive::<FromMount>(&self.socket) => {
                     let Some(Received { message, file }) = received? else { return Ok(()) };
                     match message {
                         FromMount::Hello { .. } => return Err(io::ErrorKind::InvalidData.into()),
-                        FromMount::OpenFiles => slot.estate().table = file,
+                        FromMount::OpenFiles => slot.takeover().table = file,
                         FromMount::Serving { init } => {
-                            slot.estate().device = file.map(|file| (file, init));
+                            slot.takeover().device = file.map(|file| (file, init));
                             slot.state.send_modify(|state| state.serving = true);
                         }
                         FromMount::Mode(mode) => slot.state.send_modify(|state| state.mode = Some(mode)),
@@ -353,13 +353,13 @@ impl Connection {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn say(&self, message: &FromAgent) -> io::Result<()> {
+    async fn send(&self, message: &FromAgent) -> io::Result<()> {
         wire::send(&self.socket, message, None::<&File>).await
     }
 
     async fn send_homes(&self, homes: &[HomeSpec]) -> io::Result<()> {
         for home in homes {
-            self.say(&FromAgent::Home(home.clone())).await?;
+            self.send(&FromAgent::Home(home.clone())).await?;
         }
         Ok(())
     }
@@ -367,10 +367,10 @@ impl Connection {
     async fn welcome(&self, serving: bool, versions: Vec<NumberedVersion>, homes: &[HomeSpec]) -> io::Result<()> {
         let slot = &self.slot;
         let (device, table, init) = {
-            let estate = slot.estate();
-            match &estate.device {
-                Some((device, init)) if !serving && slot.can_take_over(&estate) => {
-                    let table = estate.table.as_ref().map(OwnedFd::try_clone).transpose()?;
+            let takeover = slot.takeover();
+            match &takeover.device {
+                Some((device, init)) if !serving && slot.can_take_over(&takeover) => {
+                    let table = takeover.table.as_ref().map(OwnedFd::try_clone).transpose()?;
                     (Some(device.try_clone()?), table, init.clone())
                 }
                 _ => (None, None, Vec::new()),
@@ -393,7 +393,7 @@ impl Connection {
     }
 
     async fn request(&self, message: FromMount) {
-        let Ok(_turn) = self.turns.acquire().await else { return };
+        let Ok(_permit) = self.permits.acquire().await else { return };
         let (request, answered) = match message {
             FromMount::Open { request, root, path } => (request, self.open(request, root, &path).await),
             FromMount::Keep { request, root, path } => (request, self.keep(request, root, &path).await),
@@ -494,9 +494,9 @@ impl Connection {
 
     async fn read(&self, request: u64, handle: u64, offset: u64, length: u32) -> Result<(), EngineError> {
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
-        let Some(Contents::Through(through)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
+        let Some(Contents::Through(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
         let length = u64::from(length.min(MAX_READ_BYTES));
-        let data = with_retries(|| through.read(offset, length)).await?;
+        let data = with_retries(|| reader.read(offset, length)).await?;
         let io = |source| EngineError::Io { op: "pass on", file: "contents".to_owned(), source };
         let memory = memfd_create("contents", MFdFlags::MFD_CLOEXEC).map_err(|error| io(error.into()))?;
         let mut file = File::from(memory);

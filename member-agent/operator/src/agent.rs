@@ -91,15 +91,15 @@ pub trait Agent: Send + Sync + 'static {
     async fn keep_offers(&self, names: &[Named], operations: &[Named]) -> Result<(), Refusal>;
 
     /// The status of each dataset assigned to the cluster, by hub name; `None` before the first contact with a hub.
-    fn standings(&self) -> Option<BTreeMap<Named, DatasetState>>;
+    fn dataset_states(&self) -> Option<BTreeMap<Named, DatasetState>>;
 
     /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
-    fn note_adopted(&self, dataset: Named, said: Option<Adopted>);
+    fn note_adopted(&self, dataset: Named, reported: Option<Adopted>);
 
     /// The external engines that may run in the cluster.
     fn engines(&self) -> EnabledEngines;
 
-    /// Yields whenever [`Agent::standings`] or [`Agent::engines`] may have changed.
+    /// Yields whenever [`Agent::dataset_states`] or [`Agent::engines`] may have changed.
     fn changes(&self) -> BoxStream<'static, ()>;
 
     /// Records which scheduling rules each node fails, named by

@@ -65,10 +65,11 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Valu
     );
     let mounts: Vec<Value> = read.chain(given).collect();
     let annotations: Value = pod.annotations().map(|(name, value)| (name, Value::from(value))).collect();
-    let said = ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
+    let command =
+        ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
     let reached = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
     let give = folders.iter().map(|uri| format!("--give={}{}", uri.authority(), uri.path()));
-    let arguments: Vec<String> = said.into_iter().chain(reached).chain(give).collect();
+    let arguments: Vec<String> = command.into_iter().chain(reached).chain(give).collect();
     json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": {
@@ -119,10 +120,10 @@ impl Context {
         let meta = &dataset.metadata;
         let deployments = Api::<Deployment>::namespaced(self.client.clone(), &meta.namespace);
         let (folders, key) = (named(&dataset.spec.mounts), (meta.namespace.clone(), meta.name.clone()));
-        let givers = || self.givers.lock().unwrap_or_else(PoisonError::into_inner);
+        let exporters = || self.exporters.lock().unwrap_or_else(PoisonError::into_inner);
         if folders.is_empty() {
             if had_pvc_sources(dataset) {
-                givers().remove(&key);
+                exporters().remove(&key);
                 delete(
                     &deployments,
                     &exporter_name(&meta.name),
@@ -135,12 +136,12 @@ impl Context {
         let Some(pod) = self.agent.sidecar() else { return Ok(()) };
         let wanted = deployment(dataset, &folders, &pod);
         let is_there = |(known, at): &(Value, Instant)| *known == wanted && at.elapsed() < REREGISTER_INTERVAL;
-        if givers().get(&key).is_some_and(is_there) {
+        if exporters().get(&key).is_some_and(is_there) {
             return Ok(());
         }
         let applied = deployments.patch(&exporter_name(&meta.name), &apply_params(), &Patch::Apply(&wanted)).await;
         applied.map_err(Error::api("apply the Deployment for the claims of a Dataset"))?;
-        givers().insert(key, (wanted, Instant::now()));
+        exporters().insert(key, (wanted, Instant::now()));
         Ok(())
     }
 }

@@ -55,15 +55,15 @@ pub(crate) struct Context {
     pub(crate) volumes: Informer<PersistentVolume>,
     pub(crate) claims: Informer<PersistentVolumeClaim>,
     /// Dataset status by hub name; `None` before the first contact with a hub.
-    pub(crate) standings: watch::Sender<Option<Arc<BTreeMap<Named, DatasetState>>>>,
+    pub(crate) dataset_states: watch::Sender<Option<Arc<BTreeMap<Named, DatasetState>>>>,
     /// Registrations by the Dataset's name in the cluster.
     pub(crate) offers: Mutex<HashMap<Named, Offered>>,
     /// Each Dataset's exporter Deployment, and when it was applied.
-    pub(crate) givers: Mutex<HashMap<Named, (Value, Instant)>>,
+    pub(crate) exporters: Mutex<HashMap<Named, (Value, Instant)>>,
     /// Datasets that reference others, with their targets.
-    pub(crate) showings: Mutex<BTreeMap<Named, DatasetReference>>,
+    pub(crate) references: Mutex<BTreeMap<Named, DatasetReference>>,
     /// Recent status writes by uid, which the informer cache may not show yet.
-    pub(crate) said: Mutex<HashMap<String, (Value, Instant)>>,
+    pub(crate) recent_statuses: Mutex<HashMap<String, (Value, Instant)>>,
     /// Wakes the controller.
     pub(crate) news: mpsc::Sender<ObjectRef<DynamicObject>>,
     /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not

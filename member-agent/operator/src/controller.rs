@@ -53,7 +53,7 @@ impl Context {
         (volumes, claims): (Informer<PersistentVolume>, Informer<PersistentVolumeClaim>),
         news: mpsc::Sender<ObjectRef<DynamicObject>>,
     ) -> Self {
-        let (standings, offers, givers, showings, said, offering) = Default::default();
+        let (dataset_states, offers, exporters, references, recent_statuses, offering) = Default::default();
         Self {
             client,
             agent,
@@ -65,11 +65,11 @@ impl Context {
             operations,
             volumes,
             claims,
-            standings,
+            dataset_states,
             offers,
-            givers,
-            showings,
-            said,
+            exporters,
+            references,
+            recent_statuses,
             news,
             offering,
         }
@@ -94,10 +94,10 @@ impl Context {
         let mut spec = dataset.spec.clone();
         spec.runtimes = runtime.cloned().into_iter().collect();
         let offer = Offer::new(meta, spec);
-        let standings = self.standings();
+        let dataset_states = self.dataset_states();
         let is_fresh = |known: &Offered| {
             // With a runtime it has a scan or a cache here, unless it was deleted on the hub.
-            let is_lost = runtime.is_some() && !standings.contains_key(&(named.0.clone(), known.name.clone()));
+            let is_lost = runtime.is_some() && !dataset_states.contains_key(&(named.0.clone(), known.name.clone()));
             known.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
         };
         let known = |offers: &HashMap<Named, Offered>| {
@@ -117,8 +117,8 @@ impl Context {
         self.offers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn showings(&self) -> std::sync::MutexGuard<'_, BTreeMap<Named, DatasetReference>> {
-        self.showings.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn references(&self) -> std::sync::MutexGuard<'_, BTreeMap<Named, DatasetReference>> {
+        self.references.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Forgets the registrations not in `kept`, which must be sorted.
@@ -126,8 +126,8 @@ impl Context {
         self.offers().retain(|named, _| kept.binary_search(named).is_ok());
     }
 
-    pub(crate) fn standings(&self) -> Arc<BTreeMap<Named, DatasetState>> {
-        self.standings.borrow().clone().unwrap_or_default()
+    pub(crate) fn dataset_states(&self) -> Arc<BTreeMap<Named, DatasetState>> {
+        self.dataset_states.borrow().clone().unwrap_or_default()
     }
 
     /// Maps hub names to names in the cluster.
@@ -194,8 +194,9 @@ impl Context {
         }
         let runtime = bound.as_ref();
         let known_as = if is_from_hub(&dataset) { Ok(meta.name.clone()) } else { self.offer(&dataset, runtime).await };
-        let standings = self.standings();
-        let standing = known_as.as_ref().ok().and_then(|name| standings.get(&(meta.namespace.clone(), name.clone())));
+        let dataset_states = self.dataset_states();
+        let dataset_state =
+            known_as.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
         let (showing, now) = (self.shown_by(&meta.namespace, &meta.name), now());
         let served = showing.iter().filter(|(_, is_served)| *is_served);
         let shown_by: Vec<String> = served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
@@ -205,7 +206,7 @@ impl Context {
             runtime,
             choice,
             known_as: known,
-            standing,
+            dataset_state,
             shown_by,
             binding: &Binding::Pending,
             now,
@@ -229,10 +230,10 @@ impl Context {
         }
         let status = dataset::status(&inputs);
         if dataset.status.as_ref() != Some(&status) {
-            self.tell(&self.kind, object, &status).await?;
+            self.write_status(&self.kind, object, &status).await?;
         }
         if let Some((kind, object)) = &served_by {
-            self.update_runtime(kind, object, &status, standing).await?;
+            self.update_runtime(kind, object, &status, dataset_state).await?;
         }
         for (other, _) in &showing {
             self.wake(other).await;
@@ -256,7 +257,7 @@ impl Context {
         kind: &ApiResource,
         object: &DynamicObject,
         status: &DatasetStatus,
-        standing: Option<&DatasetState>,
+        dataset_state: Option<&DatasetState>,
     ) -> Result<(), Error> {
         let runtime = Runtime {
             kind: &kind.kind,
@@ -264,8 +265,8 @@ impl Context {
             created: object.creation_timestamp().and_then(|time| Timestamp::from_second(time.0.as_second()).ok()),
             status: object.data.get("status"),
         };
-        if let Some(said) = runtime::status(&runtime, status, standing, now())? {
-            self.tell(kind, object, &said).await?;
+        if let Some(reported) = runtime::status(&runtime, status, dataset_state, now())? {
+            self.write_status(kind, object, &reported).await?;
         }
         Ok(())
     }
@@ -277,8 +278,8 @@ impl Context {
         let runtime = served_by.map(runtime::adopted);
         let refusal = match self.offer(dataset, runtime.as_ref()).await {
             Ok(known_as) => {
-                let said = served_by.map(|kind| runtime::fluid_status(dataset, kind));
-                self.agent.note_adopted((meta.namespace.clone(), known_as), said);
+                let status = served_by.map(|kind| runtime::fluid_status(dataset, kind));
+                self.agent.note_adopted((meta.namespace.clone(), known_as), status);
                 return Action::requeue(REREGISTER_INTERVAL);
             }
             Err(refusal) => refusal,
@@ -289,20 +290,20 @@ impl Context {
 
     /// Whether this status was just written to the object.
     fn recently_written(&self, uid: &str, status: &Value) -> bool {
-        let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.get(uid).is_some_and(|(last, at)| last == status && at.elapsed() < MOMENT)
+        let reported = self.recent_statuses.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.get(uid).is_some_and(|(last, at)| last == status && at.elapsed() < MOMENT)
     }
 
     fn record_status_write(&self, uid: String, status: Value) {
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if said.len() >= MAX_RECENT_WRITES {
-            said.retain(|_, (_, at)| at.elapsed() < MOMENT);
+        let mut reported = self.recent_statuses.lock().unwrap_or_else(PoisonError::into_inner);
+        if reported.len() >= MAX_RECENT_WRITES {
+            reported.retain(|_, (_, at)| at.elapsed() < MOMENT);
         }
-        said.insert(uid, (status, Instant::now()));
+        reported.insert(uid, (status, Instant::now()));
     }
 
     /// Writes an object's status.
-    pub(crate) async fn tell(
+    pub(crate) async fn write_status(
         &self,
         kind: &ApiResource,
         object: &DynamicObject,
@@ -316,14 +317,14 @@ impl Context {
         // First, so that whoever sees the status finds its event.
         self.record_status(kind, object, &status).await;
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, kind);
-        let said = json!({
+        let reported = json!({
             "apiVersion": kind.api_version, "kind": kind.kind,
             "metadata": { "namespace": namespace, "name": name }, "status": status,
         });
-        match objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(said)).await {
+        match objects.patch_status(&name, &apply_params(), &Patch::<Value>::Apply(reported)).await {
             // Deleted concurrently.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
-            told => told.map_err(Error::api("say how it stands"))?,
+            result => result.map_err(Error::api("write the status"))?,
         };
         self.record_status_write(uid, status);
         Ok(())
@@ -377,10 +378,10 @@ pub(crate) async fn run(
             },
             (),
         );
-    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
+    let reconcile = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
         let result = context.reconcile(&object).await;
         context.record_result(&context.kind, &object, result).await
     };
     // The error policy logs failures.
-    controller.run(look, waits("Dataset"), context).for_each(|_| std::future::ready(())).await;
+    controller.run(reconcile, waits("Dataset"), context).for_each(|_| std::future::ready(())).await;
 }

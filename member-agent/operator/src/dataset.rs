@@ -95,7 +95,7 @@ pub struct Inputs<'a> {
     pub choice: &'a Choice,
     /// Its hub name, or why registration failed.
     pub known_as: Result<&'a str, &'a Refusal>,
-    pub standing: Option<&'a DatasetState>,
+    pub dataset_state: Option<&'a DatasetState>,
     /// The Datasets that reference this one, as `NAMESPACE/NAME`.
     pub shown_by: &'a [String],
     pub binding: &'a Binding,
@@ -111,7 +111,9 @@ impl Inputs<'_> {
     #[must_use]
     pub fn is_served(&self) -> bool {
         self.is_to_be_served()
-            && self.standing.is_some_and(|standing| standing.cache.is_some() && standing.held.is_some())
+            && self
+                .dataset_state
+                .is_some_and(|dataset_state| dataset_state.cache.is_some() && dataset_state.held.is_some())
     }
 
     /// Whether it should be served and is known to the hub.
@@ -123,7 +125,8 @@ impl Inputs<'_> {
     /// the delay, half of all status writes would only say that it is waiting.
     #[must_use]
     pub fn may_wait(&self) -> Option<Duration> {
-        let is_well = self.known_as.is_ok() && self.standing.is_none_or(|standing| standing.problem.is_none());
+        let is_well =
+            self.known_as.is_ok() && self.dataset_state.is_none_or(|dataset_state| dataset_state.problem.is_none());
         if self.dataset.status.is_some() || (self.is_served() && *self.binding != Binding::Pending) || !is_well {
             return None;
         }
@@ -206,18 +209,18 @@ pub fn claim(dataset: &Dataset, volume: &str) -> Value {
 /// Computes the Dataset's status.
 #[must_use]
 pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
-    let Inputs { dataset, runtime, choice, known_as, standing, shown_by, binding, now } = *inputs;
+    let Inputs { dataset, runtime, choice, known_as, dataset_state, shown_by, binding, now } = *inputs;
     let meta = &dataset.metadata;
     let mut status = dataset.status.clone().unwrap_or_default();
     status.observed_generation = meta.generation;
-    let problem = standing.and_then(|standing| standing.problem.as_ref());
-    let held = standing.and_then(|standing| standing.held.as_ref());
-    let said = |reason: &str, message: String| (reason.to_owned(), message);
-    let engine = choice.engine(standing);
+    let problem = dataset_state.and_then(|dataset_state| dataset_state.problem.as_ref());
+    let held = dataset_state.and_then(|dataset_state| dataset_state.held.as_ref());
+    let reported = |reason: &str, message: String| (reason.to_owned(), message);
+    let engine = choice.engine(dataset_state);
     let down = engine.as_ref().filter(|engine| engine.ready_workers == 0 && inputs.is_to_be_served());
     let down = down.map(|engine| format!("{} is not ready: {}", engine.name, engine.message));
     let (phase, (reason, message)) = match known_as {
-        _ if down.is_some() => (DatasetPhase::NotBound, said(ENGINE_NOT_READY, down.unwrap_or_default())),
+        _ if down.is_some() => (DatasetPhase::NotBound, reported(ENGINE_NOT_READY, down.unwrap_or_default())),
         _ if inputs.is_served() => binding.obstacle(&meta.name).unwrap_or_else(|| {
             // Another cluster may be able to scan a dataset of the hub.
             match (problem.filter(|_| !inputs.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
@@ -225,16 +228,17 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
                     let phase = if problem.retrying { DatasetPhase::Bound } else { DatasetPhase::Failed };
                     (
                         phase,
-                        said(
+                        reported(
                             SOURCE_UNREADABLE,
-                            format!("{}; pods see the last version that was listed", told(problem)),
+                            format!("{}; pods see the last version that was listed", describe(problem)),
                         ),
                     )
                 }
-                (None, Some(problem)) => (DatasetPhase::Bound, said("CacheDegraded", told(problem))),
-                (None, None) => {
-                    (DatasetPhase::Bound, said(SERVED, format!("pods can read it through the claim \"{}\"", meta.name)))
-                }
+                (None, Some(problem)) => (DatasetPhase::Bound, reported("CacheDegraded", describe(problem))),
+                (None, None) => (
+                    DatasetPhase::Bound,
+                    reported(SERVED, format!("pods can read it through the claim \"{}\"", meta.name)),
+                ),
             }
         }),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
@@ -242,24 +246,26 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
                 "there is no runtime called \"{}\", such as a NodeCacheRuntime (a VineyardRuntime needs its engine enabled)",
                 meta.name
             );
-            (DatasetPhase::NotBound, said("NoRuntime", message))
+            (DatasetPhase::NotBound, reported("NoRuntime", message))
         }
-        Err(refusal @ Refusal::Final(_)) => (DatasetPhase::Failed, said("Refused", refusal.to_string())),
-        Err(refusal @ Refusal::Busy(_)) => (DatasetPhase::NotBound, said("HubBusy", refusal.to_string())),
-        Err(refusal @ Refusal::Away(_)) => (DatasetPhase::NotBound, said("HubAway", refusal.to_string())),
+        Err(refusal @ Refusal::Final(_)) => (DatasetPhase::Failed, reported("Refused", refusal.to_string())),
+        Err(refusal @ Refusal::Busy(_)) => (DatasetPhase::NotBound, reported("HubBusy", refusal.to_string())),
+        Err(refusal @ Refusal::Away(_)) => (DatasetPhase::NotBound, reported("HubAway", refusal.to_string())),
         Ok(_) => match problem {
-            Some(problem) if !problem.retrying => (DatasetPhase::Failed, said(SOURCE_UNREADABLE, told(problem))),
-            Some(problem) => (DatasetPhase::NotBound, said(SOURCE_UNREADABLE, told(problem))),
+            Some(problem) if !problem.retrying => {
+                (DatasetPhase::Failed, reported(SOURCE_UNREADABLE, describe(problem)))
+            }
+            Some(problem) => (DatasetPhase::NotBound, reported(SOURCE_UNREADABLE, describe(problem))),
             None => match dataset.spec.unsupported_mount().filter(|_| engine.is_none()) {
                 Some(unsupported) => {
                     let message = format!("{unsupported}; use an engine that mounts it, pvc://CLAIM or local://PATH");
-                    (DatasetPhase::Failed, said("Unsupported", message))
+                    (DatasetPhase::Failed, reported("Unsupported", message))
                 }
                 None if dataset.spec.mounts.is_empty() && engine.is_none() && !inputs.is_from_hub() => (
                     DatasetPhase::Failed,
-                    said("NoMounts", "spec.mounts is empty: name at least one source".to_owned()),
+                    reported("NoMounts", "spec.mounts is empty: name at least one source".to_owned()),
                 ),
-                None => (DatasetPhase::NotBound, said(LISTING, "waiting until its sources are listed".to_owned())),
+                None => (DatasetPhase::NotBound, reported(LISTING, "waiting until its sources are listed".to_owned())),
             },
         },
     };
@@ -273,9 +279,11 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         if let Some(objects) = engine.as_ref().and_then(|engine| engine.objects) {
             (status.total_bytes, status.files) = (held.cached_bytes, objects);
         }
-        let is_native = standing.and_then(|standing| standing.cache.as_ref()?.external.as_ref()).is_none();
+        let is_native =
+            dataset_state.and_then(|dataset_state| dataset_state.cache.as_ref()?.external.as_ref()).is_none();
         if let Some(quota) = runtime.and_then(|runtime| runtime.quota_bytes).filter(|_| is_native) {
-            let nodes = u64::try_from(standing.map_or(0, |standing| standing.workers)).unwrap_or(u64::MAX);
+            let nodes =
+                u64::try_from(dataset_state.map_or(0, |dataset_state| dataset_state.workers)).unwrap_or(u64::MAX);
             status.cache_states.insert("cacheCapacity".to_owned(), human_bytes(quota.saturating_mul(nodes)));
         }
     }
@@ -300,7 +308,7 @@ pub(crate) fn readiness(
     Condition { kind: READY.to_owned(), status, observed_generation, reason, message, last_transition_time }
 }
 
-fn told(problem: &Problem) -> String {
+fn describe(problem: &Problem) -> String {
     format!("{}: {}", problem.reason, problem.message)
 }
 
@@ -340,14 +348,14 @@ pub(crate) mod tests {
         dataset: &Dataset,
         runtime: Option<&BoundRuntime>,
         known_as: Result<&str, &Refusal>,
-        standing: Option<&DatasetState>,
+        dataset_state: Option<&DatasetState>,
     ) -> (DatasetPhase, String) {
         let now = Timestamp::UNIX_EPOCH;
         let status = status(&Inputs {
             dataset,
             runtime,
             known_as,
-            standing,
+            dataset_state,
             shown_by: &[],
             choice: &Choice::Native,
             binding: &Binding::Bound,
@@ -396,25 +404,25 @@ pub(crate) mod tests {
         let (mut dataset, ready) = (dataset(), ready());
         let say = |dataset: &Dataset, second| {
             let now = Timestamp::from_second(second).unwrap();
-            let standing = Some(&ready);
+            let dataset_state = Some(&ready);
             let shown_by = &["a/b".to_owned()];
             let runtime = Some(&BoundRuntime::default());
             status(&Inputs {
                 dataset,
                 runtime,
                 known_as: Ok("set"),
-                standing,
+                dataset_state,
                 shown_by,
                 choice: &Choice::Native,
                 binding: &Binding::Bound,
                 now,
             })
         };
-        let said = say(&dataset, 0);
-        assert_eq!((said.total_bytes, said.ufs_total.as_str()), (2048, "2.00KiB"));
-        assert_eq!((said.files, said.file_num.as_str()), (3, "3"));
-        dataset.status = Some(said.clone());
-        assert_eq!(say(&dataset, 60), said);
+        let reported = say(&dataset, 0);
+        assert_eq!((reported.total_bytes, reported.ufs_total.as_str()), (2048, "2.00KiB"));
+        assert_eq!((reported.files, reported.file_num.as_str()), (3, "3"));
+        dataset.status = Some(reported.clone());
+        assert_eq!(say(&dataset, 60), reported);
     }
 
     #[test]
@@ -422,12 +430,12 @@ pub(crate) mod tests {
         let (mut dataset, runtime, ready) = (dataset(), BoundRuntime::default(), ready());
         let at = |second| Timestamp::from_second(second).unwrap();
         dataset.metadata.creation_timestamp = Some(at(100));
-        let waits = |dataset: &Dataset, runtime, known_as, standing, now| {
+        let waits = |dataset: &Dataset, runtime, known_as, dataset_state, now| {
             Inputs {
                 dataset,
                 runtime,
                 known_as,
-                standing,
+                dataset_state,
                 shown_by: &[],
                 choice: &Choice::Native,
                 binding: &Binding::Bound,

@@ -25,7 +25,7 @@ use crate::dataset::{MANAGED_BY, MANAGER};
 const REST: u32 = 10;
 
 /// The debounce delay after a full pass that started at `began`; at least `gather`.
-pub(crate) fn rest(began: Instant, gather: Duration) -> Duration {
+pub(crate) fn debounce(began: Instant, gather: Duration) -> Duration {
     gather.max(began.elapsed() * REST)
 }
 
@@ -126,7 +126,7 @@ where
     let touched = events.touched_objects().filter_map(move |touched| {
         if let Err(error) = &touched {
             let error = error as &dyn std::error::Error;
-            tracing::warn!(kind = name, error, "the API server does not tell what changes, and is asked again");
+            tracing::warn!(kind = name, error, "the watch on the API server failed; retrying");
         }
         std::future::ready(touched.ok().map(Ok))
     });

@@ -20,7 +20,7 @@ use crate::agent::Named;
 use crate::context::{Context, apply_params, claimed_by, delete};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
-use crate::follow::{reference, rest};
+use crate::follow::{debounce, reference};
 use crate::{Service, offered};
 
 /// The cluster's Datasets, and the hub names of its operations.
@@ -39,16 +39,16 @@ pub(crate) async fn follow(context: Arc<Context>) {
     let mut engines = context.agent.engines();
     loop {
         let began = Instant::now();
-        let (before, now) = (context.standings(), context.agent.standings().map(Arc::new));
+        let (before, now) = (context.dataset_states(), context.agent.dataset_states().map(Arc::new));
         // The first contact with a hub is a change even if nothing is assigned.
-        let is_heard = now.is_some() != context.standings.borrow().is_some();
-        let stands = now.clone().unwrap_or_default();
-        let changed = stands.keys().chain(before.keys()).filter(|name| stands.get(*name) != before.get(*name));
+        let is_heard = now.is_some() != context.dataset_states.borrow().is_some();
+        let current = now.clone().unwrap_or_default();
+        let changed = current.keys().chain(before.keys()).filter(|name| current.get(*name) != before.get(*name));
         let changed: BTreeSet<&Named> = changed.collect();
         if is_heard || !changed.is_empty() {
-            context.standings.send_replace(now);
+            context.dataset_states.send_replace(now);
         }
-        let pause = rest(began, GATHER);
+        let pause = debounce(began, GATHER);
         if !changed.is_empty() {
             let called = context.called();
             for name in changed {
@@ -77,23 +77,23 @@ pub(crate) async fn keep(context: Arc<Context>) {
             return;
         }
     }
-    let mut told = None;
-    let mut standings = context.standings.subscribe();
+    let mut reported = None;
+    let mut dataset_states = context.dataset_states.subscribe();
     loop {
         let began = Instant::now();
-        standings.borrow_and_update();
-        if let Err(error) = compare(&context, &mut told).await {
+        dataset_states.borrow_and_update();
+        if let Err(error) = compare(&context, &mut reported).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "failed to compare hub and cluster; trying again soon"
             );
         }
-        let pause = rest(began, GATHER);
-        let look_again = if told.is_some() { RESYNC_INTERVAL } else { RETRY };
+        let pause = debounce(began, GATHER);
+        let look_again = if reported.is_some() { RESYNC_INTERVAL } else { RETRY };
         tokio::select! {
             // The context owns the sender, so the channel cannot close.
-            Ok(()) = standings.changed() => tokio::time::sleep(pause).await,
-            () = tokio::time::sleep(look_again) => told = None,
+            Ok(()) = dataset_states.changed() => tokio::time::sleep(pause).await,
+            () = tokio::time::sleep(look_again) => reported = None,
             () = lost(&context) => {}
         }
     }
@@ -111,7 +111,7 @@ async fn lost(context: &Context) {
         if !before.is_subset(&uids()) {
             return;
         }
-        tokio::time::sleep(rest(began, GATHER)).await;
+        tokio::time::sleep(debounce(began, GATHER)).await;
     }
 }
 
@@ -123,26 +123,27 @@ fn named(object: &DynamicObject) -> Named {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
-async fn compare(context: &Context, told: &mut Option<Offered>) -> Result<(), Error> {
-    tell(context, told).await;
+async fn compare(context: &Context, reported: &mut Option<Offered>) -> Result<(), Error> {
+    send_inventory(context, reported).await;
     if context.service == Service::Fluids {
         return Ok(());
     }
     clear_volumes(context).await?;
-    let Some(standings) = context.standings.borrow().clone() else { return Ok(()) };
+    let Some(dataset_states) = context.dataset_states.borrow().clone() else { return Ok(()) };
     let brought: HashMap<Named, Arc<DynamicObject>> = {
         let all = context.datasets.state();
         all.into_iter().map(|object| (named(&object), object)).collect()
     };
-    for (name, standing) in &*standings {
-        if let Some(cache) = standing.cache.as_ref().filter(|cache| !cache.own)
+    for (name, dataset_state) in &*dataset_states {
+        if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own)
             && !brought.contains_key(name)
         {
             make(&context.client, context, name, cache).await?;
         }
     }
     for (name, object) in brought {
-        let placed = standings.get(&name).is_some_and(|standing| standing.cache.as_ref().is_some_and(|c| !c.own));
+        let placed =
+            dataset_states.get(&name).is_some_and(|dataset_state| dataset_state.cache.as_ref().is_some_and(|c| !c.own));
         if object.labels().contains_key(FROM_HUB) && !placed {
             let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &name.0, &context.kind);
             delete(&datasets, &name.1, "delete a Dataset that the hub has taken away").await?;
@@ -152,8 +153,8 @@ async fn compare(context: &Context, told: &mut Option<Offered>) -> Result<(), Er
 }
 
 /// Sends the hub the full list if something was deleted. Additions are registered individually.
-async fn tell(context: &Context, told: &mut Option<Offered>) {
-    if let Some(before) = told {
+async fn send_inventory(context: &Context, reported: &mut Option<Offered>) {
+    if let Some(before) = reported {
         let now = offered_by(context);
         let is_there = |before: &[Named], now: &[Named]| before.iter().all(|named| now.binary_search(named).is_ok());
         if is_there(&before.0, &now.0) && is_there(&before.1, &now.1) {
@@ -166,10 +167,10 @@ async fn tell(context: &Context, told: &mut Option<Offered>) {
     match context.agent.keep_offers(&offered.0, &offered.1).await {
         Ok(()) => {
             context.forget_offers_but(&offered.0);
-            *told = Some(offered);
+            *reported = Some(offered);
         }
         Err(refusal) => {
-            *told = None;
+            *reported = None;
             tracing::warn!(%refusal, "the hub does not know yet which Datasets are gone");
         }
     }

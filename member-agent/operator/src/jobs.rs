@@ -144,8 +144,8 @@ pub(crate) fn without_image(process: &DataProcess) -> Option<String> {
 pub(crate) fn result(pods: &[Pod]) -> String {
     let ends = pods.iter().filter_map(|pod| pod.status.as_ref()?.container_statuses.as_ref()).flatten();
     let ends = ends.filter_map(|status| status.state.as_ref()?.terminated.as_ref());
-    let said = ends.filter(|end| end.exit_code == 0).filter_map(|end| end.message.as_deref());
-    said.map(str::trim_end).filter(|said| !said.is_empty()).collect::<Vec<_>>().join("\n")
+    let reported = ends.filter(|end| end.exit_code == 0).filter_map(|end| end.message.as_deref());
+    reported.map(str::trim_end).filter(|reported| !reported.is_empty()).collect::<Vec<_>>().join("\n")
 }
 
 /// A finished Job's success flag, reason and message; `None` while it runs.

@@ -90,8 +90,9 @@ async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<()
         let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
         let of = Api::<DynamicObject>::namespaced_with(client.clone(), &namespace, &kind);
         if claims::has_pvc_sources(&object) {
-            let givers = Api::<Deployment>::namespaced(client.clone(), &namespace);
-            delete(&givers, &claims::exporter_name(&name), "delete the Deployment for the claims of a Dataset").await?;
+            let exporters = Api::<Deployment>::namespaced(client.clone(), &namespace);
+            delete(&exporters, &claims::exporter_name(&name), "delete the Deployment for the claims of a Dataset")
+                .await?;
         }
         if object.labels().contains_key(FROM_HUB) {
             delete(&of, &name, "delete an object of the hub").await?;
@@ -100,7 +101,7 @@ async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<()
                 of.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({ "status": null }))).await;
             match unsaid {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
-                unsaid => unsaid.map(drop).map_err(Error::api("take back how it stands"))?,
+                unsaid => unsaid.map(drop).map_err(Error::api("clear the status"))?,
             }
         }
     }
@@ -111,6 +112,6 @@ async fn list(client: &Client, kind: &ApiResource) -> Result<Vec<DynamicObject>,
     match Api::<DynamicObject>::all_with(client.clone(), kind).list(&ListParams::default()).await {
         // The cluster does not have the kind.
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
-        listed => Ok(listed.map_err(Error::api("list what was looked after"))?.items),
+        listed => Ok(listed.map_err(Error::api("list the managed objects"))?.items),
     }
 }

@@ -209,7 +209,7 @@ async fn place_pods(context: Arc<Context>, nodes: Informer<Node>, config: Option
                 Err(error) => error.into(),
             },
         };
-        tracing::error!(%error, "new pods are not told where their data is");
+        tracing::error!(%error, "new pods are not steered to their data");
         tokio::time::sleep(AGAIN).await;
     }
 }

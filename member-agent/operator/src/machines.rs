@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::follow::{Informer, Touched, rest};
+use crate::follow::{Informer, Touched, debounce};
 use crate::node_selector::{Labels, TERMS, selects};
 
 /// Debounce delay.
@@ -32,16 +32,16 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
         changed.notify_one();
         std::future::ready(())
     });
-    let look = async {
+    let reconcile = async {
         if !machines.wait_for_sync().await {
             return;
         }
-        let mut told = context.standings.subscribe();
+        let mut updates = context.dataset_states.subscribe();
         loop {
             let began = Instant::now();
-            let standings = told.borrow_and_update().clone().unwrap_or_default();
-            let caches = standings.values().filter_map(|standing| standing.cache.as_ref());
-            let engines = standings.values().filter_map(|standing| standing.engine_nodes.as_ref());
+            let dataset_states = updates.borrow_and_update().clone().unwrap_or_default();
+            let caches = dataset_states.values().filter_map(|dataset_state| dataset_state.cache.as_ref());
+            let engines = dataset_states.values().filter_map(|dataset_state| dataset_state.engine_nodes.as_ref());
             let rules = caches
                 .filter_map(|cache| cache.worker_nodes.as_ref())
                 .chain(engines)
@@ -49,15 +49,15 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
             let rules: BTreeMap<String, &WorkerNodes> = rules.collect();
             context.agent.note_unmet(unmet(&rules, &machines.state()));
             // Debounce: ten thousand nodes each update their status every few minutes.
-            tokio::time::sleep(rest(began, GATHER)).await;
+            tokio::time::sleep(debounce(began, GATHER)).await;
             tokio::select! {
                 () = changed.notified() => {}
                 // The context owns the sender, so the channel cannot close.
-                Ok(()) = told.changed() => {}
+                Ok(()) = updates.changed() => {}
             }
         }
     };
-    tokio::join!(watch, look);
+    tokio::join!(watch, reconcile);
 }
 
 /// By machine, the rules that it does not meet.
@@ -80,9 +80,10 @@ fn meets(machine: &str, labels: &Labels, taints: &[Taint], asked: &WorkerNodes) 
 
 /// Whether a toleration matches a taint.
 fn tolerates(toleration: &Map<String, Value>, taint: &Taint) -> bool {
-    let said = |field| toleration.get(field).and_then(Value::as_str).unwrap_or_default();
-    let is_any_or = |field, wanted: &str| said(field).is_empty() || said(field) == wanted;
-    let same_value = said("operator") == "Exists" || said("value") == taint.value.as_deref().unwrap_or_default();
+    let value_of = |field| toleration.get(field).and_then(Value::as_str).unwrap_or_default();
+    let is_any_or = |field, wanted: &str| value_of(field).is_empty() || value_of(field) == wanted;
+    let same_value =
+        value_of("operator") == "Exists" || value_of("value") == taint.value.as_deref().unwrap_or_default();
     is_any_or("effect", &taint.effect) && is_any_or("key", &taint.key) && same_value
 }
 

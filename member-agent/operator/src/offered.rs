@@ -21,7 +21,7 @@ use crate::agent::{Named, Refusal};
 use crate::context::{AT_ONCE, Context, RETRY, now, waits};
 use crate::error::Error;
 use crate::follow::{Informer, Touched, resource};
-use crate::operations::turn;
+use crate::operations::dependency_state;
 
 /// Status poll interval.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -72,20 +72,21 @@ impl Context {
             let message = "the end of an operation of a cluster is no event yet: use SourceChanged, or runAfter";
             if own.phase() != OperationPhase::Failed {
                 idle(&mut next, OperationPhase::Failed, "NotRun", message, now());
-                self.say(object, &own, next).await?;
+                self.update_status(object, &own, next).await?;
             }
             return Ok(Action::await_change());
         }
-        let turn = turn(O::KIND, &own, |kind, name| self.known_operation(kind, &meta.namespace, name));
-        if !next.operation_status_mut().check_dependency(turn.as_ref(), now()) {
-            self.say(object, &own, next).await?;
+        let dependency_state =
+            dependency_state(O::KIND, &own, |kind, name| self.known_operation(kind, &meta.namespace, name));
+        if !next.operation_status_mut().check_dependency(dependency_state.as_ref(), now()) {
+            self.update_status(object, &own, next).await?;
             return Ok(Action::requeue(ASK_EVERY));
         }
         let mut errors = FieldErrors::default();
         own.validate(None, &mut errors);
         if let Some(error) = errors.0.first() {
             idle(&mut next, OperationPhase::Failed, "Invalid", &error.to_string(), now());
-            self.say(object, &own, next).await?;
+            self.update_status(object, &own, next).await?;
             return Ok(Action::await_change());
         }
         // The hub does not know the `runAfter` dependency, so preserve that field.
@@ -121,15 +122,15 @@ impl Context {
             },
         };
         next.operation_status_mut().waiting_for = waiting_for;
-        self.say(object, &own, next).await?;
+        self.update_status(object, &own, next).await?;
         Ok(Action::requeue(again))
     }
 
     /// Writes an operation's status if it changed.
-    async fn say<O: Offered>(&self, object: &DynamicObject, before: &O, mut next: O) -> Result<(), Error> {
+    async fn update_status<O: Offered>(&self, object: &DynamicObject, before: &O, mut next: O) -> Result<(), Error> {
         next.operation_status_mut().observed_generation = before.meta().generation;
         if next != *before {
-            self.tell(&resource(&O::INFO), object, &next.to_value()?["status"]).await?;
+            self.write_status(&resource(&O::INFO), object, &next.to_value()?["status"]).await?;
         }
         Ok(())
     }
@@ -142,12 +143,12 @@ pub(crate) async fn run<O: Offered>(context: Arc<Context>, touched: Option<Touch
     };
     let controller = Controller::for_stream_with(touched, operations, resource(&O::INFO));
     let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
-    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
+    let reconcile = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
         let result = context.operate::<O>(&object).await;
         context.record_result(&resource(&O::INFO), &object, result).await
     };
     // The error policy logs failures.
-    controller.run(look, waits(O::INFO.kind), context).for_each(|_| std::future::ready(())).await;
+    controller.run(reconcile, waits(O::INFO.kind), context).for_each(|_| std::future::ready(())).await;
 }
 
 #[cfg(test)]
@@ -165,14 +166,17 @@ mod tests {
         let load = |name, run_after| DataLoad::new("n", name, DataLoadSpec { run_after, ..DataLoadSpec::default() });
         let mut first = load("first", None);
         let second = load("second", Some(after("DataLoad")));
-        let turn = |load: &DataLoad, first: Option<&DataLoad>| {
-            turn(OperationKind::DataLoad, load, |_, _| first.map(Predecessor::of))
+        let dependency_state = |load: &DataLoad, first: Option<&DataLoad>| {
+            dependency_state(OperationKind::DataLoad, load, |_, _| first.map(Predecessor::of))
         };
-        assert_eq!(turn(&first, None), None);
-        assert!(matches!(turn(&second, Some(&first)), Some(DependencyState::Later { known: true, .. })));
+        assert_eq!(dependency_state(&first, None), None);
+        assert!(matches!(dependency_state(&second, Some(&first)), Some(DependencyState::Later { known: true, .. })));
         idle(&mut first, OperationPhase::Complete, "Loaded", "", Timestamp::UNIX_EPOCH);
-        assert_eq!(turn(&second, Some(&first)), Some(DependencyState::Now));
-        assert!(matches!(turn(&load("other", Some(after("DataMigrate"))), None), Some(DependencyState::Later { .. })));
+        assert_eq!(dependency_state(&second, Some(&first)), Some(DependencyState::Now));
+        assert!(matches!(
+            dependency_state(&load("other", Some(after("DataMigrate"))), None),
+            Some(DependencyState::Later { .. })
+        ));
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(crate) fn expires(operation: &impl Operation) -> Option<Timestamp> {
 }
 
 /// The state of an operation's `runAfter` dependency, if any. `find` looks up operations in its namespace.
-pub(crate) fn turn(
+pub(crate) fn dependency_state(
     kind: OperationKind,
     operation: &impl Operation,
     find: impl Fn(OperationKind, &str) -> Option<Predecessor>,
@@ -28,7 +28,7 @@ pub(crate) fn turn(
     let after = operation.run_after()?;
     let fresh = OperationStatus::default();
     let status = operation.operation_status().unwrap_or(&fresh);
-    Some(dependency::turn((kind, &operation.meta().name), after, status, find))
+    Some(dependency::dependency_state((kind, &operation.meta().name), after, status, find))
 }
 
 impl Context {

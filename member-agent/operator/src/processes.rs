@@ -24,7 +24,7 @@ use crate::dataset::FROM_HUB;
 use crate::error::Error;
 use crate::follow::{Informer, Touched, resource};
 use crate::jobs::{ended, job, job_name, result as said, without_image};
-use crate::operations::turn;
+use crate::operations::dependency_state;
 
 /// Job status poll interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ impl Context {
         status.operation.observed_generation = meta.generation;
         let again = self.go_on(&process, &mut status).await?;
         if process.status.as_ref() != Some(&status) {
-            self.tell(&resource(&DataProcess::INFO), object, &status).await?;
+            self.write_status(&resource(&DataProcess::INFO), object, &status).await?;
         }
         Ok(if status.operation.phase.is_final() { Action::await_change() } else { Action::requeue(again) })
     }
@@ -91,12 +91,12 @@ impl Context {
                 status.finish(if well { Complete } else { Failed }, &reason, &message, now());
                 return Ok(POLL_INTERVAL);
             }
-            let (rests, is_pause_requested) =
+            let (is_paused, is_pause_requested) =
                 (job.spec.and_then(|spec| spec.suspend) == Some(true), process.spec.pause);
-            if rests != is_pause_requested {
+            if is_paused != is_pause_requested {
                 let suspend = Patch::Merge(json!({ "spec": { "suspend": is_pause_requested } }));
-                let told = jobs.patch(&name, &PatchParams::default(), &suspend).await;
-                told.map_err(Error::api("suspend or resume the Job of a DataProcess"))?;
+                let outcome = jobs.patch(&name, &PatchParams::default(), &suspend).await;
+                outcome.map_err(Error::api("suspend or resume the Job of a DataProcess"))?;
             }
             if is_pause_requested {
                 status.pause(PODS_END);
@@ -122,9 +122,10 @@ impl Context {
         if status.phase == Paused {
             status.resume();
         }
-        let turn =
-            turn(OperationKind::DataProcess, process, |kind, name| self.known_operation(kind, &meta.namespace, name));
-        if !status.check_dependency(turn.as_ref(), now()) {
+        let dependency_state = dependency_state(OperationKind::DataProcess, process, |kind, name| {
+            self.known_operation(kind, &meta.namespace, name)
+        });
+        if !status.check_dependency(dependency_state.as_ref(), now()) {
             return Ok(POLL_INTERVAL);
         }
         let (namespace, dataset) = process.dataset();
@@ -191,10 +192,10 @@ pub(crate) async fn run(context: Arc<Context>, touched: Option<Touched<DynamicOb
     };
     let controller = Controller::for_stream_with(touched, processes, resource(&DataProcess::INFO));
     let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
-    let look = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
+    let reconcile = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
         let result = context.process(&object).await;
         context.record_result(&resource(&DataProcess::INFO), &object, result).await
     };
     // The error policy logs failures.
-    controller.run(look, waits("DataProcess"), context).for_each(|_| std::future::ready(())).await;
+    controller.run(reconcile, waits("DataProcess"), context).for_each(|_| std::future::ready(())).await;
 }

@@ -29,18 +29,18 @@ const SELECTOR: &str = "app.kubernetes.io/name=fluvial-node";
 /// Extracts the settings of a runtime that apply to its dataset.
 #[must_use]
 pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
-    let said = |pointer: &str| runtime.data.pointer(pointer);
+    let reported = |pointer: &str| runtime.data.pointer(pointer);
     let workers = match kind {
         // It has no workers unless they are asked for.
-        "ThinRuntime" if said("/spec/worker/enabled") != Some(&Value::Bool(true)) => None,
-        "CacheRuntime" => said("/spec/worker/replicas"),
-        _ => said("/spec/replicas"),
+        "ThinRuntime" if reported("/spec/worker/enabled") != Some(&Value::Bool(true)) => None,
+        "CacheRuntime" => reported("/spec/worker/replicas"),
+        _ => reported("/spec/replicas"),
     };
     let quota_bytes = match kind {
         "CacheRuntime" => {
-            said("/spec/worker/tieredStore").and_then(|store| CacheTiers::deserialize(store).ok()?.bytes())
+            reported("/spec/worker/tieredStore").and_then(|store| CacheTiers::deserialize(store).ok()?.bytes())
         }
-        _ => said("/spec/tieredstore").and_then(|store| TieredStore::deserialize(store).ok()?.bytes()),
+        _ => reported("/spec/tieredstore").and_then(|store| TieredStore::deserialize(store).ok()?.bytes()),
     };
     BoundRuntime {
         name: runtime.metadata.name.clone(),
@@ -89,7 +89,7 @@ pub struct Runtime<'a> {
 pub fn status(
     runtime: &Runtime<'_>,
     dataset: &DatasetStatus,
-    standing: Option<&DatasetState>,
+    dataset_state: Option<&DatasetState>,
     now: Timestamp,
 ) -> Result<Option<Value>, serde_json::Error> {
     if runtime.kind == CacheRuntime::INFO.kind {
@@ -100,12 +100,12 @@ pub fn status(
             mount_time: before.mount_time,
             ..RuntimeStatus::default()
         };
-        let next = of_cache_runtime(&before, next(runtime, own, dataset, standing, now));
+        let next = of_cache_runtime(&before, next(runtime, own, dataset, dataset_state, now));
         let next = with_engine_counts(next, runtime.kind, dataset)?;
         return (next != before).then(|| serde_json::to_value(next)).transpose();
     }
     let before: RuntimeStatus = runtime.status.map_or_else(|| Ok(Default::default()), parsed)?;
-    let next = with_engine_counts(next(runtime, before.clone(), dataset, standing, now), runtime.kind, dataset)?;
+    let next = with_engine_counts(next(runtime, before.clone(), dataset, dataset_state, now), runtime.kind, dataset)?;
     (next != before).then(|| serde_json::to_value(next)).transpose()
 }
 
@@ -133,12 +133,12 @@ fn next(
     runtime: &Runtime<'_>,
     before: RuntimeStatus,
     dataset: &DatasetStatus,
-    standing: Option<&DatasetState>,
+    dataset_state: Option<&DatasetState>,
     now: Timestamp,
 ) -> RuntimeStatus {
     let is_served = dataset.phase == DatasetPhase::Bound;
     let phase = if is_served { RuntimePhase::Ready } else { RuntimePhase::NotReady };
-    let [wanted, there] = workers(standing);
+    let [wanted, there] = workers(dataset_state);
     let worker_phase = match (wanted, there) {
         (1.., 0) => RuntimePhase::NotReady,
         _ if is_served && there < wanted => RuntimePhase::PartialReady,
@@ -189,22 +189,22 @@ fn next(
 }
 
 /// The desired and present worker counts.
-fn workers(standing: Option<&DatasetState>) -> [i32; 2] {
-    let Some(standing) = standing else { return [0; 2] };
+fn workers(dataset_state: Option<&DatasetState>) -> [i32; 2] {
+    let Some(dataset_state) = dataset_state else { return [0; 2] };
     let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
-    if let Some(replicas) = standing.cache.as_ref().and_then(|cache| cache.replicas) {
-        return [i32::try_from(replicas).unwrap_or(i32::MAX), number(standing.workers)];
+    if let Some(replicas) = dataset_state.cache.as_ref().and_then(|cache| cache.replicas) {
+        return [i32::try_from(replicas).unwrap_or(i32::MAX), number(dataset_state.workers)];
     }
-    let nodes = standing.held.iter().flat_map(|held| &held.nodes).map(|usage| usage.node.as_str());
+    let nodes = dataset_state.held.iter().flat_map(|held| &held.nodes).map(|usage| usage.node.as_str());
     [number(nodes.collect::<BTreeSet<_>>().len()); 2]
 }
 
 /// Converts a runtime status to CacheRuntime's format.
-fn of_cache_runtime(before: &CacheRuntimeStatus, said: RuntimeStatus) -> CacheRuntimeStatus {
+fn of_cache_runtime(before: &CacheRuntimeStatus, reported: RuntimeStatus) -> CacheRuntimeStatus {
     let part = |phase: Option<RuntimePhase>, [wanted, there]: [Option<i32>; 2]| {
         Some(CacheComponentStatus {
             phase: phase.unwrap_or_default(),
-            message: said.worker_reason.clone(),
+            message: reported.worker_reason.clone(),
             desired_replicas: wanted,
             current_replicas: there,
             ready_replicas: there,
@@ -212,12 +212,12 @@ fn of_cache_runtime(before: &CacheRuntimeStatus, said: RuntimeStatus) -> CacheRu
         })
     };
     CacheRuntimeStatus {
-        master: part(said.master_phase, [Some(0); 2]),
-        worker: part(said.worker_phase, [said.desired_worker_number_scheduled, said.worker_number_ready]),
-        client: part(said.fuse_phase, [Some(0); 2]),
-        conditions: said.conditions,
-        setup_duration: said.setup_duration,
-        mount_time: said.mount_time,
+        master: part(reported.master_phase, [Some(0); 2]),
+        worker: part(reported.worker_phase, [reported.desired_worker_number_scheduled, reported.worker_number_ready]),
+        client: part(reported.fuse_phase, [Some(0); 2]),
+        conditions: reported.conditions,
+        setup_duration: reported.setup_duration,
+        mount_time: reported.mount_time,
         ..before.clone()
     }
 }
@@ -251,32 +251,32 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         let usage = |node: &str| NodeUsage { node: node.into(), ..NodeUsage::default() };
         let held = CacheReport { nodes: vec![usage("a"), usage("b"), usage("a")], ..CacheReport::default() };
-        let standing = DatasetState { held: Some(held), ..DatasetState::default() };
+        let dataset_state = DatasetState { held: Some(held), ..DatasetState::default() };
         for kind in [AlluxioRuntime::INFO.kind, CacheRuntime::INFO.kind] {
             let first = Runtime { kind, generation: 2, created: Some(at(10)), status: None };
             let waits = dataset(DatasetPhase::NotBound, ConditionStatus::False);
             let waiting = status(&first, &waits, None, at(11)).unwrap().unwrap();
             let then = Runtime { status: Some(&waiting), ..first };
             let bound = dataset(DatasetPhase::Bound, ConditionStatus::True);
-            let ready = status(&then, &bound, Some(&standing), at(13)).unwrap().unwrap();
-            let said = [&waiting, &ready].map(|said| workers_of(kind, said));
-            assert_eq!(said, [("NotReady", 0, 0), ("Ready", 2, 2)]);
+            let ready = status(&then, &bound, Some(&dataset_state), at(13)).unwrap().unwrap();
+            let reported = [&waiting, &ready].map(|reported| workers_of(kind, reported));
+            assert_eq!(reported, [("NotReady", 0, 0), ("Ready", 2, 2)]);
             assert_eq!(ready["setupDuration"], "3s");
             let conditions = ready["conditions"].as_array().unwrap();
             assert!(conditions.iter().all(|c| c["status"] == "True" && c["observedGeneration"] == 2), "{conditions:?}");
             assert_eq!(conditions.len(), PARTS.len());
             let again = Runtime { status: Some(&ready), ..first };
-            assert_eq!(status(&again, &bound, Some(&standing), at(60)).unwrap(), None);
+            assert_eq!(status(&again, &bound, Some(&dataset_state), at(60)).unwrap(), None);
         }
     }
 
     /// Phase, wanted and ready workers.
-    fn workers_of<'a>(kind: &str, said: &'a Value) -> (&'a str, i64, i64) {
+    fn workers_of<'a>(kind: &str, reported: &'a Value) -> (&'a str, i64, i64) {
         let pointers = match kind {
             "CacheRuntime" => ["/worker/phase", "/worker/desiredReplicas", "/worker/readyReplicas"],
             _ => ["/workerPhase", "/desiredWorkerNumberScheduled", "/workerNumberReady"],
         };
-        let [phase, wanted, ready] = pointers.map(|pointer| said.pointer(pointer).unwrap());
+        let [phase, wanted, ready] = pointers.map(|pointer| reported.pointer(pointer).unwrap());
         (phase.as_str().unwrap(), wanted.as_i64().unwrap(), ready.as_i64().unwrap())
     }
 
@@ -288,9 +288,9 @@ mod tests {
             for (wanted, there, phase) in [(3, 3, "Ready"), (3, 2, "PartialReady"), (3, 0, "NotReady"), (0, 0, "Ready")]
             {
                 let cache = CacheWork { replicas: Some(wanted), ..cache() };
-                let standing = DatasetState { cache: Some(cache), workers: there, ..DatasetState::default() };
-                let said = status(&runtime, &bound, Some(&standing), Timestamp::UNIX_EPOCH).unwrap().unwrap();
-                assert_eq!(workers_of(kind, &said), (phase, i64::from(wanted), i64::try_from(there).unwrap()));
+                let dataset_state = DatasetState { cache: Some(cache), workers: there, ..DatasetState::default() };
+                let reported = status(&runtime, &bound, Some(&dataset_state), Timestamp::UNIX_EPOCH).unwrap().unwrap();
+                assert_eq!(workers_of(kind, &reported), (phase, i64::from(wanted), i64::try_from(there).unwrap()));
             }
         }
     }

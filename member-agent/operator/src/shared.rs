@@ -148,7 +148,7 @@ impl Context {
         };
         let status = status(dataset, shown.map(|(status, _)| status), &binding, now());
         if dataset.status.as_ref() != Some(&status) {
-            self.tell(&self.kind, object, &status).await?;
+            self.write_status(&self.kind, object, &status).await?;
         }
         if let Ok(of) = of {
             self.now_shown((meta.namespace.clone(), meta.name.clone()), DatasetReference { of, is_served }).await;
@@ -159,7 +159,7 @@ impl Context {
     /// Records a reference and, if it changed, enqueues the source, whose status lists its references.
     async fn now_shown(&self, by: Named, showing: DatasetReference) {
         let of = showing.of.clone();
-        let before = self.showings().insert(by, showing.clone());
+        let before = self.references().insert(by, showing.clone());
         if before.as_ref() != Some(&showing) {
             self.wake(&of).await;
         }
@@ -175,16 +175,16 @@ impl Context {
     /// The source of a served reference Dataset.
     pub(crate) fn shows(&self, namespace: &str, name: &str) -> Option<Named> {
         let by = (namespace.to_owned(), name.to_owned());
-        let showing = self.showings().get(&by).filter(|showing| showing.is_served).cloned()?;
+        let showing = self.references().get(&by).filter(|showing| showing.is_served).cloned()?;
         self.still_shows(&by, &showing.of).then_some(showing.of)
     }
 
     /// The Datasets that reference this one, and whether each is served.
     pub(crate) fn shown_by(&self, namespace: &str, name: &str) -> Vec<(Named, bool)> {
-        let mut showings = self.showings();
+        let mut references = self.references();
         let is_its = |showing: &DatasetReference| (&*showing.of.0, &*showing.of.1) == (namespace, name);
-        showings.retain(|by, showing| !is_its(showing) || self.still_shows(by, &showing.of));
-        let its = showings.iter().filter(|(_, showing)| is_its(showing));
+        references.retain(|by, showing| !is_its(showing) || self.still_shows(by, &showing.of));
+        let its = references.iter().filter(|(_, showing)| is_its(showing));
         its.map(|(by, showing)| (by.clone(), showing.is_served)).collect()
     }
 
@@ -251,9 +251,9 @@ mod tests {
             dataset_ref: vec!["a/view".to_owned()],
             ..DatasetStatus::default()
         };
-        let said = status(&view, Ok(&source), &Binding::Bound, Timestamp::UNIX_EPOCH);
-        assert_eq!((said.phase, &*said.ufs_total), (DatasetPhase::Bound, "1.00GiB"));
-        assert_eq!((said.mounts, said.dataset_ref), (view.spec.mounts.clone(), Vec::new()));
+        let reported = status(&view, Ok(&source), &Binding::Bound, Timestamp::UNIX_EPOCH);
+        assert_eq!((reported.phase, &*reported.ufs_total), (DatasetPhase::Bound, "1.00GiB"));
+        assert_eq!((reported.mounts, reported.dataset_ref), (view.spec.mounts.clone(), Vec::new()));
         let waits = status(&view, Err(("SourceNotBound", "no".to_owned())), &Binding::Bound, Timestamp::UNIX_EPOCH);
         assert_eq!((waits.phase, &*waits.conditions[0].reason), (DatasetPhase::NotBound, "SourceNotBound"));
     }

@@ -152,12 +152,12 @@ impl Webhook {
 
     /// Cached bytes per node for those of a pod's datasets that have a cache here.
     fn data(&self, namespace: &str, pod: &Value, datasets: &BTreeSet<&str>) -> Vec<Data> {
-        let standings = self.context.standings();
+        let dataset_states = self.context.dataset_states();
         let read = |name: &str| {
             let (namespace, dataset) =
                 self.context.shows(namespace, name).unwrap_or_else(|| (namespace.to_owned(), name.to_owned()));
             let known_as = self.context.known_as(&namespace, &dataset)?;
-            let held = standings.get(&(namespace, known_as))?.held.as_ref()?;
+            let held = dataset_states.get(&(namespace, known_as))?.held.as_ref()?;
             let mut nodes: BTreeMap<String, u64> = BTreeMap::new();
             for usage in &held.nodes {
                 *nodes.entry(usage.node.clone()).or_default() +=

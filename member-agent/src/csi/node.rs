@@ -176,17 +176,18 @@ impl node_server::Node for Node {
         let path = PathBuf::from(required("volume_path", &volume_path)?);
         let table = path.clone();
         let line = blocking(move || ours(&table)).await?;
-        let standing = dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.standing(dataset, &line));
+        let state =
+            dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.volume_status(dataset, &line));
         let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
-        let standing = standing.ok_or_else(missing)?;
+        let state = state.ok_or_else(missing)?;
         // `statvfs` would block while no process serves the mount.
-        let usage = if standing.mounted {
+        let usage = if state.mounted {
             usage(&blocking(move || Ok(statvfs(&path)?)).await?)
         } else {
             // The kubelet drops an answer without usage, and the condition with it.
             [Unit::Bytes, Unit::Inodes].map(|unit| VolumeUsage { unit: unit.into(), ..VolumeUsage::default() }).into()
         };
-        let condition = VolumeCondition { abnormal: !standing.mounted, message: standing.problem };
+        let condition = VolumeCondition { abnormal: !state.mounted, message: state.problem };
         Ok(Response::new(NodeGetVolumeStatsResponse { usage, volume_condition: Some(condition) }))
     }
 

@@ -48,7 +48,7 @@ impl Registration {
         let plugin = RegistrationServer::new(Plugin { endpoint: self.endpoint });
         let served = Server::builder().add_service(plugin).serve_with_incoming_shutdown(calls, cancel.cancelled());
         if let Err(error) = served.await {
-            tracing::error!(error = &error as &dyn std::error::Error, "the kubelet is not told of the driver any more");
+            tracing::error!(error = &error as &dyn std::error::Error, "the driver's kubelet registration has stopped");
         }
         // The kubelet would keep retrying a stale socket.
         let _ = tokio::fs::remove_file(self.socket).await;

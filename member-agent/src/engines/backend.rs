@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_mount::device;
-use fluvial_transfer::place::local::LocalBackend;
-use fluvial_transfer::place::readonly::Source;
-use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, StorageBackend as _, Tag};
+use fluvial_transfer::backend::local::LocalBackend;
+use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend as _, Tag};
 use fluvial_transfer::{Access, TransferError};
 use tokio::sync::mpsc;
 
@@ -29,7 +29,7 @@ pub struct EngineBackend {
 }
 
 fn unreachable(why: String) -> TransferError {
-    TransferError::Unreachable { op: "read from", place: NAME.to_owned(), why }
+    TransferError::Unreachable { op: "read from", backend: NAME.to_owned(), why }
 }
 
 /// Fails if the mount is no longer the one that was served.
@@ -110,7 +110,7 @@ impl Source for EngineBackend {
         let data = self.call(|mount| async move { mount.read(path, None, offset, length).await }).await?;
         match tag {
             Some(tag) if self.stat(path).await?.tag != *tag => {
-                Err(TransferError::Changed { place: NAME.to_owned(), path: path.to_string() })
+                Err(TransferError::Changed { backend: NAME.to_owned(), path: path.to_string() })
             }
             _ => Ok(data),
         }

@@ -49,7 +49,7 @@ pub struct PodConfig {
 /// If the join is refused or cannot be attempted; see [`Error`].
 pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>> {
     async move {
-        let mut told = false;
+        let mut reported = false;
         loop {
             let error = match join(config).await {
                 Ok(_) => return Ok(()),
@@ -57,7 +57,7 @@ pub fn join_as_pod<'a>(config: &'a PodConfig) -> BoxFuture<'a, Result<(), Error>
                 Err(error) => return Err(error),
             };
             let has_joined = config.data_dir.join("agent.json").exists();
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut reported, true) {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(error, has_joined, "the agent of the cluster has not admitted this pod yet");
             }

@@ -103,12 +103,12 @@ fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault>
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
         let (id, report): (String, String) = (row.get(0)?, row.get(3)?);
-        let said = StoredReport {
+        let reported = StoredReport {
             generation: read(row.get(1)?),
             sequence: read(row.get(2)?),
             report: serde_json::from_str(&report).map_err(|source| Fault::Content(id.clone(), source))?,
         };
-        held.apply(Change::Say(id.clone(), said));
+        held.apply(Change::StoreReport(id.clone(), reported));
         if row.get(4)? {
             held.apply(Change::Stored(id));
         }
@@ -136,12 +136,12 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
             "INSERT OR REPLACE INTO assignments(id, generation, work, secrets, withdrawn) VALUES(?1, ?2, ?3, ?4, ?5)",
             params![id, stored(*generation), json(id, work)?, json(id, secrets)?, withdrawn],
         )?,
-        Change::Say(id, StoredReport { generation, sequence, report }) => execute(
+        Change::StoreReport(id, StoredReport { generation, sequence, report }) => execute(
             "INSERT OR REPLACE INTO reports(id, generation, sequence, report, stored) VALUES(?1, ?2, ?3, ?4, 0)",
             params![id, stored(*generation), stored(*sequence), json(id, report)?],
         )?,
         Change::Stored(id) => execute("UPDATE reports SET stored = 1 WHERE id = ?1", params![id])?,
-        Change::SayAgain => execute("UPDATE reports SET stored = 0", &[])?,
+        Change::Resend => execute("UPDATE reports SET stored = 0", &[])?,
         Change::Forget(id) => {
             execute("DELETE FROM assignments WHERE id = ?1", params![id])?;
             execute("DELETE FROM reports WHERE id = ?1", params![id])?;

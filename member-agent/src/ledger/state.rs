@@ -15,11 +15,11 @@ use super::{Assignment, Position};
 pub(super) enum Change {
     Assign(Assignment),
     /// Sets an assignment's latest report and marks it unsent.
-    Say(String, StoredReport),
+    StoreReport(String, StoredReport),
     /// The hub has stored this assignment's latest report.
     Stored(String),
     /// Marks all reports unsent, because the hub may have lost them.
-    SayAgain,
+    Resend,
     Forget(String),
     Position(Position),
     /// The highest hub epoch seen.
@@ -32,7 +32,7 @@ pub struct Entry {
     /// The assignment.
     pub assignment: Arc<Assignment>,
     /// The last report, whatever its generation.
-    pub said: Option<Arc<StoredReport>>,
+    pub last_report: Option<Arc<StoredReport>>,
     /// The number of the change that touched it last.
     changed: u64,
 }
@@ -45,7 +45,7 @@ pub struct Changed {
     /// Whether any entry was removed.
     pub forgotten: bool,
     /// The cursor for the next call.
-    pub mark: u64,
+    pub sequence: u64,
 }
 
 #[derive(Debug, Default)]
@@ -67,20 +67,20 @@ impl LedgerState {
         self.changes += 1;
         match change {
             Change::Assign(assignment) => {
-                let said = self.entries.get(&assignment.id).and_then(|entry| entry.said.clone());
-                self.touch(assignment.id.clone(), Entry { assignment: Arc::new(assignment), said, changed: 0 });
+                let last_report = self.entries.get(&assignment.id).and_then(|entry| entry.last_report.clone());
+                self.touch(assignment.id.clone(), Entry { assignment: Arc::new(assignment), last_report, changed: 0 });
             }
-            Change::Say(id, report) => {
+            Change::StoreReport(id, report) => {
                 let Some(entry) = self.entries.get(&id).cloned() else { return };
                 self.unsent.insert(id.clone());
-                self.touch(id, Entry { said: Some(Arc::new(report)), ..entry });
+                self.touch(id, Entry { last_report: Some(Arc::new(report)), ..entry });
             }
             Change::Stored(id) => {
                 self.unsent.remove(&id);
             }
-            Change::SayAgain => {
-                let said = self.entries.iter().filter(|(_, entry)| entry.said.is_some());
-                self.unsent = said.map(|(id, _)| id.clone()).collect();
+            Change::Resend => {
+                let last_report = self.entries.iter().filter(|(_, entry)| entry.last_report.is_some());
+                self.unsent = last_report.map(|(id, _)| id.clone()).collect();
             }
             Change::Forget(id) => {
                 self.unsent.remove(&id);
@@ -120,13 +120,13 @@ impl LedgerState {
         self.unsent.iter().filter_map(|id| self.entries.get(id))
     }
 
-    /// Returns the changes after the cursor `mark` (0 for all).
-    pub(super) fn changed_since(&self, mark: u64) -> Changed {
-        let touched = self.by_change.range((Bound::Excluded(mark), Bound::Unbounded));
+    /// Returns the changes after the cursor `sequence` (0 for all).
+    pub(super) fn changed_since(&self, sequence: u64) -> Changed {
+        let touched = self.by_change.range((Bound::Excluded(sequence), Bound::Unbounded));
         Changed {
             entries: touched.filter_map(|(_, id)| self.entries.get(id).cloned()).collect(),
-            forgotten: self.forgotten > mark,
-            mark: self.changes,
+            forgotten: self.forgotten > sequence,
+            sequence: self.changes,
         }
     }
 }

@@ -31,7 +31,7 @@ fn withdrawn(assignment: &Assignment) -> Assignment {
     Assignment { withdrawn: true, ..assignment.clone() }
 }
 
-fn said(text: &str) -> Report {
+fn last_report(text: &str) -> Report {
     let problem = fluvial_model::report::Problem { reason: text.into(), message: String::new(), retrying: true };
     Report::Scan(ScanReport {
         generation: 1,
@@ -60,14 +60,14 @@ fn accepted_assignments_survive_a_crash() {
     let (a, b) = (scan("a", 3, 1), scan("b", 4, 1));
     assert_eq!(ledger.assign(&a, true).unwrap(), Acceptance::Accept);
     assert_eq!(ledger.assign(&b, true).unwrap(), Acceptance::Accept);
-    ledger.report(&a.id, 3, &said("x")).unwrap();
+    ledger.report(&a.id, 3, &last_report("x")).unwrap();
     ledger.synced(Position { epoch: 7, cursor: 9 }, None).unwrap();
     drop(ledger);
     let ledger = Ledger::open(dir.path()).unwrap();
     assert_eq!(all(&ledger), [a.clone(), b]);
     assert_eq!(ledger.position(), Position { epoch: 7, cursor: 9 });
     let last = ledger.last_report(&a.id).unwrap();
-    assert_eq!((last.generation, last.report), (3, said("x")));
+    assert_eq!((last.generation, last.report), (3, last_report("x")));
 }
 
 #[test]
@@ -137,16 +137,16 @@ fn changed_since_reports_updates_and_removals() {
     ledger.assign(&b, true).unwrap();
     let first = ledger.changed_since(0);
     assert_eq!((ids(&first), first.forgotten), (vec!["a".to_owned(), "b".to_owned()], false));
-    ledger.report(&a.id, 1, &said("x")).unwrap();
+    ledger.report(&a.id, 1, &last_report("x")).unwrap();
     ledger.assign(&b, true).unwrap();
-    let second = ledger.changed_since(first.mark);
+    let second = ledger.changed_since(first.sequence);
     assert_eq!((ids(&second), second.forgotten), (vec!["a".to_owned()], false), "b is as it was");
-    assert_eq!(second.entries[0].said.as_ref().unwrap().report, said("x"));
+    assert_eq!(second.entries[0].last_report.as_ref().unwrap().report, last_report("x"));
     ledger.withdraw(&a.id, 1).unwrap();
     ledger.forget(&a.id, 1).unwrap();
-    let third = ledger.changed_since(second.mark);
+    let third = ledger.changed_since(second.sequence);
     assert_eq!((ids(&third), third.forgotten), (vec![], true));
-    assert_eq!(ids(&ledger.changed_since(third.mark)), Vec::<String>::new());
+    assert_eq!(ids(&ledger.changed_since(third.sequence)), Vec::<String>::new());
     drop(ledger);
     assert_eq!(ids(&Ledger::open(dir.path()).unwrap().changed_since(0)), ["b"]);
 }
@@ -197,17 +197,17 @@ fn report_stays_unsent_until_its_sequence_is_stored() {
     let (_dir, ledger) = open();
     let a = scan("a", 1, 1);
     ledger.assign(&a, true).unwrap();
-    ledger.report(&a.id, 1, &said("first")).unwrap();
+    ledger.report(&a.id, 1, &last_report("first")).unwrap();
     let first = ledger.unsent(10, &nobody());
     assert_eq!(first.len(), 1);
     assert_eq!(ledger.unsent(10, &HashSet::from([a.id.clone()])), []);
     // A second report is written while the first is in flight.
-    ledger.report(&a.id, 1, &said("second")).unwrap();
+    ledger.report(&a.id, 1, &last_report("second")).unwrap();
     ledger.stored(&a.id, 1, first[0].sequence).unwrap();
     let second = ledger.unsent(10, &nobody());
-    assert_eq!(second[0].report, serde_json::to_vec(&said("second")).unwrap());
+    assert_eq!(second[0].report, serde_json::to_vec(&last_report("second")).unwrap());
     ledger.stored(&a.id, 1, second[0].sequence).unwrap();
-    ledger.report(&a.id, 1, &said("second")).unwrap();
+    ledger.report(&a.id, 1, &last_report("second")).unwrap();
     assert_eq!(ledger.unsent(10, &nobody()), [], "what was said and stored is not said again");
     ledger.resend_reports().unwrap();
     assert_eq!(ledger.unsent(10, &nobody()), second);
@@ -218,10 +218,10 @@ fn reports_from_older_generations_are_ignored() {
     let (_dir, ledger) = open();
     let a = scan("a", 2, 1);
     ledger.assign(&a, true).unwrap();
-    ledger.report(&a.id, 1, &said("late")).unwrap();
+    ledger.report(&a.id, 1, &last_report("late")).unwrap();
     ledger.report("remove/x/y/z", 1, &Report::Remove(RemoveReport { removed: true, problem: None })).unwrap();
     ledger.withdraw(&a.id, 2).unwrap();
-    ledger.report(&a.id, 2, &said("late as well")).unwrap();
+    ledger.report(&a.id, 2, &last_report("late as well")).unwrap();
     assert_eq!(ledger.unsent(10, &nobody()), []);
 }
 

@@ -48,7 +48,7 @@ enum Caller {
     /// A pod that reads the dataset with this uid.
     Reader(String),
     /// A PVC exporter for this namespace.
-    Giver(String),
+    Exporter(String),
 }
 
 fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
@@ -57,7 +57,7 @@ fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
         Some(Identity::Node { cluster: theirs, name }) if theirs == cluster => Ok(Caller::Node(name.clone())),
         Some(Identity::Reader { cluster: theirs, dataset }) if theirs == cluster => Ok(Caller::Reader(dataset.clone())),
         Some(Identity::Claims { cluster: theirs, namespace }) if theirs == cluster => {
-            Ok(Caller::Giver(namespace.clone()))
+            Ok(Caller::Exporter(namespace.clone()))
         }
         _ => Err(refused_to(cluster)),
     }
@@ -67,7 +67,7 @@ fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
 fn node<T>(cluster: &str, request: &Request<T>) -> Result<String, Status> {
     match caller(cluster, request)? {
         Caller::Node(name) => Ok(name),
-        Caller::Reader(_) | Caller::Giver(_) => Err(refused_to(cluster)),
+        Caller::Reader(_) | Caller::Exporter(_) => Err(refused_to(cluster)),
     }
 }
 
@@ -76,7 +76,7 @@ fn refused_to(cluster: &str) -> Status {
 }
 
 fn refused(error: &crate::ledger::Error) -> Status {
-    tracing::error!(error = error as &dyn std::error::Error, "a node could not be told what to do");
+    tracing::error!(error = error as &dyn std::error::Error, "cannot send assignments to a node");
     Status::unavailable("the cluster's agent cannot use its ledger: try again")
 }
 
@@ -95,7 +95,7 @@ impl AgentService for Nodes {
         let node = match &caller {
             Caller::Node(name) => name.clone(),
             Caller::Reader(dataset) => format!("a pod that reads {dataset}"),
-            Caller::Giver(namespace) => format!("a pod with claims of {namespace}"),
+            Caller::Exporter(namespace) => format!("a pod with claims of {namespace}"),
         };
         let (out, messages) = mpsc::channel(OUTBOUND);
         let (sent, number, scanned, seen) = Default::default();
@@ -204,7 +204,7 @@ impl Session {
         denied.mark_changed();
         let position = shared.ledger.position();
         // Nodes compare generations only within an epoch, so pass on the hub's.
-        self.tell(Outbound::Welcome(v1::Welcome {
+        self.publish(Outbound::Welcome(v1::Welcome {
             epoch: position.epoch,
             full: true,
             hubs: Vec::new(),
@@ -214,20 +214,20 @@ impl Session {
         tracing::info!(node = self.node, "session established with a node");
         // Send the peer list before any cache assignment.
         self.send_node_list(&mut sharing).await?;
-        let mut told = Instant::now();
+        let mut reported = Instant::now();
         self.assign(true).await?;
-        self.tell(Outbound::Synced(v1::Synced { revision: position.cursor })).await?;
+        self.publish(Outbound::Synced(v1::Synced { revision: position.cursor })).await?;
         let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_EVERY, SECRETS_EVERY);
         let silence = tokio::time::sleep(UNREACHABLE_AFTER);
         tokio::pin!(silence);
         loop {
             tokio::select! {
                 () = shared.ending.cancelled() => return Err(Status::unavailable("the cluster's agent is shutting down")),
-                said = inbound.message() => {
-                    let Ok(Some(said)) = said else { return Ok(()) };
+                received = inbound.message() => {
+                    let Ok(Some(received)) = received else { return Ok(()) };
                     silence.as_mut().reset(Instant::now() + UNREACHABLE_AFTER);
-                    if let Some(said) = said.message {
-                        self.hear(said).await?;
+                    if let Some(received) = received.message {
+                        self.receive(received).await?;
                     }
                 }
                 () = &mut silence => return Err(Status::deadline_exceeded("the node stopped responding")),
@@ -237,13 +237,13 @@ impl Session {
                 _ = secrets.tick(), if shared.kubernetes.is_some() => {
                     self.assign(true).await?;
                 }
-                Ok(()) = others(&mut sharing, told) => {
+                Ok(()) = others(&mut sharing, reported) => {
                     self.send_node_list(&mut sharing).await?;
-                    told = Instant::now();
+                    reported = Instant::now();
                     self.assign(false).await?;
                 }
                 Ok(()) = denied.changed() => {
-                    self.tell(Outbound::Denied(shared.denied.told())).await?;
+                    self.publish(Outbound::Denied(shared.denied.to_wire())).await?;
                 }
             }
         }
@@ -263,15 +263,16 @@ impl Session {
                 table.readers.insert(self.number, uid.clone());
                 return Ok(());
             }
-            Caller::Giver(namespace) => {
+            Caller::Exporter(namespace) => {
                 let claims = report.claims.iter().map(|claim| format!("{namespace}/{claim}")).collect();
-                let giver = Node { name: report.address.clone(), address: report.address, claims, ..Node::default() };
+                let exporter =
+                    Node { name: report.address.clone(), address: report.address, claims, ..Node::default() };
                 let bytes = |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
-                if table.givers.values().chain([&giver]).map(bytes).sum::<usize>() > MAX_EXPORT_LIST_BYTES {
+                if table.exporters.values().chain([&exporter]).map(bytes).sum::<usize>() > MAX_EXPORT_LIST_BYTES {
                     let message = "the cluster's pods export more claims than its nodes can be told about";
                     return Err(Status::resource_exhausted(message));
                 }
-                table.givers.insert(self.number, giver);
+                table.exporters.insert(self.number, exporter);
             }
             Caller::Node(name) => {
                 if table.nodes.get(name).is_some_and(|known| known.report.instance != report.instance) {
@@ -291,14 +292,14 @@ impl Session {
 
     /// Deregisters the caller, unless a newer session has replaced this one.
     async fn leave(&self) {
-        let said = {
+        let message = {
             let mut table = self.nodes.table();
             if table.readers.remove(&self.number).is_some() {
                 drop(table);
                 self.nodes.shared.changed.send_modify(|changes| *changes += 1);
                 return;
             }
-            if table.givers.remove(&self.number).is_some() {
+            if table.exporters.remove(&self.number).is_some() {
                 drop(table);
                 self.nodes.share();
                 return;
@@ -309,13 +310,13 @@ impl Session {
             table.nodes.remove(&self.node).map(|known| known.reports.into_keys().collect::<Vec<_>>())
         };
         self.nodes.share();
-        let said = [said.unwrap_or_default(), self.nodes.loads()].concat();
-        if let Err(error) = self.nodes.remerge_reports(said).await {
+        let message = [message.unwrap_or_default(), self.nodes.loads()].concat();
+        if let Err(error) = self.nodes.remerge_reports(message).await {
             tracing::error!(error = &error as &dyn std::error::Error, "failed to note that a node is gone");
         }
     }
 
-    async fn tell(&self, message: Outbound) -> Result<(), Status> {
+    async fn publish(&self, message: Outbound) -> Result<(), Status> {
         let message = Ok(v1::HubMessage { message: Some(message) });
         self.out
             .send_timeout(message, SEND_TIMEOUT)
@@ -328,11 +329,11 @@ impl Session {
         let concerns = |node: &&Node| match self.caller {
             Caller::Node(_) => true,
             Caller::Reader(_) => node.claims.is_empty(),
-            Caller::Giver(_) => false,
+            Caller::Exporter(_) => false,
         };
         let nodes = serde_json::to_vec(&sharing.borrow_and_update().iter().filter(concerns).collect::<Vec<_>>());
         let nodes = nodes.map_err(|error| Status::internal(error.to_string()))?;
-        self.tell(Outbound::Nodes(nodes.into())).await
+        self.publish(Outbound::Nodes(nodes.into())).await
     }
 
     /// Whether this node scans the folders common to all machines of the cluster.
@@ -350,7 +351,7 @@ impl Session {
         match &self.caller {
             Caller::Node(name) => concerns(&assignment.work, name, self.scanned).then(|| assignment.clone()),
             Caller::Reader(uid) => reader_assignment(assignment, uid),
-            Caller::Giver(_) => None,
+            Caller::Exporter(_) => None,
         }
     }
 
@@ -361,7 +362,7 @@ impl Session {
         self.scanned = scans;
         let ledger = self.nodes.shared.ledger.clone();
         let changed = ledger.changed_since(since);
-        self.seen = changed.mark;
+        self.seen = changed.sequence;
         let is_forgotten = |id: &&String| changed.forgotten && ledger.entry(id).is_none();
         let mut gone: Vec<String> = self.sent.keys().filter(is_forgotten).cloned().collect();
         let mut wanted = Vec::new();
@@ -373,7 +374,7 @@ impl Session {
         }
         for id in gone {
             if let Some((generation, _)) = self.sent.remove(&id) {
-                self.tell(Outbound::Withdraw(v1::Withdraw { id, generation })).await?;
+                self.publish(Outbound::Withdraw(v1::Withdraw { id, generation })).await?;
             }
         }
         for Assignment { id, generation, work, mut secrets, .. } in wanted {
@@ -394,17 +395,17 @@ impl Session {
             let work = serde_json::to_vec(&work).map_err(|error| Status::internal(error.to_string()))?;
             self.sent.insert(id.clone(), (generation, secrets.clone()));
             let secrets = secrets.0.into_iter().collect();
-            self.tell(Outbound::Assign(v1::Assign { id, generation, work: work.into(), secrets })).await?;
+            self.publish(Outbound::Assign(v1::Assign { id, generation, work: work.into(), secrets })).await?;
         }
         Ok(())
     }
 
-    async fn hear(&self, said: Inbound) -> Result<(), Status> {
-        match said {
-            Inbound::Heartbeat(heartbeat) => self.tell(Outbound::Heartbeat(heartbeat)).await?,
+    async fn receive(&self, message: Inbound) -> Result<(), Status> {
+        match message {
+            Inbound::Heartbeat(heartbeat) => self.publish(Outbound::Heartbeat(heartbeat)).await?,
             Inbound::AgentReport(_) if !self.is_node() => {}
             Inbound::Report(v1::WorkReport { id, generation, .. }) if !self.is_node() => {
-                self.tell(Outbound::ReportStored(v1::Ack { id, generation, refused: String::new() })).await?;
+                self.publish(Outbound::ReportStored(v1::Ack { id, generation, refused: String::new() })).await?;
             }
             Inbound::AgentReport(report) => {
                 let report = read_report(&report)?;
@@ -422,7 +423,7 @@ impl Session {
                 }
                 self.nodes.remerge_reports(vec![id.clone()]).await.map_err(|error| refused(&error))?;
                 let stored = v1::Ack { id, generation, refused: String::new() };
-                self.tell(Outbound::ReportStored(stored)).await?;
+                self.publish(Outbound::ReportStored(stored)).await?;
             }
             Inbound::Ack(ack) if !ack.refused.is_empty() => {
                 tracing::warn!(node = self.node, id = ack.id, why = ack.refused, "a node refused an assignment");
@@ -435,9 +436,9 @@ impl Session {
 }
 
 /// Waits until the peer list has changed and the rate limit allows resending it.
-async fn others(list: &mut watch::Receiver<Vec<Node>>, told: Instant) -> Result<(), watch::error::RecvError> {
+async fn others(list: &mut watch::Receiver<Vec<Node>>, reported: Instant) -> Result<(), watch::error::RecvError> {
     let count = u32::try_from(list.borrow().len()).unwrap_or(u32::MAX);
-    tokio::time::sleep_until(told + NODE_LIST_DELAY_PER_NODE * count).await;
+    tokio::time::sleep_until(reported + NODE_LIST_DELAY_PER_NODE * count).await;
     list.changed().await
 }
 

@@ -4,8 +4,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-pub use fluvial_engine::Marks;
 use fluvial_engine::Tier;
+pub use fluvial_engine::Watermarks;
 use nix::sys::statvfs::statvfs;
 
 /// The default tier is no larger than this.
@@ -23,7 +23,7 @@ pub struct TierConfig {
     /// Most bytes in it; if not given, half of what is free there or used by the tier itself, at most 20 GiB.
     pub quota_bytes: Option<u64>,
     /// Eviction watermarks.
-    pub marks: Marks,
+    pub watermarks: Watermarks,
 }
 
 /// Why the platform cannot be used.
@@ -52,11 +52,11 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
         medium: "SSD".to_owned(),
         dir: data_dir.join("cache"),
         quota_bytes: None,
-        marks: Marks::default(),
+        watermarks: Watermarks::default(),
     }];
     let wanted = if configured.is_empty() { &default } else { configured };
     let mut tiers: Vec<Tier> = Vec::new();
-    for TierConfig { medium, dir, quota_bytes, marks } in wanted {
+    for TierConfig { medium, dir, quota_bytes, watermarks } in wanted {
         let shown = || dir.display().to_string();
         if !["MEM", "SSD", "HDD"].contains(&medium.as_str()) {
             return Err(Error::Medium { dir: shown(), medium: medium.clone() });
@@ -71,7 +71,7 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
             Some(bytes) => *bytes,
             None => default_quota(&dir, free(&dir).map_err(failed)?),
         };
-        tiers.push(Tier { medium: medium.clone(), dir, quota_bytes, marks: *marks });
+        tiers.push(Tier { medium: medium.clone(), dir, quota_bytes, watermarks: *watermarks });
     }
     Ok(tiers)
 }
@@ -139,7 +139,12 @@ mod tests {
         let quota = found[0].quota_bytes;
         assert_eq!(
             found,
-            [Tier { medium: "SSD".to_owned(), dir: cache.clone(), quota_bytes: quota, marks: Marks::default() }]
+            [Tier {
+                medium: "SSD".to_owned(),
+                dir: cache.clone(),
+                quota_bytes: quota,
+                watermarks: Watermarks::default()
+            }]
         );
         assert!(quota > 0 && quota <= 20 << 30 && quota <= free(&cache).unwrap(), "{quota}");
     }
@@ -151,7 +156,7 @@ mod tests {
             medium: medium.into(),
             dir: dir.path().into(),
             quota_bytes: Some(1),
-            marks: Marks::default(),
+            watermarks: Watermarks::default(),
         };
         assert!(matches!(tiers(&[tier("TAPE")], dir.path()), Err(Error::Medium { .. })));
         assert!(matches!(tiers(&[tier("MEM"), tier("SSD")], dir.path()), Err(Error::Twice { .. })));

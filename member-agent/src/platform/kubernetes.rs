@@ -294,7 +294,7 @@ impl Kubernetes {
             if let Err(error) = Box::pin(operated).await {
                 tracing::error!(
                     error = &error as &dyn std::error::Error,
-                    "the cluster's Datasets are not looked after"
+                    "the cluster's Datasets are not being reconciled"
                 );
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -466,19 +466,20 @@ impl Agent for Kubernetes {
         let unreadable = |error: serde_json::Error| Refusal::Final(error.to_string());
         let offer = serde_json::to_vec(offer).map_err(unreadable)?.into();
         let call = async |mut client: blocks::Client| client.offer_operation(OperationOffering { offer }).await;
-        let standing = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
-        serde_json::from_slice(&standing.get_ref().status).map_err(unreadable)
+        let state = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
+        serde_json::from_slice(&state.get_ref().status).map_err(unreadable)
     }
 
     async fn keep_offers(&self, names: &[Named], operations: &[Named]) -> Result<(), Refusal> {
-        const OP: &str = "say what there is";
+        const OP: &str = "send the inventory";
         let offered = |(namespace, name): &Named| OfferedName { namespace: namespace.clone(), name: name.clone() };
         let there: HashSet<&Named> = names.iter().collect();
         let [names, operations] = [names, operations].map(|named| named.iter().map(offered).collect());
         let call = async |mut client: blocks::Client| client.keep_offers(Offered { names, operations }).await;
         let kept = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
-        let is_there = |(namespace, _): &Named, said: &Adopted| there.contains(&(namespace.clone(), said.name.clone()));
-        self.all_adopted().retain(|known_as, said| is_there(known_as, said));
+        let is_there =
+            |(namespace, _): &Named, reported: &Adopted| there.contains(&(namespace.clone(), reported.name.clone()));
+        self.all_adopted().retain(|known_as, reported| is_there(known_as, reported));
         let let_go = kept.into_inner().let_go;
         if let_go > 0 {
             tracing::info!(let_go, "the hub unregistered what the cluster does not have any more");
@@ -486,9 +487,9 @@ impl Agent for Kubernetes {
         Ok(())
     }
 
-    fn note_adopted(&self, dataset: Named, said: Option<Adopted>) {
-        match said {
-            Some(said) => self.all_adopted().insert(dataset, said),
+    fn note_adopted(&self, dataset: Named, reported: Option<Adopted>) {
+        match reported {
+            Some(reported) => self.all_adopted().insert(dataset, reported),
             None => self.all_adopted().remove(&dataset),
         };
     }
@@ -505,34 +506,36 @@ impl Agent for Kubernetes {
         })
     }
 
-    fn standings(&self) -> Option<BTreeMap<Named, DatasetState>> {
+    fn dataset_states(&self) -> Option<BTreeMap<Named, DatasetState>> {
         if self.ledger.position().cursor == 0 {
             return None;
         }
-        let mut standings: BTreeMap<Named, DatasetState> = BTreeMap::new();
+        let mut dataset_states: BTreeMap<Named, DatasetState> = BTreeMap::new();
         let (caches, scans) = (self.ledger.beginning("cache/"), self.ledger.beginning("scan/"));
-        for Entry { assignment, said, .. } in caches.into_iter().chain(scans).chain(self.ledger.beginning("engine/")) {
+        for Entry { assignment, last_report, .. } in
+            caches.into_iter().chain(scans).chain(self.ledger.beginning("engine/"))
+        {
             let dataset = assignment.work.dataset();
-            let standing = standings.entry((dataset.namespace.clone(), dataset.name.clone())).or_default();
-            match (&assignment.work, said.as_deref().map(|said| &said.report)) {
+            let state = dataset_states.entry((dataset.namespace.clone(), dataset.name.clone())).or_default();
+            match (&assignment.work, last_report.as_deref().map(|last_report| &last_report.report)) {
                 (Work::Cache(cache), report) => {
-                    standing.workers = self.workers.count(&cache.dataset.uid);
-                    standing.cache = Some(cache.clone());
-                    standing.held = match report {
+                    state.workers = self.workers.count(&cache.dataset.uid);
+                    state.cache = Some(cache.clone());
+                    state.held = match report {
                         Some(Report::Cache(held)) => Some(held.clone()),
                         _ => None,
                     };
                 }
                 (Work::Engine(work), report) => {
                     let report = if let Some(Report::Engine(report)) = report { Some(report) } else { None };
-                    standing.engine = Some(fluvial_model::engines::status(&self.cluster, work, report));
-                    standing.engine_nodes.clone_from(&work.worker_nodes);
+                    state.engine = Some(fluvial_model::engines::status(&self.cluster, work, report));
+                    state.engine_nodes.clone_from(&work.worker_nodes);
                 }
-                (_, Some(Report::Scan(scan))) => standing.problem.clone_from(&scan.problem),
+                (_, Some(Report::Scan(scan))) => state.problem.clone_from(&scan.problem),
                 _ => {}
             }
         }
-        Some(standings)
+        Some(dataset_states)
     }
 
     fn engines(&self) -> EnabledEngines {
@@ -547,9 +550,9 @@ impl Agent for Kubernetes {
 
     fn changes(&self) -> BoxStream<'static, ()> {
         let (changes, news) = (self.ledger.changes(), self.ledger.news());
-        let told = futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(news));
+        let updates = futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(news));
         let nodes = WatchStream::from_changes(self.workers.changed()).map(drop);
         let engines = self.engine_pods().map(|pods| WatchStream::from_changes(pods.changes()).boxed());
-        futures::stream::select_all([told.boxed(), nodes.boxed()].into_iter().chain(engines)).boxed()
+        futures::stream::select_all([updates.boxed(), nodes.boxed()].into_iter().chain(engines)).boxed()
     }
 }

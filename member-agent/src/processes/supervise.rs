@@ -132,9 +132,9 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
 
 /// Runs the job with retries. Returns `None` if it was interrupted.
 fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> {
-    let mut begun = runs(folder);
-    if begun > orders.retries {
-        let message = "the machine or its agent ended while it ran: nobody knows how far it came";
+    let mut started = runs(folder);
+    if started > orders.retries {
+        let message = "the machine or its agent ended while it ran: its outcome is unknown";
         return Ok(Some(failed("Interrupted", message.to_owned())));
     }
     let until = orders.timeout_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
@@ -165,18 +165,18 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
     enter(folder, orders)?;
     let mut pause = PAUSE_FIRST;
     loop {
-        begun += 1;
-        write(folder, RUNS, &begun.to_string())?;
+        started += 1;
+        write(folder, RUNS, &started.to_string())?;
         let status = match once(folder, orders, &log, &mut look)? {
             Ok(status) => status,
             Err(stop) => return Ok(over(stop)),
         };
-        let message = describe(status, begun);
+        let message = describe(status, started);
         if status.success() {
             let result = result(folder)?;
             return Ok(Some(ProcessReport { phase: ProcessPhase::Done, message, result, problem: None }));
         }
-        if begun > orders.retries {
+        if started > orders.retries {
             return Ok(Some(failed("ExitCode", message)));
         }
         let again = Instant::now() + pause;
@@ -228,13 +228,13 @@ fn describe(status: ExitStatus, runs: u32) -> String {
 /// Enters a new mount namespace with the datasets and the home directory, visible only to this process and its
 /// children.
 fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
-    let said = |what: &str, error: nix::Error| io::Error::other(format!("{what}: {error}"));
+    let describe = |what: &str, error: nix::Error| io::Error::other(format!("{what}: {error}"));
     let none: Option<&Path> = None;
     unshare(CloneFlags::CLONE_NEWNS)
-        .map_err(|error| said("create a private namespace for mounts (the agent must run as root)", error))?;
+        .map_err(|error| describe("create a private namespace for mounts (the agent must run as root)", error))?;
     // Propagate host unmounts; otherwise this namespace would pin every host disk until the job ends.
     mount(none, Path::new("/"), none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
-        .map_err(|error| said("keep its mounts to itself", error))?;
+        .map_err(|error| describe("keep its mounts to itself", error))?;
     let own = folder.join(OWN);
     fs::create_dir_all(&own)?;
     if let Some(script) = &orders.script {
@@ -253,7 +253,8 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
             File::options().create(true).append(true).open(to)?;
         }
         let what = format!("show {} at {}", from.display(), to.display());
-        mount(Some(from.as_path()), to.as_path(), none, MsFlags::MS_BIND, none).map_err(|error| said(&what, error))?;
+        mount(Some(from.as_path()), to.as_path(), none, MsFlags::MS_BIND, none)
+            .map_err(|error| describe(&what, error))?;
     }
     if orders.limits != control_group::Limits::default() {
         control_group::join(Path::new(GROUPS), &group(folder), std::process::id(), orders.limits)?;
@@ -290,14 +291,14 @@ fn once(
             return Err(io::Error::new(error.kind(), why));
         }
     };
-    let mut rests = false;
+    let mut is_paused = false;
     let ended = loop {
         if let Some(status) = child.try_wait()? {
             break Ok(status);
         }
-        if folder.join(PAUSE).exists() != rests {
-            rests = !rests;
-            signal(&child, if rests { Signal::SIGSTOP } else { Signal::SIGCONT });
+        if folder.join(PAUSE).exists() != is_paused {
+            is_paused = !is_paused;
+            signal(&child, if is_paused { Signal::SIGSTOP } else { Signal::SIGCONT });
         }
         if let Some(over) = look() {
             end(&mut child)?;

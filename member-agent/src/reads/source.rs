@@ -7,8 +7,8 @@ use fluvial_engine::PART_BYTES;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::reads::DatasetVersion;
 use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::{Found, StorageBackend, Tag};
 use quick_cache::sync::Cache;
 
 use super::error::ReadError;
@@ -41,7 +41,7 @@ impl Sources {
         let deepest = above.max_by_key(|(mount, _)| mount.path.depth());
         let (mount, below) =
             deepest.ok_or_else(|| ReadError::NotFound(format!("no source has {:?}", path.as_str())))?;
-        Ok((mount.place.as_ref(), below))
+        Ok((mount.backend.as_ref(), below))
     }
 
     pub(super) async fn read(

@@ -38,7 +38,7 @@ impl Runner {
     #[must_use]
     pub fn new(works: Arc<WorkContext>) -> Self {
         let (running, assignments, ended) = Default::default();
-        let rotation = Arc::new(Rotation::new(works.ledger.clone(), works.peers.kubernetes.clone()));
+        let rotation = Arc::new(Rotation::new(works.ledger.clone(), works.env.kubernetes.clone()));
         Self { works, rotation, tasks: JoinSet::new(), running, assignments, ended }
     }
 

@@ -29,7 +29,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     let mut others = work.endpoints().skip(work.sources().len()).map(|endpoint| &endpoint.uri);
     let uri = others.find(|uri| uri.is_folder())?;
     let message = format!(
-        "{uri} is a folder of machines, and the agent of this cluster, which would use it, is on none of them: name a place in a store"
+        "{uri} is a folder of machines, and the agent of this cluster, which would use it, is on none of them: use a location in an object store"
     );
     Some(problem("Unreachable", message))
 }

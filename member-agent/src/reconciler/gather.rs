@@ -42,7 +42,7 @@ pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
 }
 
 fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
-    let (assignment, report) = (&entry.assignment, entry.said.as_deref());
+    let (assignment, report) = (&entry.assignment, entry.last_report.as_deref());
     let doing = if assignment.withdrawn { TaskKind::Cleaning } else { TaskKind::Working };
     let ended_here = ended.get(&assignment.id) == Some(&(assignment.generation, doing));
     let finished_before = !assignment.withdrawn

@@ -22,17 +22,17 @@ impl WorkContext {
     pub(super) async fn load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, WorkError> {
         let cache = self.cache_of(&work.dataset)?;
         let quota = cache.and_then(|cache| cache.quota_bytes);
-        let (uid, workers) = (&work.dataset.uid, &self.peers.workers);
+        let (uid, workers) = (&work.dataset.uid, &self.env.workers);
         loop {
-            if self.peers.caches && workers.is_local_worker(uid) {
+            if self.env.caches && workers.is_local_worker(uid) {
                 tokio::select! {
                     loaded = Box::pin(self.bring(id, generation, work, quota)) => return loaded,
                     () = workers.until_kept(uid, false) => {}
                 }
             }
             let idle = LoadReport { idle: true, root: work.root.clone(), ..LoadReport::default() };
-            self.tell(id, generation, Report::Load(idle)).await?;
-            if !self.peers.caches {
+            self.publish(id, generation, Report::Load(idle)).await?;
+            if !self.env.caches {
                 // A non-caching agent never becomes a worker.
                 std::future::pending::<()>().await;
             }
@@ -71,7 +71,7 @@ impl WorkContext {
                 warmed = &mut warm => break warmed?,
                 _ = tick.tick() => {
                     let now = report(work, &news.borrow(), began.elapsed());
-                    self.tell(id, generation, Report::Load(now)).await?;
+                    self.publish(id, generation, Report::Load(now)).await?;
                 }
             }
         };
@@ -114,7 +114,7 @@ impl WorkContext {
     fn cache_of(&self, dataset: &DatasetKey) -> Result<Option<CacheWork>, WorkError> {
         let cache = self.ledger.assignment(&dataset.cache_id());
         let Some(Work::Cache(cache)) = cache.map(|assignment| assignment.work) else { return Ok(None) };
-        self.peers.workers.want(&cache);
+        self.env.workers.want(&cache);
         if cache.replicas == Some(0) {
             let message =
                 "the dataset's runtime has no replicas, so no node keeps the dataset: scale out the runtime".to_owned();
@@ -125,7 +125,7 @@ impl WorkContext {
 
     /// Builds a load's failure report, keeping its last progress.
     pub(super) fn load_failed(&self, id: &str, work: &LoadWork, problem: Problem) -> Report {
-        let last = self.peers.nodes.own_load(id).unwrap_or_default();
+        let last = self.env.nodes.own_load(id).unwrap_or_default();
         let phase = if problem.retrying { LoadPhase::Loading } else { LoadPhase::Failed };
         Report::Load(LoadReport { phase, root: work.root.clone(), problem: Some(problem), ..last })
     }

@@ -76,7 +76,7 @@ pub struct TaskEnvironment {
     /// Sources served to other agents.
     pub relays: Relays,
     /// Handles other agents' requests and expected reverse connections.
-    pub front: AgentHandler,
+    pub handler: AgentHandler,
     /// The cluster's other machines. Empty on a node agent.
     pub nodes: Nodes,
     /// This machine's node name; `leads` is set on the cluster agent.
@@ -110,7 +110,7 @@ pub struct WorkContext {
     link: HubLink,
     mounts: Mounts,
     volumes: Volumes,
-    pub(super) peers: TaskEnvironment,
+    pub(super) env: TaskEnvironment,
     scans: Semaphore,
     copies: Semaphore,
     loads: Semaphore,
@@ -128,11 +128,11 @@ impl WorkContext {
         engine: Arc<dyn Engine>,
         link: HubLink,
         (mounts, volumes): (Mounts, Volumes),
-        peers: TaskEnvironment,
+        env: TaskEnvironment,
     ) -> Self {
         let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
         let followed = Arc::default();
-        Self { ledger, blocks, journal, engine, link, mounts, volumes, peers, scans, copies, loads, followed }
+        Self { ledger, blocks, journal, engine, link, mounts, volumes, env, scans, copies, loads, followed }
     }
 
     /// Does an assignment at this generation, until it is done, cannot be done, or is cancelled.
@@ -179,7 +179,7 @@ impl WorkContext {
             tracing::warn!(id, generation, reason = problem.reason, retrying = problem.retrying, "{}", problem.message);
             let retrying = problem.retrying || polling;
             if let Some(work) = work
-                && let Err(error) = self.tell(id, generation, self.failure(id, &work, problem).await).await
+                && let Err(error) = self.publish(id, generation, self.failure(id, &work, problem).await).await
             {
                 tracing::error!(id, error = &error as &dyn std::error::Error, "the problem could not be noted");
             }
@@ -221,21 +221,21 @@ impl WorkContext {
 
     /// Removes an unassigned entry.
     pub(super) async fn forget(&self, id: &str, generation: u64) {
-        self.peers.nodes.forget(id);
+        self.env.nodes.forget(id);
         let owned = id.to_owned();
         if let Err(error) = self.ledger.call(move |ledger| ledger.forget(&owned, generation)).await {
             tracing::error!(
                 id,
                 error = &error as &dyn std::error::Error,
-                "a withdrawn assignment could not be forgotten"
+                "cannot delete an unassigned entry from the ledger"
             );
         }
     }
 
-    pub(super) async fn tell(&self, id: &str, generation: u64, report: Report) -> Result<(), crate::ledger::Error> {
+    pub(super) async fn publish(&self, id: &str, generation: u64, report: Report) -> Result<(), crate::ledger::Error> {
         let id = id.to_owned();
-        let nodes = self.peers.nodes.clone();
-        self.ledger.call(move |ledger| nodes.tell(ledger, &id, generation, report)).await
+        let nodes = self.env.nodes.clone();
+        self.ledger.call(move |ledger| nodes.publish(ledger, &id, generation, report)).await
     }
 
     async fn attempt(
@@ -250,10 +250,10 @@ impl WorkContext {
             return Err((None, WorkError::Cancelled));
         };
         let Assignment { work, mut secrets, .. } = assignment;
-        if let Some(problem) = folders::refused(&work, self.peers.folder.as_deref(), self.peers.caches) {
+        if let Some(problem) = folders::refused(&work, self.env.folder.as_deref(), self.env.caches) {
             return Err((Some(work), WorkError::Problem(problem)));
         }
-        if let Some(kubernetes) = &self.peers.kubernetes
+        if let Some(kubernetes) = &self.env.kubernetes
             && let Err(problem) = kubernetes.complete(&work, &mut secrets).await
         {
             return Err((Some(work), WorkError::Problem(problem)));
@@ -261,10 +261,10 @@ impl WorkContext {
         if let Work::Paused(PausedWork { paused }) = &work {
             // The previous task has already stopped in a resumable state.
             let rests = if let Work::Process(process) = &**paused { self.pause_process(process).await } else { Ok(()) };
-            return rests.map_err(|trouble| (Some(work), trouble));
+            return rests.map_err(|error| (Some(work), error));
         }
         let done = match &work {
-            Work::Scan(scan) if !self.peers.caches && is_on_machines(scan) => self.scan_elsewhere(id, generation).await,
+            Work::Scan(scan) if !self.env.caches && is_on_machines(scan) => self.scan_elsewhere(id, generation).await,
             Work::Scan(scan) => self.scan(scan, &secrets, cancel).await,
             Work::Cache(cache) => self.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.run_engine(id, generation, engine, &secrets)).await,
@@ -277,7 +277,7 @@ impl WorkContext {
             }
             Work::Restore(restore) => self.restore(id, generation, restore, &secrets, cancel).await,
             Work::Repository(repository) => self.repository(repository, &secrets, cancel).await,
-            Work::Mount(mount) if self.peers.leads && !mount.node.is_empty() && mount.node != self.peers.node => {
+            Work::Mount(mount) if self.env.leads && !mount.node.is_empty() && mount.node != self.env.node => {
                 self.mount_elsewhere(id, generation, mount).await
             }
             Work::Mount(mount) if mount.homes.iter().any(|home| home.uri.is_engine()) => {
@@ -291,11 +291,11 @@ impl WorkContext {
             Work::Paused(_) => return Ok(()),
             Work::Leave(_) => self.leave().await,
         };
-        let told = match done {
-            Ok(report) => self.tell(id, generation, report).await.map_err(WorkError::from),
-            Err(trouble) => Err(trouble),
+        let reported = match done {
+            Ok(report) => self.publish(id, generation, report).await.map_err(WorkError::from),
+            Err(error) => Err(error),
         };
-        told.map_err(|trouble| (Some(work), trouble))
+        reported.map_err(|error| (Some(work), error))
     }
 
     /// Builds the failure report for a piece of work.
@@ -363,7 +363,7 @@ impl WorkContext {
             mounts = without_empty_prefixes(work, mounts).await;
         }
         let found = {
-            let _turn = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.scans.acquire().await.map_err(|_| WorkError::Cancelled)?;
             fluvial_transfer::scan(&mounts, &self.blocks, cancel.clone()).await?
         };
         blocks::push(&self.link, &self.blocks, found.root).await?;
@@ -384,7 +384,7 @@ impl WorkContext {
 
     /// Waits for a node's scan of a directory that the cluster's nodes have but this agent does not.
     async fn scan_elsewhere(&self, id: &str, generation: u64) -> Result<Report, WorkError> {
-        let nodes = &self.peers.nodes;
+        let nodes = &self.env.nodes;
         let mut changed = nodes.changed();
         loop {
             changed.borrow_and_update();
@@ -394,12 +394,12 @@ impl WorkContext {
                         .to_owned();
                 return Err(WorkError::Problem(Problem { reason: "NodeAway".to_owned(), message, retrying: true }));
             };
-            match nodes.said(&node, id, generation) {
+            match nodes.last_report(&node, id, generation) {
                 Some(Report::Scan(ScanReport { problem: Some(problem), .. })) if !problem.retrying => {
                     return Err(WorkError::Problem(problem));
                 }
-                Some(said @ Report::Scan(ScanReport { found: Some(_), .. })) => return Ok(said),
-                Some(said) => self.tell(id, generation, said).await?,
+                Some(reported @ Report::Scan(ScanReport { found: Some(_), .. })) => return Ok(reported),
+                Some(reported) => self.publish(id, generation, reported).await?,
                 None => {}
             }
             if changed.changed().await.is_err() {
@@ -410,7 +410,7 @@ impl WorkContext {
 
     /// Removes the objects created in the Kubernetes cluster, if any.
     async fn leave(&self) -> Result<Report, WorkError> {
-        if let Some(kubernetes) = &self.peers.kubernetes {
+        if let Some(kubernetes) = &self.env.kubernetes {
             kubernetes.leave().await.map_err(|error| WorkError::new("Internal", &error, true))?;
         }
         Ok(Report::Leave(LeaveReport { left: true, problem: None }))
@@ -421,7 +421,7 @@ impl WorkContext {
         match assignment.work.itself() {
             Work::Cache(work) => {
                 self.engine.evict(&work.dataset.uid).await?;
-                self.peers.workers.forget(&work.dataset.uid);
+                self.env.workers.forget(&work.dataset.uid);
             }
             Work::Migrate(work) | Work::Restore(RestoreWork { copy: work, .. }) => {
                 let last = self.ledger.last_report(id);
@@ -430,7 +430,7 @@ impl WorkContext {
                 // repeat of the same operation.
                 if !done {
                     let mut secrets = assignment.secrets.clone();
-                    if let Some(kubernetes) = &self.peers.kubernetes {
+                    if let Some(kubernetes) = &self.env.kubernetes {
                         // A Secret that the target needs and that is gone is reported by name below.
                         let _ = kubernetes.complete(&assignment.work, &mut secrets).await;
                     }
@@ -441,7 +441,7 @@ impl WorkContext {
             Work::Process(work) => self.remove_process(work).await?,
             Work::Load(work) if work.adopted => self.remove_adopted_load(work).await?,
             // The mount's node unmounts it.
-            Work::Mount(work) if self.peers.leads && !work.node.is_empty() && work.node != self.peers.node => {}
+            Work::Mount(work) if self.env.leads && !work.node.is_empty() && work.node != self.env.node => {}
             Work::Mount(work) => {
                 let directory = mounts::resolve(Path::new(&work.directory)).await?;
                 let source = mounts::source(&work.dataset, &work.mount);
@@ -467,7 +467,7 @@ async fn without_empty_prefixes(work: &ScanWork, mounts: Vec<OpenMount>) -> Vec<
     let mut kept = Vec::new();
     for (source, mount) in work.sources.iter().zip(mounts) {
         let is_prefix = source.uri.takes_mount_writes() && !source.uri.is_local();
-        if !(is_prefix && matches!(mount.place.probe(Access::Read).await, Err(TransferError::NotFound { .. }))) {
+        if !(is_prefix && matches!(mount.backend.probe(Access::Read).await, Err(TransferError::NotFound { .. }))) {
             kept.push(mount);
         }
     }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::uri::Uri;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::place::readonly::Source;
-use fluvial_transfer::place::{Detail, Found, Tag};
+use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::{Detail, Found, Tag};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -60,7 +60,7 @@ impl ExportedBackend {
 
     /// Returns the current exporter's name and a relay to it.
     fn relay(&self) -> Result<(String, RelayBackend), TransferError> {
-        let (giver, none) = match &self.namespace {
+        let (exporter, none) = match &self.namespace {
             Some(namespace) => (
                 self.sharing.giving(&format!("{namespace}/{}", self.path)),
                 "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
@@ -71,12 +71,12 @@ impl ExportedBackend {
             }
             None => (self.sharing.machine(), "none of them is here (yet), or none answers"),
         };
-        let (giver, channel) = giver.ok_or_else(|| TransferError::Unreachable {
+        let (exporter, channel) = exporter.ok_or_else(|| TransferError::Unreachable {
             op: "reach",
-            place: self.name.clone(),
+            backend: self.name.clone(),
             why: none.to_owned(),
         })?;
-        Ok((giver, RelayBackend::new(channel, self.name.clone(), &self.path, 0)))
+        Ok((exporter, RelayBackend::new(channel, self.name.clone(), &self.path, 0)))
     }
 
     /// Retries a request while no exporter is reachable, up to the timeout.
@@ -86,15 +86,15 @@ impl ExportedBackend {
     ) -> Result<T, TransferError> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let (giver, answer) = match self.relay() {
-                Ok((giver, relay)) => (Some(giver), ask(relay).await),
+            let (exporter, answer) = match self.relay() {
+                Ok((exporter, relay)) => (Some(exporter), ask(relay).await),
                 Err(error) => (None, Err(error)),
             };
             if !matches!(answer, Err(TransferError::Unreachable { .. })) || Instant::now() >= deadline {
                 return answer;
             }
-            if let Some(giver) = giver {
-                self.sharing.exclude_node(&giver, SILENT_FOR);
+            if let Some(exporter) = exporter {
+                self.sharing.exclude_node(&exporter, SILENT_FOR);
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }

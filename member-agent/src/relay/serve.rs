@@ -13,9 +13,9 @@ use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService;
 use fluvial_transfer::TransferError;
-use fluvial_transfer::place::local::LocalBackend;
-use fluvial_transfer::place::readonly::ReadOnly;
-use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use fluvial_transfer::backend::local::LocalBackend;
+use fluvial_transfer::backend::readonly::ReadOnly;
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use futures::Stream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
@@ -143,8 +143,8 @@ impl Relays {
 
     /// The source that a call is about, if the caller may read it.
     fn source<T>(&self, request: &Request<T>, operation: &str, source: u32) -> Result<Source, Status> {
-        if let Some(place) = self.given.open(operation) {
-            return Ok(Source { place: place?, over: CancellationToken::new(), reads: self.reads.clone() });
+        if let Some(backend) = self.given.open(operation) {
+            return Ok(Source { backend: backend?, over: CancellationToken::new(), reads: self.reads.clone() });
         }
         let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
         let caller = peer.map(|verified| &verified.identity);
@@ -155,15 +155,15 @@ impl Relays {
         if !matches!(caller, Some(Identity::Cluster { name }) if *name == serving.peer) {
             return Err(none());
         }
-        let place = usize::try_from(source).ok().and_then(|at| serving.sources.get(at)).cloned();
-        let place = place.ok_or_else(|| Status::invalid_argument(format!("there is no source {source}")))?;
-        Ok(Source { place, over: serving.over.clone(), reads: self.reads.clone() })
+        let backend = usize::try_from(source).ok().and_then(|at| serving.sources.get(at)).cloned();
+        let backend = backend.ok_or_else(|| Status::invalid_argument(format!("there is no source {source}")))?;
+        Ok(Source { backend, over: serving.over.clone(), reads: self.reads.clone() })
     }
 }
 
 /// One source that the caller may read.
 struct Source {
-    place: Arc<dyn StorageBackend>,
+    backend: Arc<dyn StorageBackend>,
     over: CancellationToken,
     reads: Arc<Semaphore>,
 }
@@ -179,10 +179,10 @@ impl Source {
     }
 
     async fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, Status> {
-        let Ok(_turn) = self.reads.acquire().await else {
+        let Ok(_permit) = self.reads.acquire().await else {
             return Err(Status::unavailable("the agent is shutting down"));
         };
-        self.during(self.place.read(path, tag, offset, length)).await
+        self.during(self.backend.read(path, tag, offset, length)).await
     }
 }
 
@@ -246,8 +246,8 @@ impl RelayService for Relays {
         let source = self.source(&request, &asked.operation, asked.source)?;
         let detail = if asked.tags_only { Detail::Tags } else { Detail::Full };
         let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
-        let place = source.place.clone();
-        let listing = AbortOnDropHandle::new(tokio::spawn(async move { place.list(detail, sender).await }));
+        let backend = source.backend.clone();
+        let listing = AbortOnDropHandle::new(tokio::spawn(async move { backend.list(detail, sender).await }));
         let pages = futures::stream::try_unfold(Some((source, receiver, listing)), |state| async move {
             let Some((source, mut receiver, listing)) = state else { return Ok(None) };
             let mut page = Vec::with_capacity(PAGE);
@@ -269,10 +269,10 @@ impl RelayService for Relays {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
         let path = path(&asked.path)?;
-        let top_mode = if path.is_root() { source.during(source.place.directory_mode(&path)).await? } else { None };
+        let top_mode = if path.is_root() { source.during(source.backend.directory_mode(&path)).await? } else { None };
         let found = match top_mode {
             Some(mode) => Found { path, entry: Entry::Directory { mode }, tag: Tag(String::new()) },
-            None => source.during(source.place.stat(&path)).await?,
+            None => source.during(source.backend.stat(&path)).await?,
         };
         Ok(Response::new(to_wire(found)))
     }
@@ -284,7 +284,7 @@ impl RelayService for Relays {
         let mut tag = Some(Tag(asked.tag.clone())).filter(|tag| !tag.0.is_empty());
         let mut found = None;
         if asked.look {
-            let seen = source.during(source.place.stat(&path)).await?;
+            let seen = source.during(source.backend.stat(&path)).await?;
             tag = Some(seen.tag.clone());
             found = Some(to_wire(seen));
         }

@@ -83,13 +83,13 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         let (position, newest_epoch) = (uplink.ledger.position(), uplink.ledger.newest_epoch());
         let agent_report = profile(&uplink.profile.borrow_and_update());
         let hello = Hello { epoch: position.epoch, cursor: position.cursor, agent_report, newest_epoch };
-        out.try_send(said(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
+        out.try_send(envelope(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
         let mut client = AgentServiceClient::new(channel.clone());
         let open = Box::pin(client.session(ReceiverStream::new(queue)));
         let opened = tokio::time::timeout(OPENING, open).await.map_err(|_| SessionError::Silent(OPENING))?;
         Ok::<_, SessionError>((channel, opened.map_err(|status| SessionError::Refused(Box::new(status)))?.into_inner()))
     };
-    let (channel, heard) = tokio::select! {
+    let (channel, received) = tokio::select! {
         biased;
         () = cancel.cancelled() => return Ok(Ended::Stop),
         opened = opening => opened?,
@@ -108,7 +108,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         asks: JoinSet::new(),
         queued_asks: VecDeque::new(),
     };
-    session.run(channel, heard).await
+    session.run(channel, received).await
 }
 
 /// Whether to keep `held` when a recovering hub offers different work for its id.
@@ -116,7 +116,7 @@ fn keeps(held: &Assignment, offered: &Assignment) -> bool {
     !held.withdrawn && held.work != offered.work && matches!(held.work, Work::Cache(_) | Work::Mount(_))
 }
 
-fn said(message: Outbound) -> AgentMessage {
+fn envelope(message: Outbound) -> AgentMessage {
     AgentMessage { message: Some(message) }
 }
 
@@ -125,7 +125,7 @@ fn profile(report: &AgentReport) -> bytes::Bytes {
 }
 
 impl Session<'_> {
-    async fn run(mut self, channel: Channel, mut heard: Streaming<HubMessage>) -> Result<Ended, SessionError> {
+    async fn run(mut self, channel: Channel, mut received: Streaming<HubMessage>) -> Result<Ended, SessionError> {
         let cancel = self.uplink.cancel.clone();
         let mut news = self.uplink.ledger.news();
         let mut profiles = self.uplink.profile.clone();
@@ -141,10 +141,10 @@ impl Session<'_> {
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => return Ok(Ended::Stop),
-                message = heard.message() => {
+                message = received.message() => {
                     silence.as_mut().reset(Instant::now() + SILENCE);
                     let message = message.map_err(|status| SessionError::Refused(Box::new(status)))?.ok_or(SessionError::Closed)?;
-                    if let Some(ended) = self.hear(message, &channel).await? {
+                    if let Some(ended) = self.receive(message, &channel).await? {
                         return Ok(ended);
                     }
                     if let Some(wait) = self.renew_after.take() {
@@ -155,7 +155,7 @@ impl Session<'_> {
                 Some(answer) = self.asks.join_next() => {
                     self.start_ask();
                     if let Ok(answer) = answer {
-                        self.say(Outbound::Reply(answer)).await?;
+                        self.send(Outbound::Reply(answer)).await?;
                     }
                 }
                 _ = beat.tick() => {
@@ -167,7 +167,7 @@ impl Session<'_> {
                         renew_again = again;
                     }
                     self.heartbeats += 1;
-                    self.say(Outbound::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
+                    self.send(Outbound::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
                     self.send_reports().await?;
                 }
                 Ok(()) = news.changed() => {
@@ -176,7 +176,7 @@ impl Session<'_> {
                 }
                 Ok(()) = profiles.changed() => {
                     let report = profile(&profiles.borrow_and_update());
-                    self.say(Outbound::AgentReport(report)).await?;
+                    self.send(Outbound::AgentReport(report)).await?;
                 }
                 () = &mut renewal, if self.welcomed.is_some() => {
                     let hub = self.uplink.agent.node.is_none().then(|| channel.clone());
@@ -202,12 +202,12 @@ impl Session<'_> {
         (tokio::time::sleep(wait), again)
     }
 
-    async fn say(&self, message: Outbound) -> Result<(), SessionError> {
-        let sent = tokio::time::timeout(SILENCE, self.out.send(said(message))).await;
+    async fn send(&self, message: Outbound) -> Result<(), SessionError> {
+        let sent = tokio::time::timeout(SILENCE, self.out.send(envelope(message))).await;
         sent.map_err(|_| SessionError::Stuck)?.map_err(|_| SessionError::Closed)
     }
 
-    async fn hear(&mut self, message: HubMessage, channel: &Channel) -> Result<Option<Ended>, SessionError> {
+    async fn receive(&mut self, message: HubMessage, channel: &Channel) -> Result<Option<Ended>, SessionError> {
         let welcomed = self.welcomed.is_some();
         match message.message {
             Some(Inbound::Welcome(welcome)) if !welcomed => self.welcome(welcome, channel).await?,
@@ -249,10 +249,10 @@ impl Session<'_> {
                 self.ledger(move |ledger| ledger.withdraw(&id, generation)).await?;
                 self.acknowledge(withdraw.id, withdraw.generation, String::new()).await?;
             }
-            Some(Inbound::Rates(rates)) => self.uplink.rates.hear(rates),
+            Some(Inbound::Rates(rates)) => self.uplink.rates.receive(rates),
             Some(Inbound::Synced(synced)) => self.synced(synced.revision).await?,
             Some(Inbound::Ask(question)) if self.queued_asks.len() >= QUEUED_ASKS => {
-                self.say(Outbound::Reply(ask::busy(&question))).await?
+                self.send(Outbound::Reply(ask::busy(&question))).await?
             }
             Some(Inbound::Ask(question)) => {
                 self.queued_asks.push_back(question);
@@ -367,7 +367,7 @@ impl Session<'_> {
     }
 
     async fn acknowledge(&self, id: String, generation: u64, refused: String) -> Result<(), SessionError> {
-        self.say(Outbound::Ack(Ack { id, generation, refused })).await
+        self.send(Outbound::Ack(Ack { id, generation, refused })).await
     }
 
     async fn synced(&mut self, revision: u64) -> Result<(), SessionError> {
@@ -391,14 +391,14 @@ impl Session<'_> {
         let now = Instant::now();
         self.reports.retain(|_, (_, since)| now.duration_since(*since) < REPORT_AGAIN);
         let busy: HashSet<String> = self.reports.keys().cloned().collect();
-        let room = REPORTS.saturating_sub(busy.len());
-        if room == 0 {
+        let capacity = REPORTS.saturating_sub(busy.len());
+        if capacity == 0 {
             return Ok(());
         }
-        for unsent in self.uplink.ledger.unsent(room, &busy) {
+        for unsent in self.uplink.ledger.unsent(capacity, &busy) {
             let Unsent { id, generation, sequence, report } = unsent;
             self.reports.insert(id.clone(), (sequence, now));
-            self.say(Outbound::Report(WorkReport { id, generation, sequence, report: report.into() })).await?;
+            self.send(Outbound::Report(WorkReport { id, generation, sequence, report: report.into() })).await?;
         }
         Ok(())
     }

@@ -41,21 +41,21 @@ impl Volumes {
     /// If it is not loaded by `until`. Loading continues.
     pub(super) async fn until_loaded(&self, dataset: &DatasetKey, until: Instant) -> Result<(), Error> {
         let Some((root, tier)) = self.wanted_first(dataset) else { return Ok(()) };
-        let mut standing = {
+        let mut state = {
             let mut loads = self.loads();
             match loads.get(&dataset.uid) {
-                Some((known, standing)) if *known == root => standing.clone(),
+                Some((known, state)) if *known == root => state.clone(),
                 _ => {
-                    let standing = self.begin(dataset.clone(), root, tier);
-                    loads.insert(dataset.uid.clone(), (root, standing.clone()));
-                    standing
+                    let state = self.begin(dataset.clone(), root, tier);
+                    loads.insert(dataset.uid.clone(), (root, state.clone()));
+                    state
                 }
             }
         };
-        if let Ok(over) = tokio::time::timeout_at(until, standing.wait_for(|standing| standing.over)).await {
+        if let Ok(over) = tokio::time::timeout_at(until, state.wait_for(|state| state.over)).await {
             return over.map(drop).map_err(|_| Error::Ending);
         }
-        let LoadProgress { bytes_done, bytes_total, .. } = *standing.borrow();
+        let LoadProgress { bytes_done, bytes_total, .. } = *state.borrow();
         Err(Error::Loading {
             dataset: format!("{}/{}", dataset.namespace, dataset.name),
             done: human_bytes(bytes_done),
@@ -73,15 +73,15 @@ impl Volumes {
     }
 
     fn begin(&self, dataset: DatasetKey, root: Root, tier: LoadTier) -> watch::Receiver<LoadProgress> {
-        let (told, standing) = watch::channel(LoadProgress::default());
+        let (updates, state) = watch::channel(LoadProgress::default());
         let (volumes, cancel) = (self.clone(), self.shared.cancel.clone());
         self.shared
             .tasks
-            .spawn(async move { cancel.run_until_cancelled(volumes.load(dataset, root, tier, told)).await });
-        standing
+            .spawn(async move { cancel.run_until_cancelled(volumes.load(dataset, root, tier, updates)).await });
+        state
     }
 
-    async fn load(&self, dataset: DatasetKey, root: Root, tier: LoadTier, told: watch::Sender<LoadProgress>) {
+    async fn load(&self, dataset: DatasetKey, root: Root, tier: LoadTier, updates: watch::Sender<LoadProgress>) {
         let page_cache = tier == LoadTier::PageCache;
         let request = WarmRequest { uid: dataset.uid.clone(), root, paths: Vec::new(), page_cache, most_bytes: None };
         let progress = watch::Sender::new(Warmed::default());
@@ -102,7 +102,7 @@ impl Volumes {
                 ended = &mut warm => break ended,
                 Ok(()) = news.changed() => {
                     let Warmed { bytes_done, bytes_total, .. } = *news.borrow_and_update();
-                    told.send_replace(LoadProgress { over: false, bytes_done, bytes_total });
+                    updates.send_replace(LoadProgress { over: false, bytes_done, bytes_total });
                 }
             }
         };
@@ -120,6 +120,6 @@ impl Volumes {
                 loads.remove(&dataset.uid);
             }
         }
-        told.send_modify(|standing| standing.over = true);
+        updates.send_modify(|state| state.over = true);
     }
 }

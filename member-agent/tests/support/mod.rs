@@ -16,9 +16,9 @@ use fluvial_member_agent::{AgentConfig, JoinConfig, RunningAgent};
 use fluvial_model::desired::Work;
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::report::Report;
-use fluvial_proto::v1::agent_message::Message as Said;
+use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::agent_service_server::{AgentService, AgentServiceServer};
-use fluvial_proto::v1::hub_message::Message as Heard;
+use fluvial_proto::v1::hub_message::Message as FromHub;
 use fluvial_proto::v1::join_service_server::{JoinService, JoinServiceServer};
 use fluvial_proto::v1::*;
 use jiff::Timestamp;
@@ -43,7 +43,7 @@ pub struct Memory {
     pub recovering: bool,
     pub revision: u64,
     /// By id: the revision of the last change, and the assignment, or `None` if unassigned.
-    pub wishes: BTreeMap<String, (u64, Option<(u64, Work)>)>,
+    pub desired: BTreeMap<String, (u64, Option<(u64, Work)>)>,
     pub refuse: Option<Status>,
     pub store_reports: bool,
     pub leaf_lifetime: Duration,
@@ -81,7 +81,7 @@ impl Hub {
             epoch: 1,
             recovering: false,
             revision: 0,
-            wishes: BTreeMap::new(),
+            desired: BTreeMap::new(),
             refuse: None,
             store_reports: true,
             leaf_lifetime: Duration::from_secs(24 * 3600),
@@ -163,7 +163,7 @@ impl Hub {
         let id = work.id();
         self.with(|memory| {
             memory.revision += 1;
-            memory.wishes.insert(id.clone(), (memory.revision, Some((memory.revision, work))));
+            memory.desired.insert(id.clone(), (memory.revision, Some((memory.revision, work))));
         });
         id
     }
@@ -171,7 +171,7 @@ impl Hub {
     pub fn withdraw(&self, id: &str) {
         self.with(|memory| {
             memory.revision += 1;
-            memory.wishes.insert(id.to_owned(), (memory.revision, None));
+            memory.desired.insert(id.to_owned(), (memory.revision, None));
         });
     }
 
@@ -287,7 +287,7 @@ impl Service {
 
     async fn hold(
         self,
-        mut said: Streaming<AgentMessage>,
+        mut received: Streaming<AgentMessage>,
         out: mpsc::Sender<Result<HubMessage, Status>>,
         hello: Hello,
     ) -> Result<(), Status> {
@@ -297,9 +297,9 @@ impl Service {
             (memory.epoch, hello.epoch != memory.epoch, memory.recovering)
         };
         let mut sent = if full { 0 } else { hello.cursor };
-        let say = |message| out.send(Ok(HubMessage { message: Some(message) }));
+        let send = |message| out.send(Ok(HubMessage { message: Some(message) }));
         let gone = |_| Status::cancelled("gone");
-        say(Heard::Welcome(Welcome { epoch, full, hubs: Vec::new(), recovering })).await.map_err(gone)?;
+        send(FromHub::Welcome(Welcome { epoch, full, hubs: Vec::new(), recovering })).await.map_err(gone)?;
         let mut first = true;
         let mut beat = tokio::time::interval(Duration::from_secs(1));
         loop {
@@ -307,10 +307,10 @@ impl Service {
             let (refuse, news, revision, asks) = {
                 let mut memory = self.memory();
                 let mut news: Vec<_> = memory
-                    .wishes
+                    .desired
                     .iter()
-                    .filter(|(_, (revision, wish))| *revision > sent && (wish.is_some() || !(full && first)))
-                    .map(|(id, (revision, wish))| (*revision, id.clone(), wish.clone()))
+                    .filter(|(_, (revision, desired))| *revision > sent && (desired.is_some() || !(full && first)))
+                    .map(|(id, (revision, desired))| (*revision, id.clone(), desired.clone()))
                     .collect();
                 news.sort_by_key(|(revision, _, _)| *revision);
                 let asks = std::mem::take(&mut memory.asks);
@@ -320,41 +320,41 @@ impl Service {
                 return Err(status);
             }
             let any = first || !news.is_empty();
-            for (revision, id, wish) in news {
-                let message = match wish {
+            for (revision, id, desired) in news {
+                let message = match desired {
                     Some((generation, work)) => {
                         let work = serde_json::to_vec(&work).unwrap().into();
-                        Heard::Assign(Assign { id, generation, work, secrets: HashMap::new() })
+                        FromHub::Assign(Assign { id, generation, work, secrets: HashMap::new() })
                     }
-                    None => Heard::Withdraw(Withdraw { id, generation: revision }),
+                    None => FromHub::Withdraw(Withdraw { id, generation: revision }),
                 };
-                say(message).await.map_err(gone)?;
+                send(message).await.map_err(gone)?;
             }
             if any {
-                say(Heard::Synced(Synced { revision })).await.map_err(gone)?;
+                send(FromHub::Synced(Synced { revision })).await.map_err(gone)?;
             }
             for ask in asks {
-                say(Heard::Ask(ask)).await.map_err(gone)?;
+                send(FromHub::Ask(ask)).await.map_err(gone)?;
             }
             (sent, first) = (revision, false);
             tokio::select! {
                 _ = changed.changed() => {}
-                _ = beat.tick() => say(Heard::Heartbeat(Heartbeat { sequence: 0 })).await.map_err(gone)?,
-                message = said.next() => match message {
+                _ = beat.tick() => send(FromHub::Heartbeat(Heartbeat { sequence: 0 })).await.map_err(gone)?,
+                message = received.next() => match message {
                     None => return Ok(()),
                     Some(message) => match message?.message {
-                        Some(Said::Ack(ack)) => self.note(|memory| memory.acks.push((ack.id, ack.generation, ack.refused))),
-                        Some(Said::Report(report)) => {
+                        Some(FromAgent::Ack(ack)) => self.note(|memory| memory.acks.push((ack.id, ack.generation, ack.refused))),
+                        Some(FromAgent::Report(report)) => {
                             let parsed = serde_json::from_slice(&report.report).unwrap();
                             let (id, generation) = (report.id, report.generation);
                             self.note(|memory| memory.reports.push((id.clone(), generation, parsed)));
                             if self.memory().store_reports {
-                                say(Heard::ReportStored(Ack { id, generation, refused: String::new() })).await.map_err(gone)?;
+                                send(FromHub::ReportStored(Ack { id, generation, refused: String::new() })).await.map_err(gone)?;
                             }
                         }
-                        Some(Said::Reply(reply)) => self.note(|memory| memory.replies.push(reply)),
-                        Some(Said::Heartbeat(_) | Said::AgentReport(_)) => {}
-                        Some(Said::Hello(_)) | None => return Err(Status::invalid_argument("unexpected")),
+                        Some(FromAgent::Reply(reply)) => self.note(|memory| memory.replies.push(reply)),
+                        Some(FromAgent::Heartbeat(_) | FromAgent::AgentReport(_)) => {}
+                        Some(FromAgent::Hello(_)) | None => return Err(Status::invalid_argument("unexpected")),
                     },
                 },
             }
@@ -375,15 +375,15 @@ impl AgentService for Service {
         if let Some(status) = self.memory().refuse.clone() {
             return Err(status);
         }
-        let mut said = request.into_inner();
-        let Some(Ok(AgentMessage { message: Some(Said::Hello(hello)) })) = said.next().await else {
+        let mut received = request.into_inner();
+        let Some(Ok(AgentMessage { message: Some(FromAgent::Hello(hello)) })) = received.next().await else {
             return Err(Status::invalid_argument("no hello"));
         };
         self.note(|memory| memory.hellos.push((serial, hello.clone())));
         let (out, stream) = mpsc::channel(16);
         let service = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = service.hold(said, out.clone(), hello).await {
+            if let Err(status) = service.hold(received, out.clone(), hello).await {
                 let _ = out.send(Err(status)).await;
             }
         });

@@ -29,10 +29,10 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::progress::{Clock, Phase, Progress};
 pub use self::verify::source_has_manifest;
+use crate::backend::local::blocking;
+use crate::backend::{StorageBackend, TargetState};
 use crate::journal::Stage;
 use crate::location::{Location, SourceMount};
-use crate::place::local::blocking;
-use crate::place::{StorageBackend, TargetState};
 use crate::{BlockStore, Journal, TransferError};
 
 /// The default of [`CopyJob::streams`].
@@ -235,7 +235,7 @@ async fn run(
     let nothing_there = state == TargetState::Absent;
     match (&known, state) {
         (_, TargetState::Visible) | (None, TargetState::Partial) => {
-            return Err(TransferError::TargetExists { place: shown });
+            return Err(TransferError::TargetExists { backend: shown });
         }
         (None, TargetState::Absent) => ctx.journal.start(&job.id, &shown, job.source_root)?,
         (Some(_), TargetState::Absent) => ctx.journal.forget(&job.id, true)?,
@@ -258,12 +258,12 @@ pub fn discard<'a>(
         if at != target.shown() {
             return Err(TransferError::JobDiffers { job: job.to_owned(), what: "target" });
         }
-        let place = target.open_target()?;
-        let state = place.target_state().await?;
+        let backend = target.open_target()?;
+        let state = backend.target_state().await?;
         for upload in journal.uploads(job)? {
-            place.abort(&upload.path, &upload.upload).await?;
+            backend.abort(&upload.path, &upload.upload).await?;
         }
-        place.remove_all().await?;
+        backend.remove_all().await?;
         // After the rename the copy is under its own name.
         if state == TargetState::Visible && stage != Stage::Copying {
             target.open()?.remove_all().await?;

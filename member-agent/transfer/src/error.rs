@@ -24,12 +24,12 @@ pub enum TransferError {
         why: String,
     },
     /// The directory, prefix or object does not exist.
-    #[error("{op} {place}: {} does not exist", subject(path))]
+    #[error("{op} {backend}: {} does not exist", subject(path))]
     NotFound {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The relative path; empty for the backend's root.
         path: String,
     },
@@ -44,32 +44,32 @@ pub enum TransferError {
         endpoint: String,
     },
     /// The backend rejected the credentials.
-    #[error("{op} {place}: the credentials were refused ({code})")]
+    #[error("{op} {backend}: the credentials were refused ({code})")]
     CredentialsRefused {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The server's error code.
         code: String,
     },
     /// The caller is authenticated but not authorized.
-    #[error("{op} {place}: access to {path:?} is denied")]
+    #[error("{op} {backend}: access to {path:?} is denied")]
     Denied {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
     },
     /// The store refuses for a known reason other than its access policy.
-    #[error("{op} {place}: the store refused {path:?} ({code}): {advice}")]
+    #[error("{op} {backend}: the store refused {path:?} ({code}): {advice}")]
     Refused {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
         /// The store's error code.
@@ -78,54 +78,54 @@ pub enum TransferError {
         advice: &'static str,
     },
     /// The backend is read-only.
-    #[error("{op} {place}: it is read-only (at {path:?})")]
+    #[error("{op} {backend}: it is read-only (at {path:?})")]
     ReadOnly {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
     },
     /// The backend is full.
-    #[error("{op} {place}: no space left (at {path:?})")]
+    #[error("{op} {backend}: no space left (at {path:?})")]
     NoSpace {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
     },
     /// The server cannot be reached, or kept failing until the retries ended.
-    #[error("{op} {place}: the server cannot be reached or does not answer ({why})")]
+    #[error("{op} {backend}: the server cannot be reached or does not answer ({why})")]
     Unreachable {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The last failure.
         why: String,
     },
     /// The server's checksum showed that the data was corrupted in transit.
-    #[error("{op} {place}: {path:?} arrived damaged ({code})")]
+    #[error("{op} {backend}: {path:?} arrived damaged ({code})")]
     Damaged {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
         /// The server's error code.
         code: String,
     },
     /// Any other error response.
-    #[error("{op} {place}: the server returned {status} {code} for {path:?}")]
+    #[error("{op} {backend}: the server returned {status} {code} for {path:?}")]
     Server {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
         /// HTTP status.
@@ -134,12 +134,12 @@ pub enum TransferError {
         code: String,
     },
     /// Any other file system error.
-    #[error("{op} {place}: {path:?}")]
+    #[error("{op} {backend}: {path:?}")]
     Io {
         /// What was being done.
         op: &'static str,
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
         /// The cause.
@@ -147,10 +147,10 @@ pub enum TransferError {
         source: io::Error,
     },
     /// An entry that a dataset cannot hold.
-    #[error("list {place}: {name:?} cannot be part of a dataset: {why}")]
+    #[error("list {backend}: {name:?} cannot be part of a dataset: {why}")]
     BadEntry {
         /// The storage backend.
-        place: String,
+        backend: String,
         /// Its name, escaped.
         name: String,
         /// What is wrong with it.
@@ -163,10 +163,10 @@ pub enum TransferError {
         path: String,
     },
     /// The object was replaced between listing and reading.
-    #[error("read {place}: {path:?} changed since it was listed")]
+    #[error("read {backend}: {path:?} changed since it was listed")]
     Changed {
         /// The storage backend.
-        place: String,
+        backend: String,
         /// The path below it.
         path: String,
     },
@@ -183,18 +183,18 @@ pub enum TransferError {
         paths: Vec<RelativePath>,
     },
     /// What was read back from the target is not what was read from the source.
-    #[error("verify {place}: the contents of {path:?} are not those that were copied")]
+    #[error("verify {backend}: the contents of {path:?} are not those that were copied")]
     DigestMismatch {
         /// The target.
-        place: String,
+        backend: String,
         /// The file.
         path: String,
     },
     /// The target holds something else than what was copied.
-    #[error("verify {place}: {}", mismatch(missing, extra, different))]
+    #[error("verify {backend}: {}", mismatch(missing, extra, different))]
     TargetMismatch {
         /// The target.
-        place: String,
+        backend: String,
         /// Some of the paths that are not there.
         missing: Vec<RelativePath>,
         /// Some of the paths that should not be there.
@@ -203,20 +203,20 @@ pub enum TransferError {
         different: Vec<RelativePath>,
     },
     /// The roots differ although every path was equal.
-    #[error("verify {place}: manifest root {found}, expected {expected}")]
+    #[error("verify {backend}: manifest root {found}, expected {expected}")]
     RootMismatch {
         /// The target.
-        place: String,
+        backend: String,
         /// The source's root.
         expected: Root,
         /// The target's root.
         found: Root,
     },
     /// The target already exists.
-    #[error("copy to {place}: the target already exists and was not created by this job")]
+    #[error("copy to {backend}: the target already exists and was not created by this job")]
     TargetExists {
         /// The target.
-        place: String,
+        backend: String,
     },
     /// A job with this id was started with different parameters.
     #[error("copy: job {job:?} was started with another {what}; discard it first")]
@@ -329,14 +329,14 @@ impl TransferError {
 
     /// Maps an I/O error to the matching variant.
     #[must_use]
-    pub fn io(op: &'static str, place: &str, path: &str, source: io::Error) -> Self {
-        let (place, path) = (place.to_owned(), path.to_owned());
+    pub fn io(op: &'static str, backend: &str, path: &str, source: io::Error) -> Self {
+        let (backend, path) = (backend.to_owned(), path.to_owned());
         match source.kind() {
-            io::ErrorKind::NotFound => Self::NotFound { op, place, path },
-            io::ErrorKind::PermissionDenied => Self::Denied { op, place, path },
-            io::ErrorKind::ReadOnlyFilesystem => Self::ReadOnly { op, place, path },
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoSpace { op, place, path },
-            _ => Self::Io { op, place, path, source },
+            io::ErrorKind::NotFound => Self::NotFound { op, backend, path },
+            io::ErrorKind::PermissionDenied => Self::Denied { op, backend, path },
+            io::ErrorKind::ReadOnlyFilesystem => Self::ReadOnly { op, backend, path },
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoSpace { op, backend, path },
+            _ => Self::Io { op, backend, path, source },
         }
     }
 }

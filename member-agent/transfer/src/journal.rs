@@ -11,9 +11,9 @@ use fluvial_model::manifest::{Digest, Entry, RelativePath, Root};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::TransferError;
+use crate::backend::Tag;
 use crate::database::{Durability, open_exclusive};
 use crate::listing::{columns, entry_at, path_at};
-use crate::place::Tag;
 
 /// The journal of an agent. Clones share one connection; calls block the thread, shortly.
 #[derive(Clone)]

@@ -1,12 +1,13 @@
 //! Verified, resumable transfer of a dataset's tree between storage backends (⑤, applied by the reconciler).
 //!
-//! [`place::StorageBackend`] is the backend trait, for listing, reading and writing a tree. [`scan()`] builds a manifest without
+//! [`backend::StorageBackend`] is the backend trait, for listing, reading and writing a tree. [`scan()`] builds a manifest without
 //! reading contents; [`copy()`] makes a complete, verified copy whose manifest root equals the source's; [`Journal`]
 //! records progress, so a copy resumes after any interruption; [`BlockStore`] stores manifest blocks.
 //!
-//! Deliberately absent: placement (the hub), Link rate allocation (the hub; `place::limited` enforces it), and caches
+//! Deliberately absent: placement (the hub), Link rate allocation (the hub; `backend::limited` enforces it), and caches
 //! (the engine).
 
+pub mod backend;
 pub mod blocks;
 pub mod copy;
 pub mod database;
@@ -16,7 +17,6 @@ pub mod journal;
 pub mod listing;
 pub mod location;
 mod open;
-pub mod place;
 pub mod remove;
 pub mod scan;
 

@@ -13,9 +13,9 @@ use futures::future::BoxFuture;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 use tokio::sync::mpsc;
 
-use crate::place::local::blocking;
-use crate::place::skipped::SkipLog;
-use crate::place::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
+use crate::backend::local::blocking;
+use crate::backend::skipped::SkipLog;
+use crate::backend::{Detail, Found, LISTING_QUEUE, StorageBackend, Tag};
 use crate::{BlockStore, TransferError};
 
 /// Entries that are read or written together: a few hundred KiB.
@@ -27,12 +27,12 @@ pub struct OpenMount {
     /// Where its tree appears.
     pub path: RelativePath,
     /// Where its data are.
-    pub place: Arc<dyn StorageBackend>,
+    pub backend: Arc<dyn StorageBackend>,
 }
 
 impl std::fmt::Debug for OpenMount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("OpenMount").field("path", &self.path).field("place", &self.place.name()).finish()
+        f.debug_struct("OpenMount").field("path", &self.path).field("place", &self.backend.name()).finish()
     }
 }
 
@@ -42,7 +42,7 @@ impl std::fmt::Debug for OpenMount {
 /// Backend errors.
 pub async fn top_mode(mounts: &[OpenMount]) -> Result<Option<u32>, TransferError> {
     let Some(top) = mounts.iter().find(|mount| mount.path.is_root()) else { return Ok(None) };
-    top.place.directory_mode(&top.path).await
+    top.backend.directory_mode(&top.path).await
 }
 
 /// One entry of a listing.
@@ -144,14 +144,14 @@ impl Listing {
             let listing = blocking(move || Self::create(&path)).await?;
             for (number, mount) in mounts.iter().enumerate() {
                 if !mount.path.is_root() {
-                    let mode = mount.place.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
+                    let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
                     let own =
                         Found { path: RelativePath::root(), entry: Entry::Directory { mode }, tag: Tag(String::new()) };
                     listing.clone().store(mount.path.clone(), number, vec![own]).await?;
                 }
                 let (sender, mut receiver) = mpsc::channel(LISTING_QUEUE);
-                let place = mount.place.clone();
-                let list = async move { place.list(detail, sender).await };
+                let backend = mount.backend.clone();
+                let list = async move { backend.list(detail, sender).await };
                 let store = async {
                     let mut batch = Vec::with_capacity(PAGE);
                     while receiver.recv_many(&mut batch, PAGE).await > 0 {
@@ -160,7 +160,7 @@ impl Listing {
                     Ok(())
                 };
                 futures::try_join!(list.boxed(), store.boxed())?;
-                listing.skipped.extend(mount.place.take_skipped());
+                listing.skipped.extend(mount.backend.take_skipped());
             }
             blocking(move || listing.drop_shadowed().map(|()| listing)).await
         }
@@ -172,7 +172,7 @@ impl Listing {
             let mut rows = Vec::with_capacity(batch.len());
             for Found { path, entry, tag } in batch {
                 let path = mount.join_path(&path).map_err(|error| TransferError::BadEntry {
-                    place: mount.to_string(),
+                    backend: mount.to_string(),
                     name: path.to_string(),
                     why: error.to_string(),
                 })?;

@@ -6,15 +6,15 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use crate::TransferError;
+use crate::backend::StorageBackend;
+use crate::backend::local::LocalBackend;
+use crate::backend::objects::Objects;
+use crate::backend::readonly::ReadOnly;
+use crate::backend::s3::S3Backend;
+use crate::backend::store::Store;
+use crate::backend::web::Web;
 use crate::listing::OpenMount;
 use crate::location::{Access, Location, SourceMount};
-use crate::place::StorageBackend;
-use crate::place::local::LocalBackend;
-use crate::place::objects::Objects;
-use crate::place::readonly::ReadOnly;
-use crate::place::s3::S3Backend;
-use crate::place::store::Store;
-use crate::place::web::Web;
 
 /// The schemes that [`Location::open`] knows.
 pub const SCHEMES: &str = "file, s3, oss, gs, azblob, webhdfs, http, https";
@@ -33,11 +33,11 @@ impl SourceMount {
     /// # Errors
     /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
-        let place: Arc<dyn StorageBackend> = match self.location.split()? {
+        let backend: Arc<dyn StorageBackend> = match self.location.split()? {
             ("s3", rest) => Arc::new(S3Backend::new(&self.location, rest)?.or_single_object()),
             _ => self.location.open()?,
         };
-        Ok(OpenMount { path: self.path.clone(), place })
+        Ok(OpenMount { path: self.path.clone(), backend })
     }
 }
 

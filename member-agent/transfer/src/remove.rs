@@ -21,9 +21,9 @@ pub async fn read_range(
         .filter_map(|mount| path.strip_prefix(&mount.path).map(|below| (mount, below)))
         .max_by_key(|(mount, _)| mount.path.depth());
     let Some((mount, below)) = mount.filter(|(_, below)| !below.is_root()) else {
-        return Err(TransferError::NotFound { op: "read", place: "the dataset".to_owned(), path: path.to_string() });
+        return Err(TransferError::NotFound { op: "read", backend: "the dataset".to_owned(), path: path.to_string() });
     };
-    mount.open()?.place.read(&below, None, offset, length).await
+    mount.open()?.backend.read(&below, None, offset, length).await
 }
 
 /// Removes the tree at a location. Succeeds if it does not exist.

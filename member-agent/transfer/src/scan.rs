@@ -7,10 +7,10 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
+use crate::backend::Detail;
+use crate::backend::local::blocking;
+use crate::backend::skipped::Skipped;
 use crate::listing::{Listing, OpenMount};
-use crate::place::Detail;
-use crate::place::local::blocking;
-use crate::place::skipped::Skipped;
 use crate::{BlockStore, TransferError};
 
 /// What a scan found.

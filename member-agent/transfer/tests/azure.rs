@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
-use fluvial_transfer::place::TargetState;
+use fluvial_transfer::backend::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use support::azurite::{ACCOUNT, Azurite, KEY};
 use support::proxy::{Act, Proxy};
@@ -172,17 +172,17 @@ async fn probe_errors_are_specific_and_hide_secrets() {
 #[tokio::test(flavor = "multi_thread")]
 async fn names_that_the_store_would_alter_are_rejected() {
     let azurite = Azurite::start();
-    let place = azurite.location("x").open().unwrap();
+    let backend = azurite.location("x").open().unwrap();
     let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
     for name in ["d/ends in space ", "back\\slash", "dot./a", "d/dot."] {
         let path = RelativePath::parse(name).unwrap();
-        let refused = place.put(&path, &file, Bytes::from_static(b"1")).await;
+        let refused = backend.put(&path, &file, Bytes::from_static(b"1")).await;
         assert!(matches!(refused, Err(TransferError::BadEntry { .. })), "{name:?} {refused:?}");
     }
     // Out-of-order parts are rejected.
     let path = RelativePath::parse("large").unwrap();
-    let upload = place.begin(&path, &file).await.unwrap();
-    let refused = place.put_part(&path, &upload, 1, 1 << 20, Bytes::from_static(b"1")).await;
+    let upload = backend.begin(&path, &file).await.unwrap();
+    let refused = backend.put_part(&path, &upload, 1, 1 << 20, Bytes::from_static(b"1")).await;
     assert!(matches!(refused, Err(TransferError::BadJob { .. })), "{refused:?}");
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
-use fluvial_transfer::place::TargetState;
+use fluvial_transfer::backend::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
 use support::gcs::{Gcs, TOKEN};
 use support::oss::{KEY_ID, KEY_SECRET, Oss};
@@ -247,8 +247,8 @@ async fn probe_errors_are_specific_and_hide_secrets() {
             }
         }
         let unsigned = probe(&cloud.unsigned("x"), Access::Read).await;
-        let wanted = TransferError::CredentialsRefused { op: "", place: String::new(), code: String::new() };
-        let denied = TransferError::Denied { op: "", place: String::new(), path: String::new() };
+        let wanted = TransferError::CredentialsRefused { op: "", backend: String::new(), code: String::new() };
+        let denied = TransferError::Denied { op: "", backend: String::new(), path: String::new() };
         let unsigned = std::mem::discriminant(&unsigned.unwrap_err());
         assert!([wanted, denied].iter().any(|kind| std::mem::discriminant(kind) == unsigned));
         let nowhere = probe(&cloud.location_at(1, "x"), Access::Read).await;
@@ -276,19 +276,19 @@ async fn invalid_service_account_key_is_rejected_without_leaking() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unsupported_names_are_rejected() {
     for cloud in Cloud::all() {
-        let place = cloud.location("").open().unwrap();
+        let backend = cloud.location("").open().unwrap();
         let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
         let long = [&*"d".repeat(204); 4].join("/") + "/" + &"e".repeat(203);
         for name in ["d/ends in space ", "line\nbreak", "d/bell\u{7}", "\\first", &long] {
             let path = RelativePath::parse(name).unwrap();
-            let refused = place.put(&path, &file, Bytes::from_static(b"1")).await;
+            let refused = backend.put(&path, &file, Bytes::from_static(b"1")).await;
             assert!(matches!(refused, Err(TransferError::BadEntry { .. })), "{name:?} {refused:?}");
         }
         // The longest valid name, as a file and as an empty directory.
         let path = RelativePath::parse(&long[1..]).unwrap();
-        place.put(&path, &file, Bytes::from_static(b"1")).await.unwrap();
-        place.remove(&path).await.unwrap();
-        place.make_directory(&path, true).await.unwrap();
+        backend.put(&path, &file, Bytes::from_static(b"1")).await.unwrap();
+        backend.remove(&path).await.unwrap();
+        backend.make_directory(&path, true).await.unwrap();
     }
 }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::place::limited::{Limit, Limited};
-use fluvial_transfer::place::{Detail, Found, StorageBackend, TargetState};
+use fluvial_transfer::backend::limited::{Limit, Limited};
+use fluvial_transfer::backend::{Detail, Found, StorageBackend, TargetState};
 use fluvial_transfer::{Access, Location, TransferError};
 use support::azurite::Azurite;
 use support::gcs::Gcs;
@@ -24,9 +24,9 @@ fn file(size: u64) -> File {
     File { size, mtime_ns: 1_600_000_000_987_654_321, mode: 0o750, digest: None }
 }
 
-async fn listed(place: &dyn StorageBackend, detail: Detail) -> BTreeMap<RelativePath, Found> {
+async fn listed(backend: &dyn StorageBackend, detail: Detail) -> BTreeMap<RelativePath, Found> {
     let (sender, mut receiver) = mpsc::channel(10_000);
-    place.list(detail, sender).await.unwrap();
+    backend.list(detail, sender).await.unwrap();
     let mut all = BTreeMap::new();
     while let Some(found) = receiver.recv().await {
         all.insert(found.path.clone(), found);
@@ -43,7 +43,7 @@ const LEAST_ODD: &str = "d/ b+?%20#c&<'\\";
 
 /// Runs the contract. `location` must be empty, and must accept the name `odd`.
 async fn holds(location: Location, odd: &str) {
-    holds_behind(location, odd, |place| place).await;
+    holds_behind(location, odd, |backend| backend).await;
 }
 
 /// Runs the contract with the backend wrapped by `behind`.
@@ -52,43 +52,43 @@ async fn holds_behind(
     odd: &str,
     behind: impl Fn(Arc<dyn StorageBackend>) -> Arc<dyn StorageBackend>,
 ) {
-    let place = behind(location.open_target().unwrap());
-    assert_eq!(place.target_state().await.unwrap(), TargetState::Absent);
+    let backend = behind(location.open_target().unwrap());
+    assert_eq!(backend.target_state().await.unwrap(), TargetState::Absent);
     let (sender, _receiver) = mpsc::channel(1);
-    let absent = place.list(Detail::Full, sender).await;
+    let absent = backend.list(Detail::Full, sender).await;
     assert!(matches!(absent, Err(TransferError::NotFound { .. })), "{absent:?}");
 
     // Small files, of odd names too, with their times and modes.
     let mut tags = BTreeMap::new();
     for name in ["a", odd, "d/e/\u{fc}", "zero"] {
         let data = Bytes::from(if name == "zero" { String::new() } else { name.to_owned() });
-        let tag = place.put(&path(name), &file(data.len() as u64), data).await.unwrap();
+        let tag = backend.put(&path(name), &file(data.len() as u64), data).await.unwrap();
         tags.insert(path(name), tag);
     }
     // A multipart file, with parts out of order and one repeated, unless the backend requires order.
-    let in_order = place.part_limits().in_order;
-    let part = place.part_limits().smallest.max(64 << 10) as usize;
+    let in_order = backend.part_limits().in_order;
+    let part = backend.part_limits().smallest.max(64 << 10) as usize;
     let data = Bytes::from(bytes(5, 2 * part + 3));
     let large = path("large");
-    let upload = place.begin(&large, &file(data.len() as u64)).await.unwrap();
-    assert_eq!(place.can_continue(&large, &upload).await.unwrap(), !in_order);
+    let upload = backend.begin(&large, &file(data.len() as u64)).await.unwrap();
+    assert_eq!(backend.can_continue(&large, &upload).await.unwrap(), !in_order);
     let mut receipts = vec![String::new(); 3];
     for number in if in_order { &[0, 1, 2][..] } else { &[2, 0, 1, 0] } {
         let number = *number;
         let offset = number * part;
         let slice = data.slice(offset..data.len().min(offset + part));
-        receipts[number] = place.put_part(&large, &upload, number as u32, offset as u64, slice).await.unwrap();
+        receipts[number] = backend.put_part(&large, &upload, number as u32, offset as u64, slice).await.unwrap();
     }
-    let tag = place.complete(&large, &upload, &file(data.len() as u64), &receipts).await.unwrap();
+    let tag = backend.complete(&large, &upload, &file(data.len() as u64), &receipts).await.unwrap();
     tags.insert(large.clone(), tag);
     // A link and an empty directory.
-    tags.insert(path("d/link"), place.make_symlink(&path("d/link"), "../a").await.unwrap());
-    place.make_directory(&path("empty"), true).await.unwrap();
-    place.sync(&[path("a"), path("zero")]).await.unwrap();
-    assert_eq!(place.target_state().await.unwrap(), TargetState::Partial);
+    tags.insert(path("d/link"), backend.make_symlink(&path("d/link"), "../a").await.unwrap());
+    backend.make_directory(&path("empty"), true).await.unwrap();
+    backend.sync(&[path("a"), path("zero")]).await.unwrap();
+    assert_eq!(backend.target_state().await.unwrap(), TargetState::Partial);
 
     // The listing has exactly that.
-    let all = listed(&*place, Detail::Full).await;
+    let all = listed(&*backend, Detail::Full).await;
     let expected = |name: &str, size: u64| (path(name), Entry::File(file(size)));
     let entries: BTreeMap<_, _> = [
         expected("a", 1),
@@ -110,50 +110,50 @@ async fn holds_behind(
     for (path, tag) in &tags {
         assert_eq!(&all[path].tag, tag, "the tag of a write is that of the listing: {path:?}");
     }
-    let only_tags = listed(&*place, Detail::Tags).await;
+    let only_tags = listed(&*backend, Detail::Tags).await;
     assert!(all.iter().all(|(path, found)| only_tags[path].tag == found.tag));
 
     // `stat` and `fetch` agree with the listing.
     for found in all.values().filter(|found| !found.entry.is_directory()) {
-        assert_eq!(&place.stat(&found.path).await.unwrap(), found);
+        assert_eq!(&backend.stat(&found.path).await.unwrap(), found);
         if let Entry::File(file) = &found.entry {
-            let (fetched, data) = place.fetch(&found.path, file.size).await.unwrap();
+            let (fetched, data) = backend.fetch(&found.path, file.size).await.unwrap();
             assert_eq!((&fetched, data.len() as u64), (found, file.size));
         }
     }
-    let missing = place.stat(&path("d/not there")).await;
+    let missing = backend.stat(&path("d/not there")).await;
     assert!(matches!(missing, Err(TransferError::NotFound { .. })), "{missing:?}");
 
     // Ranges, including at and past the end.
     let tag = &tags[&large];
-    let range = place.read(&large, Some(tag), part as u64 - 1, 3).await.unwrap();
+    let range = backend.read(&large, Some(tag), part as u64 - 1, 3).await.unwrap();
     assert_eq!(range, data.slice(part - 1..part + 2));
-    assert_eq!(place.read(&large, Some(tag), 2 * part as u64, 100).await.unwrap(), data.slice(2 * part..));
-    assert_eq!(place.read(&large, Some(tag), data.len() as u64 + 9, 5).await.unwrap(), Bytes::new());
-    assert_eq!(place.read(&path("zero"), Some(&tags[&path("zero")]), 0, 1).await.unwrap(), Bytes::new());
+    assert_eq!(backend.read(&large, Some(tag), 2 * part as u64, 100).await.unwrap(), data.slice(2 * part..));
+    assert_eq!(backend.read(&large, Some(tag), data.len() as u64 + 9, 5).await.unwrap(), Bytes::new());
+    assert_eq!(backend.read(&path("zero"), Some(&tags[&path("zero")]), 0, 1).await.unwrap(), Bytes::new());
 
     // A new version gets a new token, and reads with the old one fail.
     let old = &tags[&path("a")];
-    let new = place.put(&path("a"), &file(1), Bytes::from_static(b"b")).await.unwrap();
+    let new = backend.put(&path("a"), &file(1), Bytes::from_static(b"b")).await.unwrap();
     assert_ne!(&new, old);
-    let changed = place.read(&path("a"), Some(old), 0, 1).await;
+    let changed = backend.read(&path("a"), Some(old), 0, 1).await;
     assert!(matches!(changed, Err(TransferError::Changed { .. })), "{changed:?}");
-    let missing = place.read(&path("not/there"), None, 0, 1).await;
+    let missing = backend.read(&path("not/there"), None, 0, 1).await;
     assert!(matches!(missing, Err(TransferError::NotFound { .. })), "{missing:?}");
 
     // Abort and remove are idempotent.
-    let upload = place.begin(&path("given-up"), &file(1)).await.unwrap();
+    let upload = backend.begin(&path("given-up"), &file(1)).await.unwrap();
     for _ in 0..2 {
-        place.abort(&path("given-up"), &upload).await.unwrap();
-        place.remove(&path("zero")).await.unwrap();
-        place.remove(&path("empty")).await.unwrap();
+        backend.abort(&path("given-up"), &upload).await.unwrap();
+        backend.remove(&path("zero")).await.unwrap();
+        backend.remove(&path("empty")).await.unwrap();
     }
-    assert!(!place.can_continue(&path("given-up"), &upload).await.unwrap());
-    let left = listed(&*place, Detail::Tags).await;
+    assert!(!backend.can_continue(&path("given-up"), &upload).await.unwrap());
+    let left = listed(&*backend, Detail::Tags).await;
     assert!(["zero", "empty", "given-up"].iter().all(|name| !left.contains_key(&path(name))));
 
     // After commit the tree is at its final path, and can be removed as a whole.
-    place.commit().await.unwrap();
+    backend.commit().await.unwrap();
     let visible = behind(location.open().unwrap());
     visible.probe(Access::Read).await.unwrap();
     assert_eq!(visible.read(&path("a"), Some(&new), 0, 9).await.unwrap(), Bytes::from_static(b"b"));
@@ -174,7 +174,7 @@ async fn local_backend_meets_the_contract() {
 async fn rate_limited_backend_meets_the_contract() {
     let bench = Bench::new();
     let limit = Arc::new(Limit::new(Arc::new(|| Some(64 << 20))));
-    holds_behind(local(&bench.path("place")), ODD, |place| Arc::new(Limited::new(place, limit.clone()))).await;
+    holds_behind(local(&bench.path("place")), ODD, |backend| Arc::new(Limited::new(backend, limit.clone()))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,16 +196,16 @@ async fn azure_backend_meets_the_contract() {
 async fn oss_backend_meets_the_contract_with_both_signatures() {
     for region in [None, Some("cn-hangzhou")] {
         let oss = Oss::start(region);
-        let place = oss.location_at(oss.port, "some/ place");
-        holds(place.clone(), LEAST_ODD).await;
-        place.open().unwrap().probe(Access::Write).await.unwrap();
+        let backend = oss.location_at(oss.port, "some/ place");
+        holds(backend.clone(), LEAST_ODD).await;
+        backend.open().unwrap().probe(Access::Write).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn gcs_backend_meets_the_contract() {
     let gcs = Gcs::start();
-    let place = gcs.location_at(gcs.port, "some/ place");
-    holds(place.clone(), LEAST_ODD).await;
-    place.open().unwrap().probe(Access::Write).await.unwrap();
+    let backend = gcs.location_at(gcs.port, "some/ place");
+    holds(backend.clone(), LEAST_ODD).await;
+    backend.open().unwrap().probe(Access::Write).await.unwrap();
 }

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
+use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
 use fluvial_transfer::{Access, Location, TransferError, copy, discard, probe};
 use support::*;
 use tokio::sync::mpsc;
@@ -120,7 +120,7 @@ impl StorageBackend for Wrapped {
 }
 
 fn open(location: &Location) -> Vec<OpenMount> {
-    vec![OpenMount { path: RelativePath::root(), place: location.open().unwrap() }]
+    vec![OpenMount { path: RelativePath::root(), backend: location.open().unwrap() }]
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -157,13 +157,13 @@ async fn late_part_from_abandoned_run_retries_the_file() {
     make_tree(&bench.path("source"));
     let (source, target) = (local(&bench.path("source")), minio.location("x"));
     for (late_parts, fails) in [(100, true), (1, false)] {
-        let place = Wrapped::new(target.open_target().unwrap(), nothing(), nothing());
-        place.late_parts.store(late_parts, Ordering::Relaxed);
-        let place = Arc::new(place);
+        let backend = Wrapped::new(target.open_target().unwrap(), nothing(), nothing());
+        backend.late_parts.store(late_parts, Ordering::Relaxed);
+        let backend = Arc::new(backend);
         let ctx = bench.context();
         let progress = ctx.progress.subscribe();
-        let done = copy_between(job("1", source.clone(), target.clone()), ctx, open(&source), place.clone()).await;
-        assert!(place.late_parts.load(Ordering::Relaxed) < late_parts);
+        let done = copy_between(job("1", source.clone(), target.clone()), ctx, open(&source), backend.clone()).await;
+        assert!(backend.late_parts.load(Ordering::Relaxed) < late_parts);
         match done {
             Ok(report) => {
                 assert!(!fails);
@@ -206,8 +206,8 @@ async fn a_source_that_changes_once_is_copied_in_its_last_version() {
             fs::remove_file(root.join("order.c")).unwrap();
         }
     });
-    let place = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));
-    let mounts = vec![OpenMount { path: RelativePath::root(), place }];
+    let backend = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));
+    let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
     let job = job("1", source, target.clone());
     copy_between(job, bench.context(), mounts, target.open_target().unwrap()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("target"));
@@ -226,8 +226,8 @@ async fn constantly_changing_source_fails_naming_the_path() {
             write(&root, "plain.txt", b"hello", 0o644, time as u64);
         }
     });
-    let place = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));
-    let mounts = vec![OpenMount { path: RelativePath::root(), place }];
+    let backend = Arc::new(Wrapped::new(source.open().unwrap(), change, nothing()));
+    let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
     let refused =
         copy_between(job("1", source, target.clone()), bench.context(), mounts, target.open_target().unwrap()).await;
     let Err(TransferError::SourceChanged { paths }) = refused else { panic!("{refused:?}") };

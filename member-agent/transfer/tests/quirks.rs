@@ -7,7 +7,7 @@ use std::fs;
 use std::sync::Mutex;
 
 use fluvial_model::manifest::RelativePath;
-use fluvial_transfer::place::Detail;
+use fluvial_transfer::backend::Detail;
 use fluvial_transfer::{Location, Scan, TransferError, copy};
 use support::proxy::{Act, ProxiedRequest, Proxy};
 use support::*;
@@ -137,7 +137,7 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
 async fn what_vanishes_while_a_folder_is_listed_is_left_out() {
     let bench = Bench::new();
     (0..20).for_each(|number| write(&bench.path("source"), &format!("{number}/file"), b"1", 0o644, 1));
-    let place = local(&bench.path("source")).open().unwrap();
+    let backend = local(&bench.path("source")).open().unwrap();
     // The walk cannot run ahead of this queue.
     let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
     let remove = async {
@@ -145,7 +145,7 @@ async fn what_vanishes_while_a_folder_is_listed_is_left_out() {
         (0..20).for_each(|number| fs::remove_dir_all(bench.path(&format!("source/{number}"))).unwrap());
         while receiver.recv().await.is_some() {}
     };
-    tokio::join!(place.list(Detail::Full, sender), remove).0.unwrap();
+    tokio::join!(backend.list(Detail::Full, sender), remove).0.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

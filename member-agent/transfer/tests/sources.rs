@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
-use fluvial_transfer::place::{Detail, Found, StorageBackend, Tag};
+use fluvial_transfer::backend::{Detail, Found, StorageBackend, Tag};
 use fluvial_transfer::{Access, Location, TransferError, copy};
 use support::hdfs::Hdfs;
 use support::web::{ServerCapabilities, serve};
@@ -37,9 +37,9 @@ fn make(root: &Path) -> BTreeMap<RelativePath, Vec<u8>> {
     files
 }
 
-async fn listed(place: &dyn StorageBackend) -> BTreeMap<RelativePath, Found> {
+async fn listed(backend: &dyn StorageBackend) -> BTreeMap<RelativePath, Found> {
     let (sender, mut receiver) = mpsc::channel(10_000);
-    place.list(Detail::Full, sender).await.unwrap();
+    backend.list(Detail::Full, sender).await.unwrap();
     let mut all = BTreeMap::new();
     while let Some(found) = receiver.recv().await {
         all.insert(found.path.clone(), found);
@@ -57,18 +57,18 @@ fn files_of(all: &BTreeMap<RelativePath, Found>) -> Vec<(RelativePath, u64)> {
 
 /// Runs the read contract. `ranges` is whether the server supports range requests.
 async fn reads(location: &Location, missing: &Location, files: &BTreeMap<RelativePath, Vec<u8>>, ranges: bool) {
-    let place = location.open().unwrap();
-    place.probe(Access::Read).await.unwrap();
-    let all = listed(&*place).await;
+    let backend = location.open().unwrap();
+    backend.probe(Access::Read).await.unwrap();
+    let all = listed(&*backend).await;
     let expected: Vec<_> = files.iter().map(|(path, data)| (path.clone(), data.len() as u64)).collect();
     assert_eq!(files_of(&all), expected);
-    assert_eq!(listed(&*place).await, all, "listed again, it is the same");
+    assert_eq!(listed(&*backend).await, all, "listed again, it is the same");
     for (path, data) in files {
         let found = &all[path];
-        assert_eq!(&place.stat(path).await.unwrap(), found);
-        let (fetched, whole) = place.fetch(path, data.len() as u64).await.unwrap();
+        assert_eq!(&backend.stat(path).await.unwrap(), found);
+        let (fetched, whole) = backend.fetch(path, data.len() as u64).await.unwrap();
         assert_eq!((&fetched, &whole[..]), (found, &data[..]));
-        let (entry, whole) = place.read_listed(path, &found.tag, data.len() as u64).await.unwrap();
+        let (entry, whole) = backend.read_listed(path, &found.tag, data.len() as u64).await.unwrap();
         assert_eq!((&entry, &whole[..]), (&found.entry, &data[..]));
     }
     // Ranges, including at and past the end.
@@ -78,33 +78,33 @@ async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Relativ
         for (offset, length) in [(1 << 20, 1000), (data.len() as u64 - 3, 100), (0, 5)] {
             let from = usize::try_from(offset).unwrap();
             let to = data.len().min(from + usize::try_from(length).unwrap());
-            assert_eq!(place.read(&large, tag, offset, length).await.unwrap(), data[from..to], "{offset} {length}");
+            assert_eq!(backend.read(&large, tag, offset, length).await.unwrap(), data[from..to], "{offset} {length}");
         }
-        assert_eq!(place.read(&large, tag, data.len() as u64 + 9, 5).await.unwrap(), Bytes::new());
+        assert_eq!(backend.read(&large, tag, data.len() as u64 + 9, 5).await.unwrap(), Bytes::new());
     } else {
-        let refused = place.read(&large, tag, 1 << 20, 1000).await;
+        let refused = backend.read(&large, tag, 1 << 20, 1000).await;
         assert!(matches!(refused, Err(TransferError::Server { .. })), "{refused:?}");
     }
-    assert_eq!(place.read(&path("zero"), None, 0, 1).await.unwrap(), Bytes::new());
+    assert_eq!(backend.read(&path("zero"), None, 0, 1).await.unwrap(), Bytes::new());
     // Missing files and version mismatches.
-    let gone = place.stat(&path("not/there")).await;
+    let gone = backend.stat(&path("not/there")).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
-    let gone = place.read(&path("not/there"), None, 0, 1).await;
+    let gone = backend.read(&path("not/there"), None, 0, 1).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     let gone = missing.open().unwrap().probe(Access::Read).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
     let (sender, _receiver) = mpsc::channel(1);
     let gone = missing.open().unwrap().list(Detail::Full, sender).await;
     assert!(matches!(gone, Err(TransferError::NotFound { .. })), "{gone:?}");
-    let other = place.read(&path("plain.txt"), Some(&Tag("1 1000".into())), 0, 1000).await;
+    let other = backend.read(&path("plain.txt"), Some(&Tag("1 1000".into())), 0, 1000).await;
     assert!(matches!(other, Err(TransferError::Changed { .. })), "{other:?}");
     // Writes are rejected.
     let file = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
-    let refused = place.put(&path("new"), &file, Bytes::from_static(b"1")).await;
+    let refused = backend.put(&path("new"), &file, Bytes::from_static(b"1")).await;
     assert!(matches!(refused, Err(TransferError::ReadOnly { .. })), "{refused:?}");
-    let refused = place.probe(Access::Write).await;
+    let refused = backend.probe(Access::Write).await;
     assert!(matches!(refused, Err(TransferError::ReadOnly { .. })), "{refused:?}");
-    assert_eq!(listed(&*place).await, all);
+    assert_eq!(listed(&*backend).await, all);
 }
 
 /// Copies to a directory and compares the contents.
@@ -137,16 +137,16 @@ async fn a_directory_of_hdfs_is_read_and_copied() {
     arrives(pair, &files).await;
 
     // An overwrite creates a new version, which a reader in mid-file detects.
-    let place = location.open().unwrap();
-    let old = place.stat(&path("large")).await.unwrap();
+    let backend = location.open().unwrap();
+    let old = backend.stat(&path("large")).await.unwrap();
     let url =
         format!("http://127.0.0.1:{}/webhdfs/v1/data/set/large?op=CREATE&overwrite=true&user.name=root", hdfs.port);
     let answer = reqwest::Client::new().put(url).body(vec![7; (3 << 20) + 5]).send().await.unwrap();
     assert_eq!(answer.status(), 201);
-    let changed = place.read(&path("large"), Some(&old.tag), 1 << 20, 1000).await;
+    let changed = backend.read(&path("large"), Some(&old.tag), 1 << 20, 1000).await;
     assert!(matches!(changed, Err(TransferError::Changed { .. })), "{changed:?}");
-    let now = place.stat(&path("large")).await.unwrap();
-    assert_eq!(place.read(&path("large"), Some(&now.tag), 5, 3).await.unwrap(), [7; 3][..]);
+    let now = backend.stat(&path("large")).await.unwrap();
+    assert_eq!(backend.read(&path("large"), Some(&now.tag), 5, 3).await.unwrap(), [7; 3][..]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,8 +164,8 @@ async fn web_index_tree_is_read_and_copied() {
         let one = BTreeMap::from([(path("x"), files[&path("deep/er/still/x")].clone())]);
         let missing = Location::new(format!("{url}none"));
         let single = Location::new(format!("{url}deep/er/still/x"));
-        let place = single.open().unwrap();
-        assert_eq!(files_of(&listed(&*place).await), [(path("x"), 1005)]);
+        let backend = single.open().unwrap();
+        assert_eq!(files_of(&listed(&*backend).await), [(path("x"), 1005)]);
         arrives(single, &one).await;
         assert!(matches!(missing.open().unwrap().probe(Access::Read).await, Err(TransferError::NotFound { .. })));
         // A file URL with a trailing slash is not an index page.
@@ -180,11 +180,11 @@ async fn changed_web_file_is_detected() {
         let bench = Bench::new();
         let source = bench.path("source");
         write(&source, "file", &bytes(1, 5000), 0o644, 1_700_000_000_000_000_000);
-        let place = Location::new(serve(&source, ServerCapabilities { etags, ranges })).open().unwrap();
-        let old = place.stat(&path("file")).await.unwrap();
+        let backend = Location::new(serve(&source, ServerCapabilities { etags, ranges })).open().unwrap();
+        let old = backend.stat(&path("file")).await.unwrap();
         write(&source, "file", &bytes(2, 5000), 0o644, 1_700_000_001_000_000_001);
         for range in [(0, 5000), (100, 100), (9000, 1)] {
-            let changed = place.read(&path("file"), Some(&old.tag), range.0, range.1).await;
+            let changed = backend.read(&path("file"), Some(&old.tag), range.0, range.1).await;
             assert!(matches!(changed, Err(TransferError::Changed { .. })), "{range:?} {changed:?}");
         }
     }

@@ -36,7 +36,7 @@ fn action(text: &str) -> Action<'_> {
     let mut words = text.split(' ');
     let verb = words.next().unwrap();
     let (resource, subresource) = words.next().map(|what| what.split_once('/').unwrap_or((what, ""))).unwrap();
-    let (namespace, name) = words.next().map_or(("", ""), |place| place.split_once('/').unwrap_or((place, "")));
+    let (namespace, name) = words.next().map_or(("", ""), |scope| scope.split_once('/').unwrap_or((scope, "")));
     Action { verb, on: ActionTarget::Resource { group: "data.fluid.io", resource, subresource, namespace, name } }
 }
 
@@ -72,7 +72,7 @@ fn without_a_binding_nothing_is_allowed_and_the_refusal_reads_like_kubernetes() 
 fn binding_applies_only_to_its_subjects_and_namespace() {
     let groups = texts(&["team"]);
     let callers = [ANN, UserInfo { user: "bob", groups: &groups }, UserInfo { user: "team", groups: &[] }];
-    for (place, subject, role, text, expected) in [
+    for (scope, subject, role, text, expected) in [
         ("a", subject("User", "ann"), reference("ClusterRole", "view"), "list datasets a", [true, false, false]),
         ("a", subject("User", "ann"), reference("ClusterRole", "view"), "list datasets b", [false; 3]),
         ("a", subject("User", "ann"), reference("ClusterRole", "view"), "list datasets", [false; 3]),
@@ -95,10 +95,10 @@ fn binding_applies_only_to_its_subjects_and_namespace() {
         ("a", subject("User", "ann"), reference("Role", "one"), "get datasets a/d", [false; 3]),
     ] {
         let mut policy = policy();
-        policy.put_binding(place, "b", vec![subject.clone()], role.clone());
+        policy.put_binding(scope, "b", vec![subject.clone()], role.clone());
         let found = callers.map(|who| policy.decide(who, action(text)).is_ok());
-        assert_eq!(found, expected, "{place:?} {subject:?} {role:?} {text}");
-        let by = Allowed::Binding { namespace: place.to_owned(), name: "b".to_owned() };
+        assert_eq!(found, expected, "{scope:?} {subject:?} {role:?} {text}");
+        let by = Allowed::Binding { namespace: scope.to_owned(), name: "b".to_owned() };
         let why = callers.map(|who| policy.decide(who, action(text)).ok());
         assert!(why.into_iter().flatten().all(|why| why == by));
     }

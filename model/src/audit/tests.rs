@@ -154,10 +154,10 @@ fn flood_of_denials_is_aggregated_without_losing_counts() {
         waiting.put(stranger(format!("10.1.{}.{}:1", number / 256, number % 256), "d".into()));
         waiting.put(Entry { user: format!("user/u{}", number % 500), code: 403, ..entry(number) });
     }
-    let (known, strangers) = waiting.len();
+    let (known, unauthenticated) = waiting.len();
     assert!(
-        known <= AUTHENTICATED_ENTRIES * 2 + 1 && strangers <= UNAUTHENTICATED_ENTRIES * 2 + 1,
-        "{known} {strangers}"
+        known <= AUTHENTICATED_ENTRIES * 2 + 1 && unauthenticated <= UNAUTHENTICATED_ENTRIES * 2 + 1,
+        "{known} {unauthenticated}"
     );
     let some = waiting.take(3, 2);
     assert_eq!(some.len(), 5);

@@ -50,7 +50,7 @@ pub enum Fault {
     NoCheckpoint { first: u64 },
     #[error("the audit log ends at record {last}, but record {head} was there: the end was cut off")]
     Cut { last: u64, head: u64 },
-    #[error("record {head} is another than the one that was noted: the trail was written anew")]
+    #[error("record {head} differs from the saved head: the audit log was rewritten")]
     OtherHead { head: u64 },
     #[error("record {head} was pruned, and only records from {first} onward are kept: note a newer head")]
     HeadTooOld { head: u64, first: u64 },

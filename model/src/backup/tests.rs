@@ -85,7 +85,7 @@ impl World {
             placements: &[],
             assigned,
             report,
-            turn: None,
+            dependency_state: None,
             now: NOW,
         })
     }
@@ -154,19 +154,19 @@ fn a_backup_ends_with_its_snapshot_or_with_the_agents_reason() {
     let world = world("s3://bucket/r", "");
     let (cluster, work) = world.backup(&operation(), None, None).assignment.unwrap();
     let assigned = Some((cluster.as_str(), &work));
-    let mut begun = operation();
-    begun.status = Some(world.backup(&operation(), None, None).status);
+    let mut started = operation();
+    started.status = Some(world.backup(&operation(), None, None).status);
 
     let snapshot = SnapshotInfo { id: "f".repeat(64), ..SnapshotInfo::default() };
     let written = WrittenSnapshot { snapshot, bytes_read: 7, forgotten: 1, ..WrittenSnapshot::default() };
     let report = BackupReport { written: Some(written.clone()), ..BackupReport::default() };
-    let done = world.backup(&begun, assigned, Some(&report));
+    let done = world.backup(&started, assigned, Some(&report));
     assert_eq!((done.status.operation.phase, done.assignment), (OperationPhase::Complete, None));
     assert_eq!((done.status.bytes_read, done.status.forgotten), (7, 1));
 
     let damaged = WrittenSnapshot { check_problems: Some(vec!["pack gone".into()]), ..written };
     let report = BackupReport { written: Some(damaged), ..BackupReport::default() };
-    let done = world.backup(&begun, assigned, Some(&report));
+    let done = world.backup(&started, assigned, Some(&report));
     assert_eq!(
         (done.status.operation.phase, done.status.operation.reason.as_str()),
         (OperationPhase::Failed, "Damaged")
@@ -175,13 +175,13 @@ fn a_backup_ends_with_its_snapshot_or_with_the_agents_reason() {
     for (retrying, phase) in [(true, OperationPhase::Executing), (false, OperationPhase::Failed)] {
         let problem = Problem { reason: "Locked".into(), message: "by restic".into(), retrying };
         let report = BackupReport { problem: Some(problem), ..BackupReport::default() };
-        let next = world.backup(&begun, assigned, Some(&report));
+        let next = world.backup(&started, assigned, Some(&report));
         assert_eq!((next.status.operation.phase, next.assignment.is_some()), (phase, retrying));
         assert!(next.status.operation.message.contains("by restic"));
     }
 
-    begun.spec.cancel = true;
-    let next = world.backup(&begun, assigned, None);
+    started.spec.cancel = true;
+    let next = world.backup(&started, assigned, None);
     assert_eq!((next.status.operation.phase, next.assignment), (OperationPhase::Cancelled, None));
 }
 
@@ -227,8 +227,8 @@ fn restored(catalog: Option<String>) -> RestoreReport {
 fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     let world = world("s3://bucket/r", "");
     let entry = world.backup(&operation(), None, None).assignment.unwrap().1.catalog;
-    let begun = world.restore(&restoring("st"), None, None, None);
-    let (cluster, work) = begun.assignment.unwrap();
+    let started = world.restore(&restoring("st"), None, None, None);
+    let (cluster, work) = started.assignment.unwrap();
     assert_eq!(cluster, "b", "the Storage's own agent");
     assert_eq!(work.copy.target.uri.to_string(), "file:///homes/team/d/01234567");
     assert_eq!(work.origin, ("team".to_owned(), "d".to_owned()));
@@ -294,7 +294,7 @@ fn dry_run_restore_names_the_executor_and_completes() {
 
 #[test]
 fn recurring_restore_needs_a_storage_and_cannot_trigger_itself() {
-    let told = |more: serde_json::Value| {
+    let reported = |more: serde_json::Value| {
         let mut spec = serde_json::to_value(restoring("").spec).unwrap();
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         let mut errors = FieldErrors::default();
@@ -304,10 +304,10 @@ fn recurring_restore_needs_a_storage_and_cannot_trigger_itself() {
     let directory = json!({ "cluster": "a", "path": "/out" });
     let on =
         |event: &str| json!({ "storage": "st", "policy": "OnEvent", "trigger": { "events": [{ "event": event }] } });
-    assert_eq!(told(json!({ "storage": "st", "policy": "Cron", "schedule": "@daily" })), "");
-    assert_eq!(told(json!({ "directory": directory, "policy": "Cron", "schedule": "@daily" })), "spec.directory");
-    assert_eq!(told(on("ClusterLost")), "");
-    assert_eq!(told(on("SourceChanged")), "spec.trigger.events");
+    assert_eq!(reported(json!({ "storage": "st", "policy": "Cron", "schedule": "@daily" })), "");
+    assert_eq!(reported(json!({ "directory": directory, "policy": "Cron", "schedule": "@daily" })), "spec.directory");
+    assert_eq!(reported(on("ClusterLost")), "");
+    assert_eq!(reported(on("SourceChanged")), "spec.trigger.events");
 }
 
 #[test]

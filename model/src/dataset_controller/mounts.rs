@@ -31,7 +31,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             }
             _ => writes::wanted(inputs, mount).then(|| writes::homes(inputs, &next.status, mount)),
         };
-        let stands = match (inputs.clusters.get(cluster), &next.status.root, source) {
+        let current = match (inputs.clusters.get(cluster), &next.status.root, source) {
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
             (Some(known), ..) if !can_mount(known) => {
                 fails(format!("cluster \"{cluster}\" is leaving or mounts by pods, not by directories"))
@@ -54,7 +54,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                         read_only_paths: homes.read_only_paths,
                         top_mode: None,
                     });
-                    tell(inputs, next, mount, work, &mut status)
+                    assign(inputs, next, mount, work, &mut status)
                 }
             },
             (_, None, _) => waits("waiting until the dataset's sources are listed".to_owned()),
@@ -70,37 +70,37 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                     read_only_paths: Vec::new(),
                     top_mode: next.status.top_mode,
                 });
-                tell(inputs, next, mount, work, &mut status)
+                assign(inputs, next, mount, work, &mut status)
             }
         };
-        (status.phase, status.message) = stands;
+        (status.phase, status.message) = current;
         next.mounts.insert(mount.metadata.name.clone(), status);
     }
 }
 
 /// Assigns the mount to its cluster, and returns its reported phase and message.
-fn tell(
+fn assign(
     inputs: &Inputs<'_>,
     next: &mut Plan,
     mount: &DatasetMount,
     work: Work,
     status: &mut DatasetMountStatus,
 ) -> (DatasetMountPhase, String) {
-    let said = match report(inputs, &mount.spec.cluster, &work) {
-        Some(Report::Mount(said)) => Some(said.clone()),
+    let message = match report(inputs, &mount.spec.cluster, &work) {
+        Some(Report::Mount(message)) => Some(message.clone()),
         _ => None,
     };
     if mount.metadata.deletion_timestamp.is_none() {
         next.assignments.insert((mount.spec.cluster.clone(), WorkById(work)));
     }
-    said.map_or((DatasetMountPhase::Mounting, String::new()), |said| reported(status, said))
+    message.map_or((DatasetMountPhase::Mounting, String::new()), |message| reported(status, message))
 }
 
 /// An earlier mount of the same dataset on the same directory, if any.
 fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
     let age = |mount: &DatasetMount| {
-        let stands = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
-        (!stands, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
+        let current = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
+        (!current, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
     };
     let directory = |mount: &DatasetMount| mount.spec.directory.trim_end_matches('/').to_owned();
     live(inputs).find(|other| {
@@ -109,21 +109,21 @@ fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMou
     })
 }
 
-fn reported(status: &mut DatasetMountStatus, said: MountReport) -> (DatasetMountPhase, String) {
-    status.root = Some(said.root).filter(|root| !root.is_empty());
-    status.process = said.process;
-    status.mode = match (said.mounted, said.passthrough) {
+fn reported(status: &mut DatasetMountStatus, reported: MountReport) -> (DatasetMountPhase, String) {
+    status.root = Some(reported.root).filter(|root| !root.is_empty());
+    status.process = reported.process;
+    status.mode = match (reported.mounted, reported.passthrough) {
         (false, _) => String::new(),
-        (true, _) if said.writable => "read-write".to_owned(),
+        (true, _) if reported.writable => "read-write".to_owned(),
         (true, true) => "passthrough".to_owned(),
         (true, false) => "daemon".to_owned(),
     };
-    match said.problem {
+    match reported.problem {
         Some(problem) => {
             let phase = if problem.retrying { DatasetMountPhase::Mounting } else { DatasetMountPhase::Failed };
             (phase, format!("{}: {}", problem.reason, problem.message))
         }
-        None if said.mounted => (DatasetMountPhase::Mounted, said.without_passthrough),
+        None if reported.mounted => (DatasetMountPhase::Mounted, reported.without_passthrough),
         None => (DatasetMountPhase::Mounting, String::new()),
     }
 }

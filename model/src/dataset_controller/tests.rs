@@ -81,7 +81,7 @@ impl World {
         })
     }
 
-    fn say(&mut self, cluster: &str, work: &str, report: Report) {
+    fn add_report(&mut self, cluster: &str, work: &str, report: Report) {
         let id = format!("{work}/default/d/u");
         self.reports.insert((cluster.to_owned(), id), StoredReport { generation: 1, sequence: 0, report });
     }
@@ -94,7 +94,7 @@ impl World {
     fn scanned_by(&mut self, cluster: &str) {
         let version =
             Version { root: "r".into(), totals: Totals { files: 3, directories: 1, bytes: 4096 }, digested: false };
-        self.say(
+        self.add_report(
             cluster,
             "scan",
             Report::Scan(ScanReport {
@@ -161,7 +161,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
     let mut world = World::new("file:///data", &["a", "b"]);
     assert_eq!(work_by_cluster(&world.plan()), [("a", "scan/default/d/u".to_owned())]);
     let problem = Problem { reason: "NotFound".into(), message: "/data does not exist".into(), retrying: false };
-    world.say(
+    world.add_report(
         "a",
         "scan",
         Report::Scan(ScanReport {
@@ -176,7 +176,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
     assert_eq!(work_by_cluster(&world.plan()).len(), 2);
     let version =
         Version { root: "r".into(), totals: Totals { files: 3, directories: 1, bytes: 4096 }, digested: false };
-    world.say(
+    world.add_report(
         "b",
         "scan",
         Report::Scan(ScanReport {
@@ -200,7 +200,7 @@ fn new_dataset_is_scanned_by_one_cluster_at_a_time() {
 fn unreadable_source_fails_with_each_agents_error() {
     let mut world = World::new("file:///data", &["a"]);
     let problem = Problem { reason: "NotFound".into(), message: "/data does not exist".into(), retrying: false };
-    world.say(
+    world.add_report(
         "a",
         "scan",
         Report::Scan(ScanReport {
@@ -225,7 +225,7 @@ fn only_the_owning_cluster_scans_files_in_a_storage() {
     let scan = ("b", "scan/default/d/u".to_owned());
     assert_eq!(work_by_cluster(&world.plan()), std::slice::from_ref(&scan));
     let problem = Problem { reason: "NotFound".into(), message: "no such folder".into(), retrying: false };
-    world.say(
+    world.add_report(
         "b",
         "scan",
         Report::Scan(ScanReport {
@@ -279,7 +279,7 @@ fn scan_finds(world: &mut World, root: &str, files: u64) -> Plan {
     });
     let version = Version { root: root.into(), totals: Totals { files, directories: 1, bytes: 1 }, digested: false };
     let request = asked.expect("a scan is asked for");
-    world.say(
+    world.add_report(
         "a",
         "scan",
         Report::Scan(ScanReport {
@@ -348,11 +348,11 @@ fn change_during_a_scan_queues_another_without_interrupting() {
     world.scanned();
     notice(&mut world);
     world.now = Timestamp::from_second(60).unwrap();
-    let begun = world.plan();
-    world.dataset.status = Some(begun.status.clone());
+    let started = world.plan();
+    world.dataset.status = Some(started.status.clone());
     assert!(notice(&mut world), "the listing may have passed the place already");
     assert!(!notice(&mut world));
-    assert_eq!(world.plan().assignments, begun.assignments, "the same scan goes on");
+    assert_eq!(world.plan().assignments, started.assignments, "the same scan goes on");
     list_again(&mut world, "other");
     assert!(world.plan().assignments.is_empty());
     world.now = Timestamp::from_second(65).unwrap();
@@ -380,7 +380,7 @@ fn failed_rescan_keeps_the_version() {
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "1".into());
     let request = "1970-01-01T00:00:00Z/1".to_owned();
     let problem = Some(Problem { reason: "Denied".into(), message: "no".into(), retrying: true });
-    world.say(
+    world.add_report(
         "a",
         "scan",
         Report::Scan(ScanReport {
@@ -394,8 +394,8 @@ fn failed_rescan_keeps_the_version() {
     );
     let status = world.plan().status;
     assert_eq!((status.phase, status.root.as_deref()), (DatasetPhase::Bound, Some("r")));
-    let told = status.conditions.iter().find(|condition| condition.kind == "Scanned").unwrap();
-    assert_eq!((told.reason.as_str(), told.message.as_str()), ("SourceUnreadable", "a: Denied: no"));
+    let reported = status.conditions.iter().find(|condition| condition.kind == "Scanned").unwrap();
+    assert_eq!((reported.reason.as_str(), reported.message.as_str()), ("SourceUnreadable", "a: Denied: no"));
 }
 
 #[test]
@@ -434,14 +434,14 @@ fn cache_report_sets_the_location_status_and_totals() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     world.place_in(&["a"]);
-    let said = CacheReport {
+    let reported = CacheReport {
         phase: CachePhase::Filling,
         root: "r".into(),
         cached_bytes: 1024,
         total_bytes: 4096,
         ..Default::default()
     };
-    world.say("a", "cache", Report::Cache(said));
+    world.add_report("a", "cache", Report::Cache(reported));
     let next = world.plan();
     let status = next.cache_locations[0].status.clone().unwrap();
     assert_eq!((status.cached_fraction, status.root.as_deref()), (0.25, Some("r")));
@@ -506,9 +506,9 @@ fn mount_caches_on_demand_and_placement_prefetches() {
 
     world.place_in(&["b"]);
     assert_eq!(on_demand(&world.plan()), Some(false));
-    let said = MountReport { mounted: true, root: "r".into(), passthrough: true, ..MountReport::default() };
+    let reported = MountReport { mounted: true, root: "r".into(), passthrough: true, ..MountReport::default() };
     let id = ("b".to_owned(), "mount/default/d/m".to_owned());
-    world.reports.insert(id, StoredReport { generation: 1, sequence: 0, report: Report::Mount(said) });
+    world.reports.insert(id, StoredReport { generation: 1, sequence: 0, report: Report::Mount(reported) });
     let status = &world.plan().mounts["m"];
     assert_eq!(
         (status.phase, status.mode.as_str(), status.root.as_deref()),
@@ -628,18 +628,18 @@ fn writes_trigger_one_rescan() {
     world.mount("m", "a", "/mnt");
     writable(&mut world, "ReadWriteMany");
     world.now = Timestamp::from_second(1000).unwrap();
-    let said = |written: &str| MountReport { written: written.into(), writable: true, ..MountReport::default() };
+    let reported = |written: &str| MountReport { written: written.into(), writable: true, ..MountReport::default() };
     let settle = |world: &mut World| {
         world.dataset.status = Some(world.plan().status);
         world.plan().assignments.into_iter().filter(|(_, work)| matches!(work.0, Work::Scan(_))).count()
     };
     assert_eq!(settle(&mut world), 0);
-    world.say("a", "mount", Report::Mount(said("1")));
+    world.add_report("a", "mount", Report::Mount(reported("1")));
     assert_eq!(settle(&mut world), 1);
     list_again(&mut world, "other");
     assert_eq!(settle(&mut world), 0, "it was told once");
     world.now = Timestamp::from_second(2000).unwrap();
-    world.say("a", "mount", Report::Mount(said("2")));
+    world.add_report("a", "mount", Report::Mount(reported("2")));
     assert_eq!(settle(&mut world), 1);
     list_again(&mut world, "third");
     world.now = Timestamp::from_second(3000).unwrap();

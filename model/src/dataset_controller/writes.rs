@@ -166,8 +166,8 @@ fn sees(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
 /// An earlier writable mount of the dataset, if any.
 fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
     let age = |mount: &DatasetMount| {
-        let stands = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
-        (!stands, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
+        let current = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
+        (!current, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
     };
     live(inputs).filter(|other| wanted(inputs, other)).find(|other| age(other) < age(mount))
 }
@@ -184,7 +184,7 @@ pub(super) fn notice(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
 
 /// Combines the write tokens of all writable mounts and volumes into one that changes on every write.
 fn written(inputs: &Inputs<'_>) -> String {
-    let mut said: Vec<String> = Vec::new();
+    let mut reported: Vec<String> = Vec::new();
     for ((cluster, id), stored) in inputs.reports {
         let (name, written) = match &stored.report {
             Report::Mount(mount) => (id.rsplit('/').next().unwrap_or_default(), &mount.written),
@@ -192,8 +192,8 @@ fn written(inputs: &Inputs<'_>) -> String {
             _ => continue,
         };
         if !written.is_empty() {
-            said.push(format!("{name}={written}"));
+            reported.push(format!("{name}={written}"));
         }
     }
-    said.join(",")
+    reported.join(",")
 }

@@ -52,7 +52,7 @@ impl Fixture {
             mounts: &self.mount.iter().collect::<Vec<_>>(),
             assigned: self.assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work)),
             report: self.report.as_ref(),
-            turn: None,
+            dependency_state: None,
             now: Timestamp::UNIX_EPOCH,
         });
         let known = self.mount.take().and_then(|mount| mount.status);
@@ -62,9 +62,9 @@ impl Fixture {
             .next()
             .map(|spec| DatasetMount { status: known, ..DatasetMount::new("n", "m", spec) });
         self.assigned = next.assignment;
-        let said = next.status.operation.clone();
+        let reported = next.status.operation.clone();
         self.operation.status = Some(next.status);
-        (said.phase, said.reason, said.message)
+        (reported.phase, reported.reason, reported.message)
     }
 
     fn mounted(&mut self, phase: DatasetMountPhase) {
@@ -72,7 +72,7 @@ impl Fixture {
         self.mount.as_mut().unwrap().status = Some(status);
     }
 
-    fn says(&mut self, phase: ProcessPhase, message: &str) {
+    fn set_report(&mut self, phase: ProcessPhase, message: &str) {
         self.report = Some(ProcessReport { phase, message: message.to_owned(), ..ProcessReport::default() });
     }
 }
@@ -88,10 +88,10 @@ fn host_is_assigned_after_mounting_and_stays_assigned_for_the_log() {
     played.mounted(DatasetMountPhase::Mounted);
     assert_eq!(played.step().1, "Starting");
     assert_eq!(played.assigned.as_ref().unwrap().1.directory, "/run/fluvial/processes/u");
-    played.says(ProcessPhase::Running, "");
+    played.set_report(ProcessPhase::Running, "");
     assert_eq!(played.step().1, "Running");
     assert!(played.mount.is_some());
-    played.says(ProcessPhase::Done, "it ended with 0");
+    played.set_report(ProcessPhase::Done, "it ended with 0");
     assert_eq!(played.step(), (Complete, "Processed".to_owned(), "it ended with 0".to_owned()));
     played.report = None;
     assert_eq!(played.step().0, Complete);
@@ -126,7 +126,7 @@ fn cancellation_waits_for_the_agents_report() {
     assert_eq!(played.step().1, "Cancelling");
     assert!(played.assigned.as_ref().unwrap().1.cancel);
     assert_eq!(played.step().0, OperationPhase::Executing);
-    played.says(ProcessPhase::Stopped, "stopped");
+    played.set_report(ProcessPhase::Stopped, "stopped");
     assert_eq!(played.step().0, OperationPhase::Cancelled);
     let mut early = Fixture::new(json!({ "cancel": true }));
     assert_eq!(early.step().0, OperationPhase::Cancelled);

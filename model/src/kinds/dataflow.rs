@@ -404,7 +404,7 @@ mod tests {
 
     use super::*;
 
-    fn told(steps: &Value) -> String {
+    fn errors_of(steps: &Value) -> String {
         let spec = json!({ "parameters": { "set": "d" }, "steps": steps });
         let mut errors = FieldErrors::default();
         DataFlow::new("n", "flow", serde_json::from_value(spec).unwrap()).validate(None, &mut errors);
@@ -419,7 +419,7 @@ mod tests {
             step
         };
         let first = || load("a", "${parameters.set}", json!({}));
-        assert_eq!(told(&json!([first(), load("b", "${steps.a.message}", json!({ "dependsOn": ["a"] }))])), "");
+        assert_eq!(errors_of(&json!([first(), load("b", "${steps.a.message}", json!({ "dependsOn": ["a"] }))])), "");
         for (steps, field) in [
             (json!([]), "spec.steps:"),
             (json!([first(), first()]), "spec.steps[1].name"),
@@ -430,8 +430,8 @@ mod tests {
             (json!([load("a", "", json!({}))]), "spec.steps[0].spec.dataset.name"),
             (json!([load("A", "d", json!({}))]), "spec.steps[0].name"),
         ] {
-            let told = told(&steps);
-            assert!(told.starts_with(field), "{field}: {told}");
+            let message = errors_of(&steps);
+            assert!(message.starts_with(field), "{field}: {message}");
         }
     }
 }

@@ -321,7 +321,7 @@ mod tests {
 
     use super::*;
 
-    fn told(spec: Value) -> String {
+    fn errors_of(spec: Value) -> String {
         let mut errors = FieldErrors::default();
         DataProcess::new("n", "train", serde_json::from_value(spec).unwrap()).validate(None, &mut errors);
         errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
@@ -332,8 +332,8 @@ mod tests {
         let dataset = json!({ "name": "d", "mountPath": "/data" });
         let script = json!({ "script": { "source": "exit 0" } });
         let job = |containers| json!({ "job": { "podSpec": { "containers": containers } } });
-        assert_eq!(told(json!({ "dataset": dataset, "processor": script })), "");
-        assert_eq!(told(json!({ "dataset": dataset, "processor": job(json!([{ "name": "a" }])) })), "");
+        assert_eq!(errors_of(json!({ "dataset": dataset, "processor": script })), "");
+        assert_eq!(errors_of(json!({ "dataset": dataset, "processor": job(json!([{ "name": "a" }])) })), "");
         let mounted = json!({ "script": { "source": "x", "volumeMounts": [{ "name": "v", "mountPath": "/data" }] } });
         for (dataset, processor, field) in [
             (dataset.clone(), json!({}), "spec.processor:"),
@@ -345,8 +345,8 @@ mod tests {
             (json!({ "name": "d", "mountPath": "/a", "subPath": "../b" }), script.clone(), "spec.dataset.subPath"),
             (json!({ "name": "d", "mountPath": "/a", "namespace": "o" }), script.clone(), "spec.dataset.namespace"),
         ] {
-            let told = told(json!({ "dataset": dataset, "processor": processor }));
-            assert!(told.starts_with(field) && !told.contains("; "), "{field}: {told}");
+            let message = errors_of(json!({ "dataset": dataset, "processor": processor }));
+            assert!(message.starts_with(field) && !message.contains("; "), "{field}: {message}");
         }
     }
 

@@ -337,8 +337,8 @@ impl OperationStatus {
 
     /// Returns to the phase before the pause.
     pub fn resume(&mut self) {
-        let has_begun = self.started_time.is_some();
-        self.phase = if has_begun { OperationPhase::Executing } else { OperationPhase::Pending };
+        let has_started = self.started_time.is_some();
+        self.phase = if has_started { OperationPhase::Executing } else { OperationPhase::Pending };
         self.message.clear();
     }
 

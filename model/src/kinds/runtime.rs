@@ -59,14 +59,14 @@ impl TieredStore {
     /// The total capacity of all tiers; `None` if no quota is set.
     #[must_use]
     pub fn bytes(&self) -> Option<u64> {
-        let room = |level: &TierLevel| match (&level.quota, &level.quota_list) {
+        let capacity = |level: &TierLevel| match (&level.quota, &level.quota_list) {
             (Some(quota), _) => quota.bytes(),
             (None, Some(list)) => {
                 list.split(',').map(|quota| Quantity::Text(quota.trim().to_owned()).bytes()).reduce(sum).flatten()
             }
             (None, None) => None,
         };
-        self.levels.iter().flatten().map(room).reduce(sum).flatten()
+        self.levels.iter().flatten().map(capacity).reduce(sum).flatten()
     }
 }
 

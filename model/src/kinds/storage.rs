@@ -89,7 +89,7 @@ impl Resource for Storage {
         validate_options(&self.spec.options, &self.spec.encrypt_options, &spec, errors);
         match NameRule::Dns1123Subdomain.problem(&self.spec.cluster) {
             _ if self.spec.cluster.is_empty() => {
-                errors.required(&spec.key("cluster"), "the cluster that the place belongs to")
+                errors.required(&spec.key("cluster"), "the cluster that the location belongs to")
             }
             Some(problem) => errors.invalid(&spec.key("cluster"), &self.spec.cluster, problem),
             None => {}

@@ -121,8 +121,8 @@ impl Repetition {
 
     /// Suspends the recurrence if the operation is paused.
     #[must_use]
-    pub fn suspended_if(mut self, rests: bool) -> Self {
-        self.trigger.suspend |= rests;
+    pub fn suspended_if(mut self, is_paused: bool) -> Self {
+        self.trigger.suspend |= is_paused;
         self
     }
 
@@ -263,11 +263,12 @@ fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
         if rule.cluster.is_some() && !of_cluster.contains(&rule.event) {
             errors.push(&at.key("cluster"), "is only valid for events of clusters and caches");
         }
-        let is_told = rule.event == EventKind::CloudEvent;
-        if is_told && rule.hook.as_ref().is_none_or(String::is_empty) {
-            errors.required(&at.key("hook"), "the SourceHook that the event is told to");
+        let is_reported = rule.event == EventKind::CloudEvent;
+        if is_reported && rule.hook.as_ref().is_none_or(String::is_empty) {
+            errors.required(&at.key("hook"), "the SourceHook that receives the event");
         }
-        for (field, _) in [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, it)| !is_told && it.is_some())
+        for (field, _) in
+            [("hook", &rule.hook), ("type", &rule.kind)].iter().filter(|(_, it)| !is_reported && it.is_some())
         {
             errors.push(&at.key(field), "is only valid for the CloudEvent event");
         }
@@ -325,24 +326,24 @@ mod tests {
 
     #[test]
     fn invalid_schedules_are_rejected_with_the_field_path() {
-        let told = |policy, schedule, trigger: Option<Trigger>| {
+        let message = |policy, schedule, trigger: Option<Trigger>| {
             let mut errors = FieldErrors::default();
             let metadata = ObjectMeta { name: "nightly".to_owned(), ..ObjectMeta::default() };
             check(&metadata, (policy, schedule, trigger.as_ref()), false, &mut errors);
             errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
         };
-        assert_eq!(told("Cron", "*/2 * * * *", None), "");
-        assert_eq!(told("Once", "ignored", None), "");
-        assert!(told("Sometimes", "", None).contains("spec.policy"));
-        assert!(told("Cron", "", None).contains("spec.schedule"));
-        assert!(told("Cron", "61 * * * *", None).contains("spec.schedule"));
-        let never = told("Cron", "0 0 30 2 *", None);
+        assert_eq!(message("Cron", "*/2 * * * *", None), "");
+        assert_eq!(message("Once", "ignored", None), "");
+        assert!(message("Sometimes", "", None).contains("spec.policy"));
+        assert!(message("Cron", "", None).contains("spec.schedule"));
+        assert!(message("Cron", "61 * * * *", None).contains("spec.schedule"));
+        let never = message("Cron", "0 0 30 2 *", None);
         assert!(never.contains("never comes"), "{never}");
         let zone = Trigger { time_zone: "Mars/North".to_owned(), ..Trigger::default() };
-        assert!(told("Cron", "@daily", Some(zone)).contains("spec.trigger.timeZone"));
-        assert!(told("OnEvent", "", None).contains("spec.trigger.events"));
+        assert!(message("Cron", "@daily", Some(zone)).contains("spec.trigger.timeZone"));
+        assert!(message("OnEvent", "", None).contains("spec.trigger.events"));
         let rule = EventRule { event: EventKind::OperationEnded, ..EventRule::default() };
         let rule = Trigger { events: vec![rule], ..Trigger::default() };
-        assert!(told("OnEvent", "", Some(rule)).contains("spec.trigger.events[0].operation"));
+        assert!(message("OnEvent", "", Some(rule)).contains("spec.trigger.events[0].operation"));
     }
 }

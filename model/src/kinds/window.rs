@@ -147,17 +147,17 @@ mod tests {
 
     #[test]
     fn invalid_windows_are_rejected_with_the_field_path() {
-        let told = |window: &Window| {
+        let message = |window: &Window| {
             let mut errors = FieldErrors::default();
             window.check(&Path::root("spec"), &mut errors);
             errors.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
         };
-        assert_eq!(told(&window(&[], "00:00", "23:59", "")), "");
+        assert_eq!(message(&window(&[], "00:00", "23:59", "")), "");
         for wrong in ["24:00", "7:00", "12", "12:60", "+1:00", "noon", "12:00:00"] {
-            assert!(told(&window(&[], "00:00", wrong, "")).contains("spec.end"), "{wrong}");
+            assert!(message(&window(&[], "00:00", wrong, "")).contains("spec.end"), "{wrong}");
         }
-        assert!(told(&window(&[], "", "01:00", "")).contains("spec.start"));
-        assert!(told(&window(&[], "00:00", "01:00", "Mars/North")).contains("spec.timeZone"));
+        assert!(message(&window(&[], "", "01:00", "")).contains("spec.start"));
+        assert!(message(&window(&[], "00:00", "01:00", "Mars/North")).contains("spec.timeZone"));
     }
 
     proptest! {

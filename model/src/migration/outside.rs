@@ -117,18 +117,18 @@ pub(super) fn route(
         return route::direct(sources, target, clusters);
     }
     let mut keepers = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
-    let found = match keepers.find(|keeper| !keeper.is_empty()) {
-        Some(keeper) => by_keeper(sources, &of(keeper), clusters),
+    let found = match keepers.find(|owner| !owner.is_empty()) {
+        Some(owner) => by_keeper(sources, &of(owner), clusters),
         None => route::by_any(sources, of, clusters),
     };
     found.map(|route| Route { name: "push", ..route })
 }
 
 fn by_keeper(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, Cluster>) -> Result<Route, NoRoute> {
-    let keeper = &target.spec.cluster;
-    let alone = clusters.get_key_value(keeper).map(|(name, cluster)| (name.clone(), cluster.clone()));
+    let owner = &target.spec.cluster;
+    let alone = clusters.get_key_value(owner).map(|(name, cluster)| (name.clone(), cluster.clone()));
     route::direct(sources, target, &alone.into_iter().collect()).map_err(|none| {
-        let why = format!("only cluster {keeper} has the keys, and its agent does not reach the dataset");
+        let why = format!("only cluster {owner} has the keys, and its agent does not reach the dataset");
         NoRoute { reasons: vec![why], ..none }
     })
 }

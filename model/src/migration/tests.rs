@@ -86,7 +86,7 @@ impl World {
             assigned,
             report,
             not_served: None,
-            turn: None,
+            dependency_state: None,
             now: NOW,
         }
     }
@@ -136,9 +136,9 @@ fn migration_over_budget_does_not_start() {
     assert_eq!((next.status.operation.reason.as_str(), next.assignment), ("OverBudget", None));
     assert!(next.status.operation.message.contains("10.00"), "{}", next.status.operation.message);
     world.operation.spec.max_cost = Some(10.0);
-    let begun = step(&world.inputs(None, None));
-    assert!(begun.assignment.is_some());
-    let mut refused = begun.status.operation;
+    let started = step(&world.inputs(None, None));
+    assert!(started.assignment.is_some());
+    let mut refused = started.status.operation;
     crate::budget::refuse(&mut refused, "nothing is left", NOW);
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "OverBudget"));
 }
@@ -374,11 +374,11 @@ proptest! {
         for (phase, cancel) in phases {
             world.operation.spec.cancel |= cancel;
             let phase = all[usize::from(phase)];
-            let said = if phase == MigratePhase::Done { done("full") } else { report(phase) };
+            let reported = if phase == MigratePhase::Done { done("full") } else { report(phase) };
             let before = world.operation.status.clone().unwrap();
             let next = {
                 let held = assigned.as_ref().map(|(c, w)| (c.as_str(), w));
-                step(&world.inputs(held, Some(&said)))
+                step(&world.inputs(held, Some(&reported)))
             };
             if before.operation.phase.is_final() {
                 prop_assert_eq!(next.status.operation.phase, before.operation.phase);
@@ -396,17 +396,17 @@ fn relay_serves_the_sources_until_the_copy_is_done() {
     let mut world = world();
     world.storages.get_mut("st").unwrap().spec.uri = "file:///disk".to_owned();
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = "a:1".to_owned();
-    let begun = step(&world.inputs(None, None));
-    let (executor, work) = begun.assignment.clone().unwrap();
-    let (server, serve) = begun.serving.unwrap();
+    let started = step(&world.inputs(None, None));
+    let (executor, work) = started.assignment.clone().unwrap();
+    let (server, serve) = started.serving.unwrap();
     assert_eq!((executor.as_str(), server.as_str(), serve.peer.as_str()), ("b", "a", "b"));
     assert_eq!((&serve.sources, &serve.operation), (&work.sources, &work.operation));
     assert_eq!(serve.peer_address, "", "the other one listens nowhere");
-    let plan = begun.status.plan.clone().unwrap();
+    let plan = started.status.plan.clone().unwrap();
     assert_eq!((plan.route.as_str(), plan.through.as_str()), ("relay", "a"));
     let target = Work::Migrate(work.clone());
     assert_eq!(target.endpoints().count(), 1, "the secrets of the sources stay with who opens them");
-    world.operation.status = Some(begun.status);
+    world.operation.status = Some(started.status);
 
     // The relay restarts at another address, and the assignment is updated.
     world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().address = "a:2".to_owned();

@@ -104,11 +104,11 @@ fn truncated_reasons_prefer_rejected_clusters() {
     let mut all: Vec<Cluster> = (0..500).map(|n| cluster(&format!("c{n:03}"), "x", ClusterState::Ready)).collect();
     all[7].spec.drain = true;
     let decision = place(&ClusterChoice::default(), &all, &[], None);
-    assert_eq!(decision.told(500), decision.reasons);
-    let told = decision.told(10);
-    assert_eq!(told["c007"], "not chosen: it is being drained or removed");
-    assert_eq!(told["*"], "490 more clusters are chosen, 0 more are not");
-    assert_eq!(told.len(), 11);
+    assert_eq!(decision.top_reasons(500), decision.reasons);
+    let reported = decision.top_reasons(10);
+    assert_eq!(reported["c007"], "not chosen: it is being drained or removed");
+    assert_eq!(reported["*"], "490 more clusters are chosen, 0 more are not");
+    assert_eq!(reported.len(), 11);
 }
 
 proptest! {

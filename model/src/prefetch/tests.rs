@@ -63,7 +63,7 @@ impl World {
             held: &BTreeMap::new(),
             assigned: &self.assigned,
             reports: &self.reports.iter().map(|(name, report)| (name.clone(), report)).collect(),
-            turn: None,
+            dependency_state: None,
             now: NOW,
         });
         self.operation.status = Some(next.status.clone());
@@ -85,9 +85,9 @@ impl World {
 fn load_runs_in_all_caching_clusters_and_completes_with_the_last() {
     let mut world = world();
     world.operation.spec.target = vec![LoadTarget { path: "/models/x/".into(), replicas: Some(2) }];
-    let begun = world.step();
-    assert_eq!(begun.assignments.keys().collect::<Vec<_>>(), ["a", "b"]);
-    assert_eq!(begun.assignments["a"].paths, ["models/x"]);
+    let started = world.step();
+    assert_eq!(started.assignments.keys().collect::<Vec<_>>(), ["a", "b"]);
+    assert_eq!(started.assignments["a"].paths, ["models/x"]);
     world.report("a", report("r1", LoadPhase::Done, 100));
     world.report("b", report("r1", LoadPhase::Loading, 40));
     let half = world.step();

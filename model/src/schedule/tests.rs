@@ -132,21 +132,21 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
 #[test]
 fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     let minute = |number: i64| at(1_000_000_000 + number * 60);
-    let begun = |policy| {
+    let started = |policy| {
         let trigger = Trigger { concurrency_policy: Some(policy), ..Trigger::default() };
         let mut played = Fixture::new("Cron", "* * * * *", &trigger);
         assert!(played.look(minute(0), &[]).is_none());
         let times = [1, 2, 3].map(|number| played.look(minute(number), &[]).is_some());
         (played, times)
     };
-    let (mut played, times) = begun(ConcurrencyPolicy::Forbid);
+    let (mut played, times) = started(ConcurrencyPolicy::Forbid);
     assert_eq!(times, [true, false, false]);
     assert!(played.status.message.contains("waits for the end of nightly-"), "{}", played.status.message);
     played.end_all(minute(4));
     assert!(played.look(minute(4), &[]).is_some() && played.look(minute(4), &[]).is_none(), "one for all that waited");
-    let (played, times) = begun(ConcurrencyPolicy::Allow);
+    let (played, times) = started(ConcurrencyPolicy::Allow);
     assert_eq!((times, played.status.runs.unwrap().active.len()), ([true; 3], 2), "the third is new");
-    let (played, times) = begun(ConcurrencyPolicy::Replace);
+    let (played, times) = started(ConcurrencyPolicy::Replace);
     let phases: Vec<OperationPhase> = played.runs.values().map(|run| run.phase).collect();
     assert_eq!(times, [true; 3]);
     assert_eq!(phases, [OperationPhase::Cancelled, OperationPhase::Cancelled, OperationPhase::Pending]);
@@ -193,14 +193,14 @@ fn threshold_event_fires_again_only_after_recovery() {
     let rule = crate::kinds::EventRule { event: EventKind::CacheBelow, percent: Some(80), ..Default::default() };
     let mut played = Fixture::new("OnEvent", "", &Trigger { events: vec![rule], ..Trigger::default() });
     let mut second = 1_000_000_000;
-    let mut runs = |stands: &str| {
+    let mut runs = |current: &str| {
         second += 1;
-        let begins = played.look(at(second), &[stands]).is_some();
+        let begins = played.look(at(second), &[current]).is_some();
         played.end_all(at(second));
         begins
     };
-    let stands = ["", "below", "below", "", "", "below", "below"];
-    assert_eq!(stands.map(&mut runs), [false, true, false, false, false, true, false]);
+    let current = ["", "below", "below", "", "", "below", "below"];
+    assert_eq!(current.map(&mut runs), [false, true, false, false, false, true, false]);
 }
 
 #[test]
@@ -209,8 +209,8 @@ fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     played.look(at(1_000_000_000), &[]);
     assert_eq!(played.status.phase, OperationPhase::Pending);
     assert!(played.status.message.starts_with("runs for the first time at 2001-09-09T01:47:00Z"));
-    let begun = played.look(at(1_000_000_060), &[]).unwrap();
-    assert_eq!(played.status.last_schedule_time, Some(begun));
+    let started = played.look(at(1_000_000_060), &[]).unwrap();
+    assert_eq!(played.status.last_schedule_time, Some(started));
     played.end_all(at(1_000_000_070));
     played.look(at(1_000_000_071), &[]);
     assert_eq!(played.status.phase, OperationPhase::Complete);

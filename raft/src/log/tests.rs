@@ -139,9 +139,9 @@ async fn a_torn_write_is_dropped_if_unacknowledged_and_detected_if_acknowledged(
     let after = image(&path);
     let (start, end) = (before[1].1.len(), after[1].1.len());
     assert!(end > start, "the write-ahead log has grown");
-    let torn = |length: usize, mark: &(&'static str, Vec<u8>)| {
+    let torn = |length: usize, counter: &(&'static str, Vec<u8>)| {
         let log = ("db-wal", after[1].1[..length].to_vec());
-        opened(&[after[0].clone(), log, mark.clone()])
+        opened(&[after[0].clone(), log, counter.clone()])
     };
     for length in (start..end).step_by(61).chain([end - 1]) {
         // The commit counter is written after the sync; here the crash came first.

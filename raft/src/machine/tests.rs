@@ -140,7 +140,7 @@ proptest! {
                     let (results, events) =
                         catalog.apply(&[entry(index as u64, v1::command::Kind::Txn(txn.into()))]).unwrap();
                     prop_assert_eq!(results, vec![Applied::Txn(expected)]);
-                    prop_assert_eq!(trail::head(&catalog.db).unwrap().sequence, recorded);
+                    prop_assert_eq!(audit_log::head(&catalog.db).unwrap().sequence, recorded);
                     let expected = match oracle.states.len() as u64 - 1 {
                         now if now > newest => oracle.events(now),
                         _ => Vec::new(),
@@ -154,7 +154,7 @@ proptest! {
                     prop_assert_eq!(results, vec![Applied::Compacted { oldest: Revision(oracle.compacted) }]);
                 }
                 Step::Reopen => {
-                    catalog.seal();
+                    catalog.write_checksum();
                     drop(catalog);
                     catalog = Catalog::open(dir.path(), false).unwrap();
                     prop_assert_eq!(catalog.at.revision, newest);

@@ -55,7 +55,7 @@ impl Agent {
             *started.lock().unwrap_or_else(PoisonError::into_inner) = Some(ledger);
             let Ok(Opened { uplink, ledger, state, profile }) = opened else { return };
             tokio::spawn(uplink.run());
-            tokio::spawn(tell(
+            tokio::spawn(forward(
                 state,
                 Arc::clone(&stage),
                 promises.lock().unwrap_or_else(PoisonError::into_inner).cluster.clone(),
@@ -98,7 +98,7 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
         process,
         ..AgentReport::default()
     };
-    let (profile, said) = watch::channel(profile);
+    let (profile, reported) = watch::channel(profile);
     let (follow, state) = watch::channel(UplinkState::Connecting);
     let uplink = Uplink {
         dir: home,
@@ -112,7 +112,7 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
         rates: Rates::default(),
         channel: watch::Sender::default(),
         state: follow,
-        profile: said,
+        profile: reported,
         files: None,
         logs: Logs { processes: Processes::new(dir, "none".into(), None), kubernetes: None },
         cancel: CancellationToken::new(),
@@ -121,10 +121,10 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
 }
 
 /// Records changes of the uplink's state.
-async fn tell(mut state: watch::Receiver<UplinkState>, stage: Arc<Stage>, cluster: String) {
+async fn forward(mut state: watch::Receiver<UplinkState>, stage: Arc<Stage>, cluster: String) {
     while state.changed().await.is_ok() {
         let now = state.borrow_and_update().clone();
-        stage.trace.say(format_args!("the agent of {cluster}: {now:?}"));
+        stage.trace.record(format_args!("the agent of {cluster}: {now:?}"));
         stage.figures.count(match now {
             UplinkState::Connected { .. } => "sessions",
             UplinkState::Conflict { .. } => "sessions refused for another agent",
@@ -146,7 +146,7 @@ impl Worker {
         loop {
             // After a disk error, the next round retries.
             if let Err(error) = self.once().await {
-                self.stage.trace.say(format_args!("a ledger refuses: {:#}", anyhow::Error::from(error)));
+                self.stage.trace.record(format_args!("a ledger refuses: {:#}", anyhow::Error::from(error)));
             }
             tokio::time::sleep(Duration::from_millis(1 + self.stage.below(150))).await;
         }
@@ -176,8 +176,9 @@ impl Worker {
     /// Records which reports a hub has confirmed as stored.
     fn note_stored(&self, entries: &[Entry]) {
         let unsent = self.ledger.unsent(usize::MAX, &HashSet::new());
-        for Entry { assignment, said, .. } in entries {
-            let Some(last) = said.as_ref().filter(|_| !unsent.iter().any(|unsent| unsent.id == assignment.id)) else {
+        for Entry { assignment, last_report: reports, .. } in entries {
+            let Some(last) = reports.as_ref().filter(|_| !unsent.iter().any(|unsent| unsent.id == assignment.id))
+            else {
                 continue;
             };
             // This holds even if the agent has a newer report.
@@ -203,7 +204,7 @@ impl Worker {
         // No report follows the final one, so its loss cannot be masked.
         let over = last
             .as_ref()
-            .is_some_and(|last| matches!(&last.report, Report::Cache(said) if said.phase == CachePhase::Ready));
+            .is_some_and(|last| matches!(&last.report, Report::Cache(reported) if reported.phase == CachePhase::Ready));
         if last.is_none() || !(over || self.stage.stopping()) {
             let phase = if self.stage.below(3) == 0 { CachePhase::Ready } else { CachePhase::Filling };
             let cached_bytes = self.stage.value();

@@ -14,7 +14,7 @@ use fluvial_model::report::{StoredReport, reports_prefix, split_report_key};
 use fluvial_model::store::KeyValue;
 use fluvial_raft::{Consistency, ListRequest};
 
-use crate::wishes::SECRET;
+use crate::assignments::SECRET;
 
 /// Whether the agent of `cluster` and the store agree.
 ///
@@ -40,11 +40,12 @@ pub async fn agree(objects: Objects, cluster: String, ledger: Ledger) -> Result<
 
     let stored = list(reports_prefix(&cluster)).await?;
     let stored: BTreeMap<String, StoredReport> = stored.iter().filter_map(report).collect();
-    let said =
-        entries.into_iter().filter_map(|entry| Some((entry.assignment.id.clone(), Arc::unwrap_or_clone(entry.said?))));
-    let said: BTreeMap<String, StoredReport> = said.collect();
-    same(&cluster, "reported", &said, "stored", &stored)?;
-    if said.len() < wanted.len() {
+    let reported = entries
+        .into_iter()
+        .filter_map(|entry| Some((entry.assignment.id.clone(), Arc::unwrap_or_clone(entry.last_report?))));
+    let reported: BTreeMap<String, StoredReport> = reported.collect();
+    same(&cluster, "reported", &reported, "stored", &stored)?;
+    if reported.len() < wanted.len() {
         return Err(format!("{cluster}: not everything is reported on"));
     }
     Ok(())

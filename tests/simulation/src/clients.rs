@@ -81,7 +81,7 @@ impl Client {
         let answered = answered.then(|| self.stage.moment());
         let revision = revision.map(|revision| revision.0);
         let operation = Operation { client: self.me, kind, called, answered, revision };
-        self.stage.trace.say(format_args!("{key} {operation}"));
+        self.stage.trace.record(format_args!("{key} {operation}"));
         self.stage.figures.count("operations");
         self.stage.records().operations.entry(key.to_owned()).or_default().push(operation);
     }
@@ -237,7 +237,7 @@ pub async fn watch(stage: Arc<Stage>) {
         let Some(seat) = stage.seat() else { continue };
         let watched = {
             let mut records = stage.records();
-            records.watched.push(Watched { from: at, upto: at, told: Vec::new() });
+            records.watched.push(Watched { from: at, upto: at, notifications: Vec::new() });
             records.watched.len() - 1
         };
         let (telling, store) = (Arc::clone(&stage), seat.store.clone());
@@ -277,14 +277,15 @@ async fn follow(stage: Arc<Stage>, store: fluvial_raft::RaftStore, watched: usiz
         };
         let mut records = stage.records();
         let watched = &mut records.watched[watched];
-        let told = events.iter().map(|event| {
+        let notifications = events.iter().map(|event| {
             let value = event.value.as_ref().map_or(0, |kv| number(&kv.value));
             (event.revision.0, event.key.clone(), value)
         });
-        let before = watched.told.len();
-        watched.told.extend(told);
-        stage.figures.add("events watched", (watched.told.len() - before) as u64);
-        let early = watched.told[before..].iter().find(|told| told.0 <= watched.upto).cloned();
+        let before = watched.notifications.len();
+        watched.notifications.extend(notifications);
+        stage.figures.add("events watched", (watched.notifications.len() - before) as u64);
+        let early =
+            watched.notifications[before..].iter().find(|notifications| notifications.0 <= watched.upto).cloned();
         let upto = watch.revision().0;
         let fault = match early {
             Some(early) => Some(format!("{early:?} was told to who had everything up to {}", watched.upto)),

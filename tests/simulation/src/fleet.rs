@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_certs::{Authority, TrustDomain};
-use fluvial_hub::data_dir::{Home, HubRecord};
+use fluvial_hub::data_dir::{DataDirectory, HubRecord};
 use fluvial_hub::vault::{DataKey, Vault};
 use fluvial_member_agent::identity::{AgentFile, DataDir};
 use jiff::Timestamp;
@@ -42,7 +42,7 @@ impl Fleet {
     #[must_use]
     pub fn hub(&self, id: u64, disk: &Path) -> PathBuf {
         let path = self.root.join(format!("home-{id}"));
-        let home = Home::new(&path);
+        let home = DataDirectory::new(&path);
         if !home.exists() {
             home.prepare().expect("a new home");
             home.write_authority(&self.authority, &self.authority.cert_pem()).expect("the authority is kept");

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::watches::Told;
+use crate::history::watches::Notification;
 use crate::history::{Kind, linear, revisions, watches};
 use crate::stage::Records;
 
@@ -27,9 +27,9 @@ pub fn judge(records: &Records) -> Result<(), String> {
 
 /// No write reported as failed was ever observed.
 fn refused(records: &Records) -> Result<(), String> {
-    let told = records.watched.iter().flat_map(|watched| &watched.told);
-    if let Some(told) = told.clone().find(|(_, _, value)| records.refused.contains(value)) {
-        return Err(format!("a write of which it was said that it did not happen was watched: {told:?}"));
+    let notifications = records.watched.iter().flat_map(|watched| &watched.notifications);
+    if let Some(notifications) = notifications.clone().find(|(_, _, value)| records.refused.contains(value)) {
+        return Err(format!("a write of which it was said that it did not happen was watched: {notifications:?}"));
     }
     let read = records
         .operations
@@ -41,7 +41,8 @@ fn refused(records: &Records) -> Result<(), String> {
 
 /// All watchers received the same events, in order, once and without gaps.
 fn watched(records: &Records) -> Result<(), String> {
-    let all: BTreeSet<&(u64, String, u64)> = records.watched.iter().flat_map(|watched| &watched.told).collect();
+    let all: BTreeSet<&(u64, String, u64)> =
+        records.watched.iter().flat_map(|watched| &watched.notifications).collect();
     let mut revisions: BTreeMap<(&str, u64), u64> = BTreeMap::new();
     for (revision, key, value) in all.iter().copied() {
         if let Some(other) = revisions.insert((key, *value), *revision).filter(|other| other != revision) {
@@ -49,31 +50,37 @@ fn watched(records: &Records) -> Result<(), String> {
         }
     }
     for watched in &records.watched {
-        if let Some(pair) = watched.told.windows(2).find(|pair| (pair[1].0, &pair[1].1) <= (pair[0].0, &pair[0].1)) {
+        if let Some(pair) =
+            watched.notifications.windows(2).find(|pair| (pair[1].0, &pair[1].1) <= (pair[0].0, &pair[0].1))
+        {
             return Err(format!("{:?} was told after {:?}", pair[1], pair[0]));
         }
-        let told: BTreeSet<_> = watched.told.iter().collect();
-        let within = all.iter().filter(|told| watched.from < told.0 && told.0 <= watched.upto);
-        if let Some(missing) = within.copied().find(|one| !told.contains(one)) {
+        let notifications: BTreeSet<_> = watched.notifications.iter().collect();
+        let within =
+            all.iter().filter(|notifications| watched.from < notifications.0 && notifications.0 <= watched.upto);
+        if let Some(missing) = within.copied().find(|one| !notifications.contains(one)) {
             return Err(format!(
                 "{missing:?} was told to others, and not to who watched from {} to {}",
                 watched.from, watched.upto
             ));
         }
-        let mut registers: BTreeMap<&str, Vec<Told>> = BTreeMap::new();
-        for (revision, key, value) in &watched.told {
+        let mut registers: BTreeMap<&str, Vec<Notification>> = BTreeMap::new();
+        for (revision, key, value) in &watched.notifications {
             let register = if key == "r/pair-a" { "r/pair" } else { key };
-            registers.entry(register).or_default().push(Told { revision: *revision, value: *value });
+            registers.entry(register).or_default().push(Notification { revision: *revision, value: *value });
         }
         for (register, operations) in &records.operations {
-            let told = registers.get(register.as_str()).map_or(&[][..], Vec::as_slice);
-            watches::check(operations, watched.from, told).map_err(|fault| format!("{register}: {fault}"))?;
+            let notifications = registers.get(register.as_str()).map_or(&[][..], Vec::as_slice);
+            watches::check(operations, watched.from, notifications).map_err(|fault| format!("{register}: {fault}"))?;
             let acknowledged = operations.iter().filter(|one| {
                 let wrote = matches!(one.kind, Kind::Write { .. } | Kind::Swap { done: Some(true), .. });
                 wrote && one.revision.is_some_and(|at| watched.from < at && at <= watched.upto)
             });
-            let told: BTreeSet<u64> = told.iter().map(|told| told.revision).collect();
-            if let Some(missing) = acknowledged.clone().find(|one| one.revision.is_some_and(|at| !told.contains(&at))) {
+            let notifications: BTreeSet<u64> =
+                notifications.iter().map(|notifications| notifications.revision).collect();
+            if let Some(missing) =
+                acknowledged.clone().find(|one| one.revision.is_some_and(|at| !notifications.contains(&at)))
+            {
                 return Err(format!(
                     "{register}: not told to who watched from {} to {}: {missing}",
                     watched.from, watched.upto

@@ -9,7 +9,7 @@
 //! always available, for tests and benchmarks of real hubs.
 //!
 //! [`runner`] starts one process per seed, which runs a [`world`]. [`invariants`] checks each step of the store,
-//! [`judge`] the client histories, and [`promises`] and [`agreement`] the sessions. [`wishes`] replaces the planner and
+//! [`judge`] the client histories, and [`promises`] and [`agreement`] the sessions. [`assignments`] replaces the planner and
 //! [`agent`] the reconciler.
 #![allow(clippy::expect_used, clippy::panic, reason = "a simulation that cannot go on ends with its reason")]
 
@@ -17,6 +17,8 @@
 pub mod agent;
 #[cfg(debug_assertions)]
 pub mod agreement;
+#[cfg(debug_assertions)]
+pub mod assignments;
 #[cfg(debug_assertions)]
 pub mod clients;
 #[cfg(debug_assertions)]
@@ -53,7 +55,5 @@ pub mod stage;
 pub mod stored;
 #[cfg(debug_assertions)]
 mod weather;
-#[cfg(debug_assertions)]
-pub mod wishes;
 #[cfg(debug_assertions)]
 pub mod world;

@@ -126,7 +126,7 @@ mod tests {
     use fluvial_member_agent::ledger::Secrets;
 
     use super::*;
-    use crate::wishes::work;
+    use crate::assignments::work;
 
     fn held(cluster: &str, generation: u64, withdrawn: bool) -> Assignment {
         let work = work(cluster, 1, generation);

@@ -21,7 +21,7 @@ const AGREED: u64 = 60_000;
 impl World {
     /// Stops all faults and waits for recovery: one leader, and all members serving the same state.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
-        self.stage.trace.say(format_args!("the faults end"));
+        self.stage.trace.record(format_args!("the faults end"));
         self.later.clear();
         self.network.heal();
         self.network.set_calls(Calls::default());
@@ -70,7 +70,7 @@ impl World {
             }
         }
         self.figures.add("milliseconds until well", self.now - began);
-        self.stage.trace.say(format_args!("the store is well"));
+        self.stage.trace.record(format_args!("the store is well"));
         self.agree(began)
     }
 
@@ -97,7 +97,7 @@ impl World {
             }
         }
         self.figures.add("milliseconds until agreed", self.now - began);
-        self.stage.trace.say(format_args!("all is well"));
+        self.stage.trace.record(format_args!("all is well"));
         Ok(())
     }
 

@@ -23,7 +23,7 @@ impl Trace {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).0 = tick;
     }
 
-    pub fn say(&self, what: std::fmt::Arguments<'_>) {
+    pub fn record(&self, what: std::fmt::Arguments<'_>) {
         let (tick, text) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{:>8.3} {what}", *tick as f64 / 1000.0);
@@ -52,7 +52,7 @@ pub struct Watched {
     /// Complete up to here, as the watch says.
     pub upto: u64,
     /// Revision, key and value.
-    pub told: Vec<(u64, String, u64)>,
+    pub notifications: Vec<(u64, String, u64)>,
 }
 
 /// What the clients know at the end.
@@ -140,7 +140,7 @@ impl Stage {
 
     /// Records a violation.
     pub fn violated(&self, what: String) {
-        self.trace.say(format_args!("VIOLATED {what}"));
+        self.trace.record(format_args!("VIOLATED {what}"));
         self.records().violation.get_or_insert(what);
     }
 }

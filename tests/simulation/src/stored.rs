@@ -29,11 +29,11 @@ pub async fn watch(stage: Arc<Stage>, promises: Arc<Mutex<Promises>>) {
     while !stage.stopping() {
         tokio::time::sleep(Duration::from_millis(100 + stage.below(600))).await;
         let Some(seat) = stage.seat() else { continue };
-        let (cluster, said) = {
+        let (cluster, reported) = {
             let promises = promises.lock().unwrap_or_else(PoisonError::into_inner);
             (promises.cluster.clone(), promises.stored.clone())
         };
-        let asking = missing(seat.store.clone(), cluster, said);
+        let asking = missing(seat.store.clone(), cluster, reported);
         match ask(&seat, asking).await {
             Some(Ok(Some(missing))) => stage.violated(missing),
             Some(Ok(None)) => stage.figures.count("looks at stored reports"),
@@ -46,16 +46,18 @@ pub async fn watch(stage: Arc<Stage>, promises: Arc<Mutex<Promises>>) {
 async fn missing(
     store: RaftStore,
     cluster: String,
-    said: BTreeMap<String, (u64, u64)>,
+    reported: BTreeMap<String, (u64, u64)>,
 ) -> Result<Option<String>, StoreError> {
-    for (id, said) in said {
+    for (id, reported) in reported {
         let report = store.get(&report_key(&cluster, &id), Consistency::Linearizable).await?;
         // Read this second: if the assignment is unchanged, it existed throughout, so its report must have too.
         let assigned = store.get(&assignment_key(&cluster, &id), Consistency::Linearizable).await?;
         let found = report.as_ref().and_then(read).map(|report| number(&report));
-        let concerned = assigned.is_some_and(|kv| kv.create_revision.0 <= said.0);
-        if concerned && found.is_none_or(|found| found < said) {
-            return Ok(Some(format!("{cluster}: the report {said:?} on {id} is not stored as was said: {found:?} is")));
+        let concerned = assigned.is_some_and(|kv| kv.create_revision.0 <= reported.0);
+        if concerned && found.is_none_or(|found| found < reported) {
+            return Ok(Some(format!(
+                "{cluster}: the report {reported:?} on {id} is not stored as was said: {found:?} is"
+            )));
         }
     }
     Ok(None)

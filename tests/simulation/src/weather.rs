@@ -16,7 +16,7 @@ impl World {
         let kind = self.plan.faults[usize::try_from(self.random.below(self.plan.faults.len() as u64)).unwrap_or(0)];
         let Some(node) = self.any_up() else { return };
         let long = 100 + self.random.below(6000);
-        self.stage.trace.say(format_args!("fault {kind:?}, node {node}, {long} ms"));
+        self.stage.trace.record(format_args!("fault {kind:?}, node {node}, {long} ms"));
         match kind {
             Fault::PowerCut => self.cut_power(node, long),
             Fault::PowerCutOfAll => self.up(true).into_iter().for_each(|node| self.cut_power(node, long)),
@@ -135,7 +135,7 @@ impl World {
     }
 
     pub(crate) fn end(&mut self, what: Later) {
-        self.stage.trace.say(format_args!("then {what:?}"));
+        self.stage.trace.record(format_args!("then {what:?}"));
         match what {
             Later::Cut(node) => self.off(node, true),
             Later::Kill(node) => self.off(node, false),
@@ -175,7 +175,7 @@ impl World {
             }
             None => return,
         };
-        self.stage.trace.say(format_args!("node {node} {}", if joins { "joins" } else { "leaves" }));
+        self.stage.trace.record(format_args!("node {node} {}", if joins { "joins" } else { "leaves" }));
         let store = asked.store.clone();
         let running = asked.runtime.spawn(async move {
             let change = async {
@@ -191,7 +191,7 @@ impl World {
         let Change { node, joins, running } = change;
         // The task has finished, so this does not block. If its node crashed, it was aborted.
         let done = self.clients.block_on(running).unwrap_or(false);
-        self.stage.trace.say(format_args!("the change of node {node} is done: {done}"));
+        self.stage.trace.record(format_args!("the change of node {node} is done: {done}"));
         match (done, joins) {
             (true, true) => self.figures.count("nodes joined"),
             (true, false) => {

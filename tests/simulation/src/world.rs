@@ -20,6 +20,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
 use crate::agent::Agent;
+use crate::assignments::Assigner;
 use crate::clients::{self, Client, ask};
 use crate::disk::{self, Disk};
 use crate::figures::Figures;
@@ -33,7 +34,6 @@ use crate::plan::Plan;
 use crate::random::Random;
 use crate::stage::{Seat, Stage, Trace};
 use crate::stored;
-use crate::wishes::Wishes;
 
 /// The first agent's machine id; hubs have lower ids.
 const AGENTS: u64 = 101;
@@ -82,9 +82,9 @@ impl Observer for Within {
         match &seen {
             Seen::Opened { vote, purged, entries } => {
                 let last = entries.last();
-                self.stage.trace.say(format_args!("node {node} opens: {vote:?}, {purged:?} to {last:?}"));
+                self.stage.trace.record(format_args!("node {node} opens: {vote:?}, {purged:?} to {last:?}"));
             }
-            other => self.stage.trace.say(format_args!("node {node} {other:?}")),
+            other => self.stage.trace.record(format_args!("node {node} {other:?}")),
         }
         match &seen {
             Seen::Built { .. } => self.stage.figures.count("snapshots made"),
@@ -183,7 +183,7 @@ pub fn run(options: Options, disk: Disk) -> Outcome {
     simulation::begin(Rc::clone(&within) as Rc<dyn Simulation>);
     raft::begin(Rc::clone(&within) as Rc<dyn Observer>);
     let clients = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
-    trace.say(format_args!("seed {}: {plan:?}", options.seed));
+    trace.record(format_args!("seed {}: {plan:?}", options.seed));
     let next_id = plan.nodes + 1;
     let mut world = World {
         plan,
@@ -307,7 +307,7 @@ impl World {
             let (stage, vault) = (Arc::clone(&self.stage), Arc::clone(&self.fleet.vault));
             // One cluster changes often; the others may be idle for long before the run ends.
             let slowest = if id == AGENTS { 700 } else { 300 + self.random.below(8000) };
-            self.clients.spawn(Wishes { slowest, stage, vault, cluster, promises, known: None }.run());
+            self.clients.spawn(Assigner { slowest, stage, vault, cluster, promises, known: None }.run());
         }
         // Wait until the agents are working, or faults would have nothing to disturb.
         let deadline = self.now + FORMED;
@@ -345,7 +345,7 @@ impl World {
         if self.hosts.get(&id).is_some_and(|host| host.gone) {
             return;
         }
-        self.stage.trace.say(format_args!("node {id} starts"));
+        self.stage.trace.record(format_args!("node {id} starts"));
         let runtime = machine.start();
         if let Some(host) = self.hosts.get_mut(&id) {
             let home = self.fleet.hub(id, &machine.dir);
@@ -446,12 +446,12 @@ impl World {
             self.figures.count("power cuts");
             self.figures.add("writes lost by power cuts", lost.writes);
             self.figures.add("names lost by power cuts", lost.names);
-            self.stage.trace.say(format_args!("node {id} loses power: {lost:?}"));
+            self.stage.trace.record(format_args!("node {id} loses power: {lost:?}"));
         } else {
             self.network.killed(id);
             self.disk.kill(&machine.dir, &left);
             self.figures.count("kills");
-            self.stage.trace.say(format_args!("node {id} is killed"));
+            self.stage.trace.record(format_args!("node {id} is killed"));
         }
         // Destructors may still write, but only to the old directory, which is never read again.
         self.disk.fail(&machine.dir, disk::BROKEN, disk::BROKEN);

@@ -52,8 +52,8 @@ fn run(seed: Option<u64>, names: &BTreeSet<String>) -> Result<(Vec<Value>, bool)
     let text = std::fs::read_to_string(file.path()).context("reading the figures")?;
     let lines: Vec<Value> =
         text.lines().map(serde_json::from_str).collect::<Result<_, _>>().context("reading a line")?;
-    let told: BTreeSet<&str> = lines.iter().filter_map(|line| line["test"].as_str()).collect();
-    let silent: Vec<&String> = names.iter().filter(|name| !told.contains(name.as_str())).collect();
+    let reported: BTreeSet<&str> = lines.iter().filter_map(|line| line["test"].as_str()).collect();
+    let silent: Vec<&String> = names.iter().filter(|name| !reported.contains(name.as_str())).collect();
     silent.iter().for_each(|name| eprintln!("no figures: {name}"));
     Ok((lines, passed && silent.is_empty()))
 }

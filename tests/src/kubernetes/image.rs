@@ -38,8 +38,8 @@ impl Image {
     pub fn python() -> Self {
         let where_it_is = "import os, sys, sysconfig\n\
                            print(os.path.realpath(sys.executable), sysconfig.get_paths()['stdlib'], sep='\\n')";
-        let said = succeed(Command::new(bed_bin("python-models")).args(["-c", where_it_is]));
-        let (program, modules) = said.trim_end().split_once('\n').expect("it says two paths");
+        let output = succeed(Command::new(bed_bin("python-models")).args(["-c", where_it_is]));
+        let (program, modules) = output.trim_end().split_once('\n').expect("it says two paths");
         let (program, modules) = (Path::new(program), Path::new(modules));
         let image = Self::of(program);
         let root = image.root.path();

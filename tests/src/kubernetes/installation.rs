@@ -5,7 +5,7 @@ use std::process::Command;
 use super::{Cluster, Node, succeed};
 use crate::bed::fluvial_bin;
 use crate::federation::Federation;
-use crate::output::said;
+use crate::output::stdout_of;
 
 /// The agent image name.
 const IMAGE: &str = "docker.io/local/fluvial:1";
@@ -57,7 +57,7 @@ impl Installation {
         let mut join = Command::new(fluvial_bin());
         join.args(["member", "join", "--platform=kubernetes", "--image", IMAGE, "--timeout=1m"]).args(options);
         join.args(["--hub", &self.federation.urls[0], "--token", &token, "--kubeconfig"]);
-        said(join.arg(&self.cluster.kubeconfig).output().expect("the program can be run"))
+        stdout_of(join.arg(&self.cluster.kubeconfig).output().expect("the program can be run"))
     }
 
     /// See [`Cluster::until_read_again`].

@@ -39,9 +39,9 @@ impl Cluster {
     #[track_caller]
     pub fn until_read_again(&self, pod: &str, expected: &str, logs: impl Fn() -> String) {
         let reads = || {
-            let said = self.kubectl(&["logs", pod])?;
-            assert!(said.lines().all(|line| line == expected), "{pod}: {said}\n{}", logs());
-            Ok::<_, String>(said.lines().count())
+            let output = self.kubectl(&["logs", pod])?;
+            assert!(output.lines().all(|line| line == expected), "{pod}: {output}\n{}", logs());
+            Ok::<_, String>(output.lines().count())
         };
         let before = reads().unwrap_or_default();
         wait_for(DEADLINE, &format!("pod {pod} to read"), || match reads() {

@@ -53,8 +53,8 @@ fn a_deletion_says_which_copies_stay_or_removes_them_and_a_new_storage_starts_em
     api.path_dataset("f", &source);
     for (dataset, line) in [("e", "delete dataset e"), ("f", "delete storage disk")] {
         let copy = migrate(dataset);
-        let told = fluvial(&format!("{line} --remove-copies"));
-        assert!(told.contains(&format!("removed {copy}")) && !told.contains("stay"), "{told}");
+        let message = fluvial(&format!("{line} --remove-copies"));
+        assert!(message.contains(&format!("removed {copy}")) && !message.contains("stay"), "{message}");
         assert!(!folder(&copy).exists());
     }
     api.path_storage("disk", "a", &disk);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use fluvial_member_agent::identity::{DataDir, verified};
 use fluvial_tests::clock::Clock;
-use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, said};
+use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
 use fluvial_tests::wait::wait_for;
 use jiff::Timestamp;
 
@@ -12,7 +12,7 @@ const DAY: i64 = 86_400;
 
 /// Runs `fluvial` at the fleet's time.
 fn fluvial(api: &Api, clock: &Clock, arguments: &[&str]) -> Result<String, String> {
-    said(api.command().envs(clock.environment()).args(arguments).output().unwrap())
+    stdout_of(api.command().envs(clock.environment()).args(arguments).output().unwrap())
 }
 
 /// Waits until the agent in `dir` has a certificate that is valid so many days from now.

@@ -134,7 +134,7 @@ pub(super) async fn share(client: &Client, arguments: Arguments) -> Result<()> {
 
 pub(super) async fn unshare(client: &Client, arguments: Arguments) -> Result<()> {
     let removed = arguments.subjects();
-    ensure!(!removed.is_empty(), "say who loses access: --with USER or --with-group GROUP");
+    ensure!(!removed.is_empty(), "specify who loses access: --with USER or --with-group GROUP");
     let dataset = arguments.dataset(client).await?;
     let mut shares = Shares::read(client, &dataset).await?;
     if let Some(unknown) = removed.iter().find(|subject| !shares.subjects.contains(subject)) {

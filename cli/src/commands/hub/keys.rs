@@ -81,12 +81,12 @@ fn short(text: &str) -> String {
 pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
     let Rotate { key, finish, now, undo, timeout } = *arguments;
     let name = key.as_str();
-    let wish = match (finish, undo) {
+    let request = match (finish, undo) {
         (true, _) => json!({ "action": "finish", "now": now }),
         (_, true) => json!({ "action": "undo" }),
         _ => json!({ "action": "rotate" }),
     };
-    client::post(client, &format!("{HUBS}/keys/{name}"), &wish).await?;
+    client::post(client, &format!("{HUBS}/keys/{name}"), &request).await?;
     let until = if finish || key == SharedKey::Secrets { Until::Over } else { Until::Used };
     let last = wait(client, key, until, timeout).await?;
     output::print(&match (until, last) {

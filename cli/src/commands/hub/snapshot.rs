@@ -129,9 +129,9 @@ async fn save(client: &Client, file: &Path, password: SecretString) -> Result<Co
         let derivation = derivation.clone();
         tokio::task::spawn_blocking(move || derivation.derive(&password)).await??
     };
-    let wish = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
+    let request = json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) });
     let path = format!("{HUBS}/snapshot");
-    let content = Some((JSON, serde_json::to_vec(&wish).context("writing the request")?));
+    let content = Some((JSON, serde_json::to_vec(&request).context("writing the request")?));
     let call = Call { method: Method::POST, path: &path, content, accept: "*/*" };
     let mut body = client::open(client, call).await?.into_body();
     loop {

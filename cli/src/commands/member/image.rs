@@ -93,13 +93,13 @@ fn libraries(program: &Path) -> Result<Vec<String>> {
         Err(error) if error.kind() == ErrorKind::NotFound => bail!("`ldd` is missing (it ships with the C library)"),
         Err(error) => return Err(error).context("running `ldd`"),
     };
-    let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let (text, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     // `ldd` reports a static binary as a failure.
     if failed.contains("not a dynamic executable") {
         return Ok(Vec::new());
     }
-    ensure!(output.status.success() && !said.contains("not found"), "finding the program's libraries: {said}{failed}");
-    Ok(said.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
+    ensure!(output.status.success() && !text.contains("not found"), "finding the program's libraries: {text}{failed}");
+    Ok(text.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
 }
 
 /// A reproducible tar header, without owner or timestamp.

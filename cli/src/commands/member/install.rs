@@ -84,7 +84,7 @@ pub(super) async fn join(
     }
     apply(&client, &options.render()?).await?;
     eprintln!("everything is applied; waiting until the agent has joined");
-    let (deadline, mut told) = (Instant::now() + timeout, String::new());
+    let (deadline, mut reported) = (Instant::now() + timeout, String::new());
     let name = loop {
         if let Some(name) = joined(&secrets).await? {
             break name;
@@ -93,9 +93,9 @@ pub(super) async fn join(
         if Instant::now() > deadline {
             bail!("the agent did not join within {timeout:?}: {state}; what was applied will keep retrying");
         }
-        if state != told {
+        if state != reported {
             eprintln!("{state}");
-            told = state;
+            reported = state;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };

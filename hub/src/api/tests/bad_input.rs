@@ -73,11 +73,11 @@ async fn malformed_requests_are_answered_and_change_nothing() {
         ("GET", "/api/v1/secrets?continue=AAAA", "", String::new(), 400, "continue token"),
         ("GET", "/api/v1/secrets?resourceVersion=x", "", String::new(), 400, "resourceVersion"),
     ];
-    for (method, path, content_type, body, code, said) in cases {
+    for (method, path, content_type, body, code, expected) in cases {
         let reply = hub.call(method, path, content_type, body).await;
         assert_eq!(reply.code, code, "{method} {path}: {}", reply.text);
         assert_eq!((&reply.body["kind"], &reply.body["code"]), (&json!("Status"), &json!(code)), "{method} {path}");
-        assert!(reply.message().contains(said), "{method} {path}: {}", reply.text);
+        assert!(reply.message().contains(expected), "{method} {path}: {}", reply.text);
     }
     assert_eq!(hub.store.revision(), before);
 }

@@ -68,9 +68,9 @@ async fn binding_grants_access_to_its_namespace_until_deleted() {
     let response = hub.router.clone().oneshot(request).await.unwrap();
     assert_eq!(response.status(), 200);
     let mut lines = response.into_body();
-    let mut told = String::new();
-    while !told.contains("ADDED") {
-        told += std::str::from_utf8(&lines.frame().await.unwrap().unwrap().into_data().unwrap()).unwrap();
+    let mut message = String::new();
+    while !message.contains("ADDED") {
+        message += std::str::from_utf8(&lines.frame().await.unwrap().unwrap().into_data().unwrap()).unwrap();
     }
     hub.delete(&format!("{RBAC}/namespaces/default/rolebindings/ann-view")).await.ok(200);
     let rest = tokio::time::timeout(PATIENCE, lines.collect()).await.expect("the watch ends").unwrap().to_bytes();

@@ -83,12 +83,8 @@ impl InformerCache {
     }
 
     /// Enqueues the datasets selected by any of these specs.
-    pub(super) fn enqueue_selected<'a>(
-        &mut self,
-        namespace: &str,
-        wishes: impl IntoIterator<Item = &'a PlacementSpec>,
-    ) {
-        let chosen = wishes.into_iter().flat_map(|wish| self.datasets.chosen(namespace, &wish.datasets).names());
+    pub(super) fn enqueue_selected<'a>(&mut self, namespace: &str, specs: impl IntoIterator<Item = &'a PlacementSpec>) {
+        let chosen = specs.into_iter().flat_map(|spec| self.datasets.chosen(namespace, &spec.datasets).names());
         let chosen: BTreeSet<DatasetName> = chosen.collect();
         self.work_queue.datasets(chosen.into_iter().collect());
     }

@@ -54,7 +54,7 @@ impl Locations {
     }
 
     /// Whether the stored status equals `status`, ignoring the report time.
-    pub(in crate::planner) fn says(&self, located: &Located, status: Option<&CacheLocationStatus>) -> bool {
+    pub(in crate::planner) fn has_status(&self, located: &Located, status: Option<&CacheLocationStatus>) -> bool {
         located.fingerprint == self.fingerprint(status)
     }
 
@@ -64,11 +64,11 @@ impl Locations {
 
     fn fingerprint(&self, status: Option<&CacheLocationStatus>) -> u64 {
         // The fraction follows from the bytes and the phase.
-        let told = status.map(|s| {
+        let reported = status.map(|s| {
             let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
             (&s.engine, &s.phase, counts, &s.nodes, &s.root, &s.message)
         });
-        self.fingerprints.hash_one(told)
+        self.fingerprints.hash_one(reported)
     }
 }
 
@@ -105,8 +105,8 @@ mod tests {
             let reported_time = Timestamp::from_second(second).ok();
             CacheLocationStatus { cached_bytes: bytes, reported_time, ..CacheLocationStatus::default() }
         };
-        assert!(locations.says(&known, Some(&status(1, 60))));
-        assert!(!locations.says(&known, Some(&status(2, 0))) && !locations.says(&known, None));
+        assert!(locations.has_status(&known, Some(&status(1, 60))));
+        assert!(!locations.has_status(&known, Some(&status(2, 0))) && !locations.has_status(&known, None));
         assert_eq!(locations.remove("ns/d.a"), Some(DatasetName::new("ns", "d")));
         assert_eq!(names(&locations, "d"), ["d.b"]);
     }

@@ -28,7 +28,7 @@ impl Handler for DataBackup {
             placements: &placements,
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
-            turn: dependencies::turn(informer, OperationKind::DataBackup, self).as_ref(),
+            dependency_state: dependencies::dependency_state(informer, OperationKind::DataBackup, self).as_ref(),
             now: context.clock.now(),
         });
         Ok(Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Backup))

@@ -6,7 +6,7 @@ use fluvial_model::kinds::{Operation, OperationKind, OperationStatus};
 use crate::planner::informer::InformerCache;
 
 /// Whether its dependency lets the operation start; `None` if it has none.
-pub(super) fn turn(
+pub(super) fn dependency_state(
     informer: &InformerCache,
     kind: OperationKind,
     operation: &impl Operation,
@@ -17,10 +17,10 @@ pub(super) fn turn(
         Some(informer.operations.find(kind.as_str(), &meta.namespace, name)?.object.as_dependency())
     };
     let fresh = OperationStatus::default();
-    Some(dependency::turn((kind, &meta.name), after, operation.operation_status().unwrap_or(&fresh), find))
+    Some(dependency::dependency_state((kind, &meta.name), after, operation.operation_status().unwrap_or(&fresh), find))
 }
 
 /// Whether the operation has no dependency, or one that is complete.
 pub(super) fn is_due(informer: &InformerCache, kind: OperationKind, operation: &impl Operation) -> bool {
-    turn(informer, kind, operation).is_none_or(|turn| turn == DependencyState::Now)
+    dependency_state(informer, kind, operation).is_none_or(|dependency_state| dependency_state == DependencyState::Now)
 }

@@ -34,7 +34,7 @@ impl Handler for DataLoad {
             held: &held,
             assigned: &assigned,
             reports: &reports,
-            turn: dependencies::turn(informer, OperationKind::DataLoad, self).as_ref(),
+            dependency_state: dependencies::dependency_state(informer, OperationKind::DataLoad, self).as_ref(),
             now: context.clock.now(),
         });
         let mut plan =

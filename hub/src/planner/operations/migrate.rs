@@ -30,7 +30,7 @@ impl Handler for DataMigrate {
             report: assigned.as_ref().and_then(|assigned| assigned.report),
             not_served: assignments!(informer, &self.metadata.uid, Serve)
                 .find_map(|relay| relay.report?.problem.as_ref()),
-            turn: dependencies::turn(informer, OperationKind::DataMigrate, self).as_ref(),
+            dependency_state: dependencies::dependency_state(informer, OperationKind::DataMigrate, self).as_ref(),
             now: context.clock.now(),
         });
         let cost = next.status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();

@@ -43,7 +43,7 @@ impl Handler for DataProcess {
             mounts: &mounts.iter().map(|at| &at.value).collect::<Vec<_>>(),
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
-            turn: dependencies::turn(informer, OperationKind::DataProcess, self).as_ref(),
+            dependency_state: dependencies::dependency_state(informer, OperationKind::DataProcess, self).as_ref(),
             now: context.clock.now(),
         });
         let mut plan =

@@ -152,7 +152,7 @@ async fn events<O: Recurring>(
             EventKind::ClusterReady => turned(informer, rule, ClusterState::Ready, seen),
             EventKind::ClusterLost => turned(informer, rule, ClusterState::Unreachable, seen),
             EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
-            EventKind::CloudEvent => told(&context.objects, &operation.meta().namespace, rule).await?,
+            EventKind::CloudEvent => event_count(&context.objects, &operation.meta().namespace, rule).await?,
             EventKind::SourceChanged => version(&context.objects, operation).await?,
             EventKind::OperationEnded => ended(informer, &operation.meta().namespace, rule).unwrap_or_default(),
         });
@@ -168,7 +168,7 @@ async fn version<O: Recurring>(objects: &Objects, operation: &O) -> Result<Strin
 }
 
 /// The hook's uid and its count of matching events; empty if there are none.
-async fn told(objects: &Objects, namespace: &str, rule: &EventRule) -> Result<String, ObjectError> {
+async fn event_count(objects: &Objects, namespace: &str, rule: &EventRule) -> Result<String, ObjectError> {
     let name = rule.hook.as_deref().unwrap_or_default();
     let Some(hook) = objects.get::<SourceHook>(namespace, name, Consistency::Stale).await? else {
         return Ok(String::new());

@@ -30,7 +30,7 @@ async fn ask(hub: &TestHub, sql: &str) -> Vec<Value> {
 }
 
 /// `USER VERB GROUP RESOURCE NAMESPACE/NAME CODE` of each record, in order.
-async fn trail(hub: &TestHub) -> Vec<String> {
+async fn audit_log(hub: &TestHub) -> Vec<String> {
     let sql = "SELECT \"user\" || ' ' || verb || ' ' || api_group || ' ' || resource || ' ' || namespace || '/' || name || ' '
         || code AS line FROM audit ORDER BY sequence";
     ask(hub, sql).await.iter().map(|row| row["line"].as_str().unwrap().to_owned()).collect()
@@ -38,9 +38,9 @@ async fn trail(hub: &TestHub) -> Vec<String> {
 
 /// Waits until a record is there.
 async fn recorded(hub: &TestHub, line: &str) {
-    let found = async || trail(hub).await.contains(&line.to_owned()).then_some(());
+    let found = async || audit_log(hub).await.contains(&line.to_owned()).then_some(());
     let waited = tokio::time::timeout(LIMIT, eventually(line, found)).await;
-    assert!(waited.is_ok(), "{line} is not among {:#?}", trail(hub).await);
+    assert!(waited.is_ok(), "{line} is not among {:#?}", audit_log(hub).await);
 }
 
 async fn join(hub: &TestHub, token: &str) -> Result<v1::JoinResponse, tonic::Status> {
@@ -83,7 +83,7 @@ async fn writes_denials_and_secret_reads_are_audited_without_values() {
     ] {
         recorded(&hub, line).await;
     }
-    let lines = trail(&hub).await;
+    let lines = audit_log(&hub).await;
     assert_eq!(lines.len(), 8, "{lines:#?}");
     let rows = ask(&hub, "SELECT message FROM audit WHERE verb = 'list' AND \"user\" = 'user/ann'").await;
     assert_eq!(rows[0]["message"], "as user/bob");
@@ -172,7 +172,7 @@ async fn buffered_denials_are_flushed_at_shutdown() {
     hub.shutdown().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hub = TestHub::run(directory, listener).await;
-    let found = async || trail(&hub).await.iter().any(|line| line.contains("user/bob list  secrets")).then_some(());
+    let found = async || audit_log(&hub).await.iter().any(|line| line.contains("user/bob list  secrets")).then_some(());
     tokio::time::timeout(Duration::from_secs(20), eventually("the refusal is there", found)).await.unwrap();
     hub.hub.shutdown().await;
 }

@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 use super::fixture::{TestHub, channel, cluster, user};
 use super::session::register;
 use crate::clock::SystemClock;
-use crate::data_dir::Home;
+use crate::data_dir::DataDirectory;
 use crate::enrol::Issuer;
 use crate::keys::Keys;
 use crate::revocations::revocation;
@@ -30,7 +30,7 @@ async fn old_hub() -> TestHub {
     let TestHub { hub, authority, directory } = TestHub::start().await;
     hub.shutdown().await;
     let old = Authority::generate(authority.trust_domain().clone(), Timestamp::now() - 365 * DAY).unwrap();
-    Home::new(directory.path()).write_authority(&old, &old.cert_pem()).unwrap();
+    DataDirectory::new(directory.path()).write_authority(&old, &old.cert_pem()).unwrap();
     TestHub::run(directory, tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap()).await
 }
 
@@ -90,7 +90,7 @@ async fn an_expired_certificate_is_good_for_renewal_only_and_not_once_revoked() 
 
     let (key, value) = revocation("a", Timestamp::now() - 20 * DAY);
     hub.put(&key, value).await;
-    let keys = Arc::new(Keys::open(Home::new(hub.directory.path())).unwrap());
+    let keys = Arc::new(Keys::open(DataDirectory::new(hub.directory.path())).unwrap());
     let issuer = Issuer { keys, objects: hub.hub.objects().clone(), clock: Arc::new(SystemClock), lifetime: DAY };
     for identity in [cluster("a"), node()] {
         assert_eq!(renew(since(&identity, 29), &identity).await.unwrap_err().code(), Code::PermissionDenied);

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::clock::{Clock, SharedClock, SystemClock};
-use crate::data_dir::Home;
+use crate::data_dir::DataDirectory;
 use crate::enrol::{TokenRequest, mint};
 use crate::peers::dial;
 use crate::run::{Hub, HubConfig, InitOptions, RunningHub, init};
@@ -86,7 +86,7 @@ impl TestHub {
         config.plans = false;
         let hub = Hub::start(config).await.unwrap();
         assert!(hub.ready(LIMIT).await, "the hub is ready");
-        let authority = Home::new(directory.path()).authority().unwrap();
+        let authority = DataDirectory::new(directory.path()).authority().unwrap();
         Self { hub, authority, directory }
     }
 

@@ -76,8 +76,8 @@ async fn an_agent_is_served_by_any_hub_and_by_one_at_a_time() {
     let mut agent = Agent::connect(two.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
     agent.welcome().await;
     let assigned = assign(&one, "alpha", "one", None).await;
-    let told = agent.assign().await;
-    assert_eq!((told.id, told.generation), assigned);
+    let received = agent.assign().await;
+    assert_eq!((received.id, received.generation), assigned);
 
     let mut other = Agent::connect(one.channel(Some(&cluster("alpha"))), "other", 0, 0).await;
     assert_eq!(other.next().await.unwrap_err().code(), Code::AlreadyExists);
@@ -136,8 +136,8 @@ async fn agents_are_served_after_the_first_of_three_hubs_is_gone() {
     one.hub.shutdown().await;
     assert!(two.hub.ready(LIMIT).await);
     let assigned = assign(&two, "alpha", "one", None).await;
-    let told = agent.assign().await;
-    assert_eq!((told.id, told.generation), assigned);
+    let received = agent.assign().await;
+    assert_eq!((received.id, received.generation), assigned);
 
     // Removing a live hub now would leave one of two. That is not begun, and not kept for later either.
     let path = "/apis/fluvial.io/v1alpha1/hubs/3?timeoutSeconds=2";

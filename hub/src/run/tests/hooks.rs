@@ -37,7 +37,7 @@ fn put(key: &str) -> Value {
     json!({ "Records": [{ "s3": { "bucket": { "name": "bucket" }, "object": { "key": key } } }] })
 }
 
-async fn tell(hub: &TestHub, path: &str, token: &str, body: Value) -> (StatusCode, Value) {
+async fn notify(hub: &TestHub, path: &str, token: &str, body: Value) -> (StatusCode, Value) {
     let bearer = format!("Bearer {token}");
     let (status, bytes) = hub.rest_with(None, "POST", path, body, &[("authorization", &bearer)]).await;
     (status, serde_json::from_slice(&bytes).unwrap())
@@ -51,14 +51,14 @@ async fn changes(hub: &TestHub, name: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn notification_is_counted_for_affected_datasets() {
     let hub = hub_with_hook(TOKEN).await;
-    let (status, said) = tell(&hub, PATH, TOKEN, put("one/file")).await;
-    assert_eq!((status, &said["datasets"]), (StatusCode::OK, &json!(["both", "one"])));
+    let (status, response) = notify(&hub, PATH, TOKEN, put("one/file")).await;
+    assert_eq!((status, &response["datasets"]), (StatusCode::OK, &json!(["both", "one"])));
     assert_eq!([changes(&hub, "one").await, changes(&hub, "other").await, changes(&hub, "both").await], [1, 0, 1]);
     // Further notifications are coalesced until a scan starts.
-    tell(&hub, PATH, TOKEN, put("one/file")).await;
+    notify(&hub, PATH, TOKEN, put("one/file")).await;
     assert_eq!(changes(&hub, "one").await, 1);
-    let (status, said) = tell(&hub, PATH, TOKEN, json!({ "Records": [] })).await;
-    assert_eq!((status, &said["datasets"]), (StatusCode::OK, &json!([])));
+    let (status, response) = notify(&hub, PATH, TOKEN, json!({ "Records": [] })).await;
+    assert_eq!((status, &response["datasets"]), (StatusCode::OK, &json!([])));
     let hook = hub.hub.objects().get::<SourceHook>("default", "hook", Consistency::Linearizable).await.unwrap();
     let noted = hook.unwrap().object.status.unwrap();
     assert_eq!(noted.message, "about bucket/one/file: datasets both, one");
@@ -76,10 +76,10 @@ async fn notification_is_counted_for_affected_datasets() {
 async fn many_notifications_at_once_are_all_answered() {
     let hub = hub_with_hook(TOKEN).await;
     let keys: Vec<String> = (0..40).map(|n| format!("{}/{n}", if n % 2 == 0 { "one" } else { "other" })).collect();
-    let all = futures::future::join_all(keys.iter().map(|key| tell(&hub, PATH, TOKEN, put(key)))).await;
-    for (key, (status, said)) in keys.iter().zip(all) {
+    let all = futures::future::join_all(keys.iter().map(|key| notify(&hub, PATH, TOKEN, put(key)))).await;
+    for (key, (status, response)) in keys.iter().zip(all) {
         let own = key.split('/').next().unwrap();
-        assert_eq!((status, said), (StatusCode::OK, json!({ "datasets": ["both", own] })), "{key}");
+        assert_eq!((status, response), (StatusCode::OK, json!({ "datasets": ["both", own] })), "{key}");
     }
     hub.hub.shutdown().await;
 }
@@ -87,11 +87,11 @@ async fn many_notifications_at_once_are_all_answered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn caller_without_the_token_is_rejected_and_learns_nothing() {
     let hub = hub_with_hook(TOKEN).await;
-    let (status, refusal) = tell(&hub, PATH, "wrong", put("one/file")).await;
+    let (status, refusal) = notify(&hub, PATH, "wrong", put("one/file")).await;
     assert_eq!(status, StatusCode::UNAUTHORIZED);
     assert!(!refusal.to_string().contains(TOKEN));
     let unknown = PATH.replace("/hook/", "/none/");
-    assert_eq!(tell(&hub, &unknown, TOKEN, put("one/file")).await, (status, refusal.clone()));
+    assert_eq!(notify(&hub, &unknown, TOKEN, put("one/file")).await, (status, refusal.clone()));
     for identity in [None, Some(user()), Some(cluster("a"))] {
         let (status, _) = hub.rest(identity.as_ref(), "POST", PATH, put("one/file")).await;
         assert_eq!(status, StatusCode::UNAUTHORIZED, "{identity:?}");
@@ -99,17 +99,18 @@ async fn caller_without_the_token_is_rejected_and_learns_nothing() {
     assert_eq!(changes(&hub, "one").await, 0);
     hub.hub.shutdown().await;
     let hub = hub_with_hook("short").await;
-    assert_eq!(tell(&hub, PATH, "short", put("one/file")).await, (status, refusal));
+    assert_eq!(notify(&hub, PATH, "short", put("one/file")).await, (status, refusal));
     hub.hub.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_notification_is_rejected_with_a_hint() {
     let hub = hub_with_hook(TOKEN).await;
-    let (status, said) = tell(&hub, PATH, TOKEN, json!({ "Records": [{ "s3": { "bucket": { "name": 1 } } }] })).await;
+    let (status, response) =
+        notify(&hub, PATH, TOKEN, json!({ "Records": [{ "s3": { "bucket": { "name": 1 } } }] })).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert_eq!(said["message"], "the notification: Records[0].s3.bucket.name must be a text");
-    let (status, _) = tell(&hub, PATH, TOKEN, json!({ "Records": "x".repeat(crate::hooks::MAX_BODY) })).await;
+    assert_eq!(response["message"], "the notification: Records[0].s3.bucket.name must be a text");
+    let (status, _) = notify(&hub, PATH, TOKEN, json!({ "Records": "x".repeat(crate::hooks::MAX_BODY) })).await;
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
     let (status, _) = hub.rest_with(None, "GET", PATH, json!({}), &[]).await;
     assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED);
@@ -121,12 +122,15 @@ async fn duplicate_event_is_counted_once() {
     let hub = hub_with_hook(TOKEN).await;
     let path = PATH.replace("notifications", "events");
     let event = |id: u32| json!({ "specversion": "1.0", "id": id.to_string(), "source": "/ci", "type": "built" });
-    assert_eq!(tell(&hub, &path, TOKEN, event(1)).await, (StatusCode::OK, json!({ "new": 1 })));
-    assert_eq!(tell(&hub, &path, TOKEN, json!([event(1), event(2)])).await, (StatusCode::OK, json!({ "new": 1 })));
-    assert_eq!(tell(&hub, &path, TOKEN, event(2)).await, (StatusCode::OK, json!({ "new": 0 })));
-    assert_eq!(tell(&hub, &path, "another token, which is as long", event(3)).await.0, StatusCode::UNAUTHORIZED);
-    let (status, said) = tell(&hub, &path, TOKEN, json!({ "type": "built" })).await;
-    assert!(status == StatusCode::BAD_REQUEST && said["message"].as_str().unwrap().contains("specversion"), "{said}");
+    assert_eq!(notify(&hub, &path, TOKEN, event(1)).await, (StatusCode::OK, json!({ "new": 1 })));
+    assert_eq!(notify(&hub, &path, TOKEN, json!([event(1), event(2)])).await, (StatusCode::OK, json!({ "new": 1 })));
+    assert_eq!(notify(&hub, &path, TOKEN, event(2)).await, (StatusCode::OK, json!({ "new": 0 })));
+    assert_eq!(notify(&hub, &path, "another token, which is as long", event(3)).await.0, StatusCode::UNAUTHORIZED);
+    let (status, response) = notify(&hub, &path, TOKEN, json!({ "type": "built" })).await;
+    assert!(
+        status == StatusCode::BAD_REQUEST && response["message"].as_str().unwrap().contains("specversion"),
+        "{response}"
+    );
     let hook = hub.hub.objects().get::<SourceHook>("default", "hook", Consistency::Linearizable).await.unwrap();
     assert_eq!(hook.unwrap().object.status.unwrap().events, [("built".to_owned(), 2)].into());
     hub.hub.shutdown().await;

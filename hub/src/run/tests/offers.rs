@@ -47,8 +47,8 @@ impl Agent {
     /// Registers an operation and returns its status; `None` until it is reconciled.
     async fn operate(&mut self, offer: &OperationOffer) -> Result<Option<OperationStatus>, Status> {
         let offer = serde_json::to_vec(offer).unwrap().into();
-        let standing = self.0.offer_operation(v1::OperationOffering { offer }).await?.into_inner();
-        Ok(serde_json::from_slice(&standing.status).unwrap())
+        let state = self.0.offer_operation(v1::OperationOffering { offer }).await?.into_inner();
+        Ok(serde_json::from_slice(&state.status).unwrap())
     }
 
     /// Reports which datasets of `team` exist and returns how many objects the hub deregistered.
@@ -158,10 +158,10 @@ async fn dataset_with_homes_survives_deregistration() {
 async fn an_offer_is_checked_like_any_dataset() {
     let hub = TestHub::start().await;
     let mut agent = Agent::new(&hub, "alpha");
-    for (name, bucket, said) in [("Set", "one", "metadata.name"), ("set", "u:p@one", "mountPoint")] {
+    for (name, bucket, expected) in [("Set", "one", "metadata.name"), ("set", "u:p@one", "mountPoint")] {
         let refused = agent.offer(name, bucket).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
-        assert!(refused.message().contains(said), "{refused}");
+        assert!(refused.message().contains(expected), "{refused}");
     }
     let offer = Offer { namespace: "a/b".into(), name: "set".into(), ..Offer::default() };
     let offer = serde_json::to_vec(&offer).unwrap().into();

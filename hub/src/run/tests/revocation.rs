@@ -33,7 +33,7 @@ async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
     // Newly issued certificates and other clusters are unaffected.
     let mut fresh = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
     fresh.welcome().await;
-    bystander.say(fluvial_proto::v1::agent_message::Message::Heartbeat(Default::default())).await;
+    bystander.send(fluvial_proto::v1::agent_message::Message::Heartbeat(Default::default())).await;
     bystander.next().await.unwrap();
     hub.hub.shutdown().await;
 }

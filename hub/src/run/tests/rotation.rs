@@ -12,7 +12,7 @@ use tonic::Code;
 use super::fixture::{TestHub, cluster, eventually, user};
 use super::session::{Agent, register};
 use super::snapshot::{restored, saved};
-use crate::data_dir::Home;
+use crate::data_dir::DataDirectory;
 
 const KEYS: &str = "/apis/fluvial.io/v1alpha1/hubs/keys";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -23,8 +23,8 @@ async fn state(hub: &TestHub, key: &str) -> Value {
     serde_json::from_slice::<Value>(&body).unwrap()[key].clone()
 }
 
-async fn ask(hub: &TestHub, key: &str, wish: Value) -> (StatusCode, String) {
-    let (status, body) = hub.rest(Some(&user()), "POST", &format!("{KEYS}/{key}"), wish).await;
+async fn ask(hub: &TestHub, key: &str, request: Value) -> (StatusCode, String) {
+    let (status, body) = hub.rest(Some(&user()), "POST", &format!("{KEYS}/{key}"), request).await;
     (status, String::from_utf8_lossy(&body).into_owned())
 }
 
@@ -85,7 +85,7 @@ async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
         crate::peers::dial(&hub.address(), old.clone()).await.is_err().then_some(())
     })
     .await;
-    hub.authority = Home::new(hub.directory.path()).authority().unwrap();
+    hub.authority = DataDirectory::new(hub.directory.path()).authority().unwrap();
     assert_eq!(hub.authority.spki_pin().to_hex(), next);
     until_steady(&hub, "authority").await;
     let again = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await.welcome().await;
@@ -106,7 +106,7 @@ async fn hub_restored_mid_rotation_continues_the_rotation() {
     assert_eq!(hub.rest(Some(&user()), "POST", SECRETS, secret("late")).await.0, StatusCode::CREATED);
     let file = hub.directory.path().join("snapshot");
     saved(&hub, &file).await;
-    let former = Home::new(hub.directory.path());
+    let former = DataDirectory::new(hub.directory.path());
     let TestHub { authority, hub: running, directory } = hub;
     running.shutdown().await;
     assert_eq!(former.authority().unwrap().spki_pin().to_hex(), next);
@@ -122,11 +122,11 @@ async fn hub_restored_mid_rotation_continues_the_rotation() {
     assert_eq!(state(&new, "authority").await["phase"], "Use");
     eventually("the rotation waits for users alone", || async {
         let waiting = state(&new, "authority").await["waitingFor"].to_string();
-        waiting.contains("an administrator has not said yet").then_some(())
+        waiting.contains("an administrator has not confirmed yet").then_some(())
     })
     .await;
     assert_eq!(ask(&new, "authority", json!({ "action": "finish", "now": true })).await.0, StatusCode::OK);
-    new.authority = Home::new(new.directory.path()).authority().unwrap();
+    new.authority = DataDirectory::new(new.directory.path()).authority().unwrap();
     until_steady(&new, "authority").await;
     new.hub.shutdown().await;
     drop(directory);
@@ -135,7 +135,7 @@ async fn hub_restored_mid_rotation_continues_the_rotation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_rotation_requests_are_rejected_and_change_nothing() {
     let hub = TestHub::start().await;
-    for (key, wish, status, why) in [
+    for (key, request, status, why) in [
         (
             "other",
             json!({ "action": "rotate" }),
@@ -153,9 +153,9 @@ async fn invalid_rotation_requests_are_rejected_and_change_nothing() {
             "no rotation of the authority key is under way",
         ),
     ] {
-        let (found, said) = ask(&hub, key, wish.clone()).await;
-        assert_eq!(found, status, "{wish}: {said}");
-        assert!(said.contains(why), "{wish}: {said}");
+        let (found, response) = ask(&hub, key, request.clone()).await;
+        assert_eq!(found, status, "{request}: {response}");
+        assert!(response.contains(why), "{request}: {response}");
     }
     for key in ["authority", "secrets"] {
         assert_eq!(state(&hub, key).await["phase"], "Steady");

@@ -30,7 +30,7 @@ use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 
 /// A fake agent driven by the test.
 pub(super) struct Agent {
-    said: mpsc::Sender<v1::AgentMessage>,
+    outbound: mpsc::Sender<v1::AgentMessage>,
     heard: Streaming<v1::HubMessage>,
 }
 
@@ -47,15 +47,15 @@ impl Agent {
         (epoch, cursor): (u64, u64),
         newest_epoch: u64,
     ) -> Self {
-        let (said, stream) = mpsc::channel(8);
+        let (outbound, stream) = mpsc::channel(8);
         let heard = AgentServiceClient::new(channel).session(ReceiverStream::new(stream)).await.unwrap().into_inner();
-        let mut agent = Self { said, heard };
-        agent.say(FromAgent::Hello(v1::Hello { epoch, cursor, agent_report: report(instance), newest_epoch })).await;
+        let mut agent = Self { outbound, heard };
+        agent.send(FromAgent::Hello(v1::Hello { epoch, cursor, agent_report: report(instance), newest_epoch })).await;
         agent
     }
 
-    pub(super) async fn say(&mut self, message: FromAgent) {
-        self.said.send(v1::AgentMessage { message: Some(message) }).await.unwrap();
+    pub(super) async fn send(&mut self, message: FromAgent) {
+        self.outbound.send(v1::AgentMessage { message: Some(message) }).await.unwrap();
     }
 
     pub(super) async fn next(&mut self) -> Result<ToAgent, Status> {
@@ -230,12 +230,12 @@ async fn reports_are_stored_and_acknowledged_and_never_outlive_their_assignment(
 
     let filling =
         |cached_bytes| Report::Cache(CacheReport { phase: CachePhase::Filling, cached_bytes, ..Default::default() });
-    let said = |id: &str, sequence, report: &Report| {
+    let response = |id: &str, sequence, report: &Report| {
         let report = serde_json::to_vec(report).unwrap().into();
         FromAgent::Report(v1::WorkReport { id: id.to_owned(), generation, sequence, report })
     };
     for bytes in [1, 2, 3] {
-        agent.say(said(&id, bytes, &filling(bytes))).await;
+        agent.send(response(&id, bytes, &filling(bytes))).await;
     }
     let ack = agent.stored().await;
     assert_eq!((&ack.id, ack.generation, ack.refused.as_str()), (&id, generation, ""));
@@ -249,7 +249,7 @@ async fn reports_are_stored_and_acknowledged_and_never_outlive_their_assignment(
 
     // Duplicates and delayed reports from an earlier session write nothing.
     for (sequence, bytes) in [(3, 3), (2, 2)] {
-        agent.say(said(&id, sequence, &filling(bytes))).await;
+        agent.send(response(&id, sequence, &filling(bytes))).await;
         agent.stored().await;
         assert_eq!(stored().await, Some(revision));
     }
@@ -263,7 +263,7 @@ async fn reports_are_stored_and_acknowledged_and_never_outlive_their_assignment(
             other => panic!("{other:?}"),
         }
     }
-    agent.say(said(&id, 9, &filling(9))).await;
+    agent.send(response(&id, 9, &filling(9))).await;
     assert_eq!(agent.stored().await.id, id);
     assert_eq!(hub.hub.store().get(&key, Consistency::Linearizable).await.unwrap(), None);
     hub.hub.shutdown().await;
@@ -304,7 +304,7 @@ async fn heartbeats_are_answered_and_noted() {
     register(&hub, "alpha").await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
     agent.welcome().await;
-    agent.say(FromAgent::Heartbeat(v1::Heartbeat { sequence: 42 })).await;
+    agent.send(FromAgent::Heartbeat(v1::Heartbeat { sequence: 42 })).await;
     let answered = loop {
         match agent.next().await.unwrap() {
             ToAgent::Heartbeat(heartbeat) => break heartbeat.sequence,
@@ -351,7 +351,7 @@ async fn answer_from(agent: &mut Agent, content: &[u8]) {
         let start = usize::try_from(read.offset).unwrap();
         let end = content.len().min(start + read.length as usize);
         let data = Bytes::copy_from_slice(&content[start..end]);
-        agent.say(FromAgent::Reply(v1::AskReply { id: ask.id, data, problem: Bytes::new() })).await;
+        agent.send(FromAgent::Reply(v1::AskReply { id: ask.id, data, problem: Bytes::new() })).await;
         if end == content.len() {
             return;
         }

@@ -25,7 +25,7 @@ use tonic::Code;
 use super::fixture::{LIMIT, TestHub, cluster, eventually, user};
 use super::session::{Agent, register};
 use crate::blocks::Blocks;
-use crate::data_dir::Home;
+use crate::data_dir::DataDirectory;
 use crate::run::{Hub, HubConfig};
 use crate::snapshot::format::{Footer, Source, Writer, header};
 use crate::snapshot::key::Derivation;
@@ -39,7 +39,7 @@ fn derivation() -> Derivation {
     Derivation { memory_kib: 64, iterations: 1, ..Derivation::fresh() }
 }
 
-fn wish() -> Value {
+fn request_body() -> Value {
     let derivation = derivation();
     let key = derivation.derive(&PASSWORD.into()).unwrap();
     json!({ "derivation": derivation, "key": STANDARD.encode(key.as_slice()) })
@@ -64,7 +64,7 @@ pub(super) async fn restored(file: &Path) -> (TestHub, RestoreReport) {
 }
 
 pub(super) async fn saved(hub: &TestHub, file: &Path) {
-    let (status, body) = hub.rest(Some(&user()), "POST", &format!("{HUBS}/snapshot"), wish()).await;
+    let (status, body) = hub.rest(Some(&user()), "POST", &format!("{HUBS}/snapshot"), request_body()).await;
     assert_eq!(status, StatusCode::OK, "{body:?}");
     std::fs::write(file, body).unwrap();
 }
@@ -131,7 +131,7 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     }
     let since = hub.put("/registry/later", b"{}".to_vec()).await;
     let (old_record, before) = (hub.hub.record().clone(), hub.hub.store().revision());
-    let old_authority = Home::new(hub.directory.path()).authority().unwrap();
+    let old_authority = DataDirectory::new(hub.directory.path()).authority().unwrap();
     hub.hub.shutdown().await;
 
     let (new, report) = restored(&file).await;
@@ -156,9 +156,9 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     // Existing watchers must relist.
     let watch = format!("{secrets}?watch=true&resourceVersion={}", since.0);
     let (status, body) = new.rest(Some(&user()), "GET", &watch, Value::Null).await;
-    let told: Value = serde_json::from_slice(&body).unwrap();
-    let code = told.pointer("/object/code").or_else(|| told.get("code"));
-    assert_eq!(code, Some(&json!(410)), "{status} {told}");
+    let received: Value = serde_json::from_slice(&body).unwrap();
+    let code = received.pointer("/object/code").or_else(|| received.get("code"));
+    assert_eq!(code, Some(&json!(410)), "{status} {received}");
     // Join tokens do not survive a restore.
     assert!(new.hub.objects().list::<JoinToken>(Consistency::Stale).await.unwrap().is_empty());
     // The old hubs are denied, even with a freshly issued certificate.
@@ -226,7 +226,7 @@ async fn failed_restore_leaves_nothing_behind() {
     let (status, _) = hub.rest(Some(&user()), "POST", &format!("{HUBS}/snapshot"), json!({ "key": "x" })).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
     let ann = Identity::User { name: "ann".into(), groups: vec![] };
-    let (status, _) = hub.rest(Some(&ann), "POST", &format!("{HUBS}/snapshot"), wish()).await;
+    let (status, _) = hub.rest(Some(&ann), "POST", &format!("{HUBS}/snapshot"), request_body()).await;
     assert_eq!(status, StatusCode::FORBIDDEN);
     hub.hub.shutdown().await;
     let whole = std::fs::read(&file).unwrap();

@@ -70,7 +70,7 @@ impl Bench {
             id: format!("{:x}", rand::random::<u64>()),
             repository: self.target(),
             dataset: dataset("bert"),
-            sources: vec![OpenMount { path: RelativePath::root(), place: location.open().unwrap() }],
+            sources: vec![OpenMount { path: RelativePath::root(), backend: location.open().unwrap() }],
             source_root: None,
             catalog: serde_json::json!({"kind": "Dataset", "spec": {"mounts": []}}),
             host: "test".to_owned(),

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_transfer::backend::{Detail, Found, LISTING_QUEUE};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::{Detail, Found, LISTING_QUEUE};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::index::{ListedFile, Missing};
-use super::origin::{Of, Origin};
+use super::origin::{DatasetVersion, Origin};
 use super::partial::Partial;
-use super::store::Room;
+use super::store::Reservation;
 use super::{PARALLEL_FILES, Shared, blocking, with_index};
 use crate::engine::{CacheRequest, EngineError, Loaded};
 
@@ -68,7 +68,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
             while fetching.len() >= PARALLEL_FILES {
                 progress.note(fetching.join_next().await)?;
             }
-            let of = Of { uid: uid.clone(), root: request.root };
+            let of = DatasetVersion { uid: uid.clone(), root: request.root };
             let fetch = Fetch { shared: shared.clone(), dataset: dataset.clone(), of, file };
             fetching.spawn(fetch.run(mounts.clone()));
         }
@@ -122,8 +122,8 @@ impl Progress {
             .await?;
         }
         // A failed tier may recover later.
-        let trouble = shared.store.trouble("load").filter(|_| partial.is_some());
-        match (self.first_fault.or(trouble), partial) {
+        let failure = shared.store.tier_failure("load").filter(|_| partial.is_some());
+        match (self.first_fault.or(failure), partial) {
             (Some(error), _) => Err(error),
             (None, Some(message)) => Ok(Loaded::Partial(message)),
             (None, None) => Ok(Loaded::Complete),
@@ -138,7 +138,7 @@ async fn list(shared: &Arc<Shared>, uid: &str, dataset: &str, mounts: &[OpenMoun
     // The deepest sources come last, so that their entries shadow the others.
     for mount in mounts.iter().rev() {
         let (found, mut incoming) = mpsc::channel(LISTING_QUEUE);
-        let listing = mount.place.list(Detail::Full, found);
+        let listing = mount.backend.list(Detail::Full, found);
         let record = async {
             let mut entries = Vec::with_capacity(LISTED_BATCH);
             while incoming.recv_many(&mut entries, LISTED_BATCH).await > 0 {
@@ -166,7 +166,7 @@ fn listed(mount: &RelativePath, found: Found) -> Option<ListedFile> {
 struct Fetch {
     shared: Arc<Shared>,
     dataset: String,
-    of: Of,
+    of: DatasetVersion,
     file: Missing,
 }
 
@@ -183,15 +183,15 @@ impl Fetch {
             return Err(EngineError::SourceDiffers { dataset, path, why: "it is gone" });
         }
         match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), mounts).await? {
-            Begun::Complete(_) => Ok(Fetched::Kept),
-            Begun::Partial(partial) => partial.fill_all().await.map(|()| Fetched::Kept),
-            Begun::NoRoom(_) => Ok(Fetched::NoRoom),
+            Download::Complete(_) => Ok(Fetched::Kept),
+            Download::Partial(partial) => partial.fill_all().await.map(|()| Fetched::Kept),
+            Download::NoRoom(_) => Ok(Fetched::NoRoom),
         }
     }
 }
 
 /// How to read a file after a cache miss.
-pub(super) enum Begun {
+pub(super) enum Download {
     /// It was completed meanwhile, in this tier.
     Complete(String),
     /// It is being fetched.
@@ -204,10 +204,10 @@ pub(super) enum Begun {
 pub(super) async fn begin(
     shared: &Arc<Shared>,
     dataset: &str,
-    of: Of,
+    of: DatasetVersion,
     file: Missing,
     mounts: &[OpenMount],
-) -> Result<Begun, EngineError> {
+) -> Result<Download, EngineError> {
     let object = file.object.clone();
     let origin = Box::new(Origin::find(shared, dataset, of, file, mounts).await?);
     let shared = shared.clone();
@@ -221,11 +221,13 @@ pub(super) async fn begin(
             }
             let Some(found) = origin.take() else { return Ok(None) };
             let made = match shared.store.resume(&object, found.tag().as_deref()) {
-                Some((room, file, begun)) => Some((room, file, Some(begun))),
-                None => make_file(&shared, &object, found.file.bytes)?.map(|(room, file)| (room, file, None)),
+                Some((reservation, file, resumed)) => Some((reservation, file, Some(resumed))),
+                None => {
+                    make_file(&shared, &object, found.file.bytes)?.map(|(reservation, file)| (reservation, file, None))
+                }
             };
             Ok(match made {
-                Some((room, file, begun)) => Some(Partial::new(&shared, *found, room, file, begun)),
+                Some((reservation, file, resumed)) => Some(Partial::new(&shared, *found, reservation, file, resumed)),
                 None => {
                     origin = Some(found);
                     None
@@ -233,9 +235,9 @@ pub(super) async fn begin(
             })
         })?;
         Ok(match (partial, tier, origin) {
-            (Some(partial), ..) => Begun::Partial(partial),
-            (None, Some(tier), _) => Begun::Complete(tier),
-            (None, None, Some(origin)) => Begun::NoRoom(origin),
+            (Some(partial), ..) => Download::Partial(partial),
+            (None, Some(tier), _) => Download::Complete(tier),
+            (None, None, Some(origin)) => Download::NoRoom(origin),
             (None, None, None) => return Err(EngineError::Stopped { op: "load" }),
         })
     })
@@ -243,11 +245,11 @@ pub(super) async fn begin(
 }
 
 /// Creates an empty file in the first working tier with enough space.
-fn make_file(shared: &Shared, object: &str, bytes: u64) -> Result<Option<(Room, std::fs::File)>, EngineError> {
+fn make_file(shared: &Shared, object: &str, bytes: u64) -> Result<Option<(Reservation, std::fs::File)>, EngineError> {
     loop {
-        let Some(room) = shared.store.room(object, bytes)? else { return Ok(None) };
-        match room.create() {
-            Ok(file) => return Ok(Some((room, file))),
+        let Some(reservation) = shared.store.room(object, bytes)? else { return Ok(None) };
+        match reservation.create() {
+            Ok(file) => return Ok(Some((reservation, file))),
             // That tier is now skipped; try the next.
             Err(EngineError::TierFailed { .. }) => {}
             Err(error) => return Err(error),

@@ -280,7 +280,7 @@ impl Index {
             )?;
             statement.query_map(params![tier, limit], object_of)?.collect::<Result<Vec<_>, _>>()
         };
-        read().map_err(failed("look for room"))
+        read().map_err(failed("find free space"))
     }
 
     /// A dataset's on-demand objects that no other dataset uses, least recently opened first.

@@ -17,11 +17,11 @@ const EVERY: Duration = Duration::from_secs(2);
 
 /// The task.
 #[derive(Default)]
-pub(super) struct Upkeep(pub(super) Mutex<Option<JoinHandle<()>>>);
+pub(super) struct MaintenanceTask(pub(super) Mutex<Option<JoinHandle<()>>>);
 
 /// Starts the task, if it has not been started.
 pub(super) fn begin(shared: &Arc<Shared>) {
-    let mut task = shared.upkeep.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut task = shared.maintenance.0.lock().unwrap_or_else(PoisonError::into_inner);
     if task.is_some() {
         return;
     }
@@ -34,8 +34,8 @@ pub(super) fn begin(shared: &Arc<Shared>) {
                 () = tokio::time::sleep(EVERY) => {}
             }
             let Some(shared) = weak.upgrade() else { return };
-            if let Err(error) = blocking("look after the cache", move || round(&shared)).await {
-                tracing::warn!(error = &error as &dyn std::error::Error, "the cache could not be looked after");
+            if let Err(error) = blocking("maintain the cache", move || round(&shared)).await {
+                tracing::warn!(error = &error as &dyn std::error::Error, "cache maintenance failed");
             }
         }
     }));
@@ -43,7 +43,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
 
 /// Waits for the cancelled task to end.
 pub(super) async fn end(shared: &Shared) {
-    let task = shared.upkeep.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let task = shared.maintenance.0.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some(task) = task
         && let Err(error) = task.await
     {
@@ -60,8 +60,8 @@ fn round(shared: &Shared) -> Result<(), EngineError> {
 /// Checkpoints partial files.
 pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
     let open = shared.partials.unnoted();
-    let resting = shared.store.lock().dormant_unnoted();
-    let files: Vec<&Unfinished> = open.iter().map(|unnoted| &unnoted.file).chain(&resting).collect();
+    let suspended = shared.store.lock().suspended_without_checkpoint();
+    let files: Vec<&Unfinished> = open.iter().map(|unnoted| &unnoted.file).chain(&suspended).collect();
     if files.is_empty() {
         return Ok(());
     }
@@ -73,11 +73,11 @@ pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
         for unnoted in &open {
             if !synced(&unnoted.file) {
                 unnoted.again();
-            } else if unnoted.stands() {
+            } else if unnoted.is_valid() {
                 good.push(&unnoted.file);
             }
         }
-        good.extend(resting.iter().filter(|file| synced(file) && inner.rests_as(file)));
+        good.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
         inner.index.note_unfinished(&good)?;
     }
     // Dropping a download's last reference suspends it, which takes the lock.

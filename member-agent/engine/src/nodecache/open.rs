@@ -5,11 +5,11 @@ use std::sync::Arc;
 use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_transfer::listing::OpenMount;
 
-use super::fill::{Begun, begin};
+use super::fill::{Download, begin};
 use super::index::{Missing, Object};
-use super::origin::Of;
+use super::origin::DatasetVersion;
 use super::partial::Filler;
-use super::through::Direct;
+use super::uncached::Direct;
 use super::{Shared, blocking, replay};
 use crate::engine::{Contents, EngineError, OpenFile};
 
@@ -42,13 +42,13 @@ async fn open_as(
 ) -> Result<(String, Option<String>, OpenFile), EngineError> {
     // Most opens are of complete files: one visit to a blocking thread is all that they take.
     let (dataset, file) = match look_at(shared, uid, root, path).await? {
-        Looked::Open(object, open) => {
+        Lookup::Open(object, open) => {
             if reads {
                 replay::opened(shared, uid, path.as_str(), false);
             }
             return Ok((object, None, open));
         }
-        Looked::Missing(dataset, file) => (dataset, file),
+        Lookup::Missing(dataset, file) => (dataset, file),
     };
     let size = file.bytes;
     let mounts: Arc<Vec<OpenMount>> = shared.mounts_of(uid)?;
@@ -56,17 +56,17 @@ async fn open_as(
     if reads {
         replay::opened(shared, uid, path.as_str(), !shared.partials.has(&object));
     }
-    let of = Of { uid: uid.to_owned(), root };
+    let of = DatasetVersion { uid: uid.to_owned(), root };
     let mut tag = None;
     let open = match begin(shared, &dataset, of, *file, &mounts).await? {
-        Begun::Complete(tier) => {
+        Download::Complete(tier) => {
             let shared = shared.clone();
             let object = Object { id: object.clone(), tier, bytes: size };
             let gone = || EngineError::Stopped { op: "open" };
             // If it was just evicted, a retry fetches it again.
             blocking("open", move || complete(&shared, &object, 0)?.ok_or_else(gone)).await?
         }
-        Begun::Partial(partial) => {
+        Download::Partial(partial) => {
             if size == 0 {
                 // An empty file is never read, so complete it now.
                 partial.fill_all().await?;
@@ -75,10 +75,10 @@ async fn open_as(
             let filler = Filler { partial: partial.clone(), uid: uid.to_owned() };
             OpenFile { size, contents: Contents::Filling(partial.file(), Arc::new(filler)), lease: None }
         }
-        Begun::NoRoom(origin) => {
+        Download::NoRoom(origin) => {
             tag = origin.tag();
-            let through = Direct::new(shared.clone(), origin);
-            OpenFile { size, contents: Contents::Through(Arc::new(through)), lease: None }
+            let reader = Direct::new(shared.clone(), origin);
+            OpenFile { size, contents: Contents::Through(Arc::new(reader)), lease: None }
         }
     };
     Ok((object, tag, open))
@@ -92,34 +92,34 @@ pub(super) async fn open_complete(
     path: &RelativePath,
 ) -> Result<Option<OpenFile>, EngineError> {
     Ok(match look_at(shared, uid, root, path).await? {
-        Looked::Open(_, open) => Some(open),
-        Looked::Missing(..) => None,
+        Lookup::Open(_, open) => Some(open),
+        Lookup::Missing(..) => None,
     })
 }
 
 /// Prefetches a file, unless it does not fit.
 pub(super) async fn ahead(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError> {
-    let Looked::Missing(dataset, file) = look_at(shared, uid, root, path).await? else { return Ok(()) };
+    let Lookup::Missing(dataset, file) = look_at(shared, uid, root, path).await? else { return Ok(()) };
     let mounts = shared.mounts_of(uid)?;
-    let of = Of { uid: uid.to_owned(), root };
+    let of = DatasetVersion { uid: uid.to_owned(), root };
     match begin(shared, &dataset, of, *file, &mounts).await? {
-        Begun::Partial(partial) => partial.fill_all().await,
-        Begun::Complete(_) | Begun::NoRoom(_) => Ok(()),
+        Download::Partial(partial) => partial.fill_all().await,
+        Download::Complete(_) | Download::NoRoom(_) => Ok(()),
     }
 }
 
 /// The result of an index lookup.
-enum Looked {
+enum Lookup {
     Open(String, OpenFile),
     Missing(String, Box<Missing>),
 }
 
-async fn look_at(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<Looked, EngineError> {
+async fn look_at(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<Lookup, EngineError> {
     let (shared, uid, path) = (shared.clone(), uid.to_owned(), path.to_string());
     blocking("open", move || look(&shared, &uid, root, &path)).await
 }
 
-fn look(shared: &Shared, uid: &str, root: Root, path: &str) -> Result<Looked, EngineError> {
+fn look(shared: &Shared, uid: &str, root: Root, path: &str) -> Result<Lookup, EngineError> {
     let openable = shared.store.lock().index.openable(uid, path)?;
     let Some(openable) = openable else { return Err(EngineError::NotPrepared { dataset: uid.to_owned() }) };
     if openable.root != root.to_string() {
@@ -127,12 +127,12 @@ fn look(shared: &Shared, uid: &str, root: Root, path: &str) -> Result<Looked, En
     }
     match openable.file {
         None => Err(EngineError::NotFound { root, path: path.to_owned() }),
-        Some((file, None)) => Ok(Looked::Missing(openable.dataset, Box::new(file))),
+        Some((file, None)) => Ok(Lookup::Missing(openable.dataset, Box::new(file))),
         Some((file, Some((tier, opened)))) => {
             let object = Object { id: file.object.clone(), tier, bytes: file.bytes };
             Ok(match complete(shared, &object, opened)? {
-                Some(open) => Looked::Open(object.id, open),
-                None => Looked::Missing(openable.dataset, Box::new(file)),
+                Some(open) => Lookup::Open(object.id, open),
+                None => Lookup::Missing(openable.dataset, Box::new(file)),
             })
         }
     }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, RelativePath, Root};
 use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::{Found, StorageBackend, Tag};
 
 use super::index::{ListedFile, Missing};
 use super::share::SharedRange;
@@ -15,7 +15,7 @@ use crate::engine::EngineError;
 
 /// The dataset version that a file belongs to.
 #[derive(Debug, Clone)]
-pub(super) struct Of {
+pub(super) struct DatasetVersion {
     pub uid: String,
     pub root: Root,
 }
@@ -23,11 +23,11 @@ pub(super) struct Of {
 /// A file, and where it can be read.
 pub(super) struct Origin {
     pub dataset: String,
-    of: Of,
+    of: DatasetVersion,
     pub file: Missing,
     shared: Weak<Shared>,
     /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
-    place: Mutex<Arc<dyn StorageBackend>>,
+    backend: Mutex<Arc<dyn StorageBackend>>,
     path: RelativePath,
     /// The source version to read, if there is no digest to verify against.
     tag: Option<Tag>,
@@ -40,7 +40,7 @@ impl Origin {
     pub(super) async fn find(
         shared: &Arc<Shared>,
         dataset: &str,
-        of: Of,
+        of: DatasetVersion,
         file: Missing,
         mounts: &[OpenMount],
     ) -> Result<Self, EngineError> {
@@ -48,9 +48,9 @@ impl Origin {
         let path = RelativePath::parse(&file.path).map_err(|_| missing())?;
         let (mount, below) =
             mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?))).ok_or_else(missing)?;
-        let (shared, place) = (Arc::downgrade(shared), Mutex::new(mount.place.clone()));
+        let (shared, backend) = (Arc::downgrade(shared), Mutex::new(mount.backend.clone()));
         let mut origin =
-            Self { dataset: dataset.to_owned(), of, file, shared, place, path: below, tag: None, unseen: false };
+            Self { dataset: dataset.to_owned(), of, file, shared, backend, path: below, tag: None, unseen: false };
         if origin.file.digest.is_some() {
             return Ok(origin);
         }
@@ -60,7 +60,7 @@ impl Origin {
                 origin.unseen = true;
                 return Ok(origin);
             }
-            None => match mount.place.stat(&origin.path).await {
+            None => match mount.backend.stat(&origin.path).await {
                 Ok(Found { entry: Entry::File(found), tag, .. }) => {
                     ListedFile { path: path.to_string(), bytes: found.size, mtime_ns: found.mtime_ns, tag: tag.0 }
                 }
@@ -102,41 +102,41 @@ impl Origin {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
-    fn place(&self) -> MutexGuard<'_, Arc<dyn StorageBackend>> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
+    fn backend(&self) -> MutexGuard<'_, Arc<dyn StorageBackend>> {
+        self.backend.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where the file would be read if it were opened now; nothing if the dataset has moved on to another version.
-    async fn current_place(&self) -> Option<Arc<dyn StorageBackend>> {
+    async fn current_backend(&self) -> Option<Arc<dyn StorageBackend>> {
         let shared = self.shared.upgrade()?;
         let mounts = shared.mounts_of(&self.of.uid).ok()?;
         let (uid, file) = (self.of.uid.clone(), self.file.path.clone());
         let current = with_index(&shared, "read", move |inner| inner.index.openable(&uid, &file)).await.ok()??;
         let path = RelativePath::parse(&self.file.path).ok()?;
         let (mount, below) = mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)))?;
-        (current.root == self.of.root.to_string() && below == self.path).then(|| mount.place.clone())
+        (current.root == self.of.root.to_string() && below == self.path).then(|| mount.backend.clone())
     }
 
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let place = self.place().clone();
-        let read = self.read_from(place.as_ref(), offset, length).await;
+        let backend = self.backend().clone();
+        let read = self.read_from(backend.as_ref(), offset, length).await;
         if !matches!(read, Err(EngineError::Source { .. })) {
             return read;
         }
-        let Some(current) = self.current_place().await.filter(|current| !Arc::ptr_eq(current, &place)) else {
+        let Some(current) = self.current_backend().await.filter(|current| !Arc::ptr_eq(current, &backend)) else {
             return read;
         };
         let Ok(data) = self.read_from(current.as_ref(), offset, length).await else { return read };
-        *self.place() = current;
+        *self.backend() = current;
         Ok(data)
     }
 
-    async fn read_from(&self, place: &dyn StorageBackend, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+    async fn read_from(&self, backend: &dyn StorageBackend, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         if !self.unseen {
-            let read = place.read(&self.path, self.tag.as_ref(), offset, length).await;
+            let read = backend.read(&self.path, self.tag.as_ref(), offset, length).await;
             return read.map_err(|error| self.of_source(error));
         }
-        match place.fetch(&self.path, self.file.bytes).await {
+        match backend.fetch(&self.path, self.file.bytes).await {
             Ok((Found { entry: Entry::File(found), .. }, data)) => {
                 self.check(found.size, found.mtime_ns)?;
                 let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());

@@ -79,7 +79,7 @@ impl Drop for Turn<'_> {
 /// Reads a file into the page cache if all of it fits, and returns the bytes cached. With half a file, its reader would
 /// still have to wait. Blocks on disk I/O.
 pub(super) fn warm(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> {
-    let Some(_turn) = budget.take(bytes) else { return Ok(0) };
+    let Some(_permit) = budget.take(bytes) else { return Ok(0) };
     // Ask for a larger readahead window; failure is harmless.
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
     let mut piece = vec![0; PIECE.min(usize::try_from(bytes).unwrap_or(PIECE)).max(1)];

@@ -27,7 +27,7 @@ use super::index::Unfinished;
 use super::origin::Origin;
 use super::provenance::{Provenance, digest_of};
 use super::share::{FromPeer, hashes_of};
-use super::store::{Lease, PartialBytes, Room};
+use super::store::{Lease, PartialBytes, Reservation};
 use super::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Shared, blocking};
 use crate::engine::{EngineError, Filling};
 
@@ -39,7 +39,7 @@ pub(super) struct Partial {
     shared: Weak<Shared>,
     origin: Origin,
     file: Arc<File>,
-    room: Mutex<Option<Room>>,
+    room: Mutex<Option<Reservation>>,
     /// The tier and the file's name there.
     place: (String, String),
     /// Set before the file's first checkpoint is written.
@@ -96,15 +96,15 @@ impl Partial {
     pub(super) fn new(
         shared: &Arc<Shared>,
         origin: Origin,
-        room: Room,
+        room: Reservation,
         file: File,
-        begun: Option<(Unfinished, Provenance)>,
+        resumed: Option<(Unfinished, Provenance)>,
     ) -> Self {
-        let (begun, from) = begun.map_or((None, Provenance::default()), |(begun, from)| (Some(begun), from));
+        let (resumed, from) = resumed.map_or((None, Provenance::default()), |(resumed, from)| (Some(resumed), from));
         let count = usize::try_from(origin.file.bytes.div_ceil(PART_BYTES)).unwrap_or(usize::MAX);
         let mut parts = vec![Part::Missing; count];
         for (at, part) in parts.iter_mut().enumerate() {
-            if begun.as_ref().is_some_and(|begun| begun.has(at)) {
+            if resumed.as_ref().is_some_and(|resumed| resumed.has(at)) {
                 *part = Part::There;
             }
         }
@@ -162,8 +162,8 @@ impl Partial {
         self.epoch.fetch_add(1, Ordering::AcqRel);
         drop(parts);
         // Their checkpoint is no longer valid.
-        if let Some(Err(error)) = self.room().as_ref().map(Room::disown) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "wrong contents are not forgotten");
+        if let Some(Err(error)) = self.room().as_ref().map(Reservation::disown) {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
         }
         self.changed.notify_waiters();
     }
@@ -281,7 +281,7 @@ impl Partial {
         Step::Fetch(Claim { partial: self.clone(), parts: first..end })
     }
 
-    fn room(&self) -> MutexGuard<'_, Option<Room>> {
+    fn room(&self) -> MutexGuard<'_, Option<Reservation>> {
         self.room.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -295,34 +295,34 @@ impl Partial {
         let start = claim.parts.start as u64 * PART_BYTES;
         let end = (claim.parts.end as u64 * PART_BYTES).min(self.origin.file.bytes);
         // Held until the bytes are written and, for a file hashed from memory, until it is hashed.
-        let (mut whole, mut turn) = (None, None);
+        let (mut whole, mut permit) = (None, None);
         if end > start {
             let given = if source_only { None } else { self.ask(&shared, start, end - start).await };
-            let (data, giver) = match given {
+            let (data, supplier) = match given {
                 Some((FromPeer { node, data }, asked)) => {
-                    turn = Some(asked);
+                    permit = Some(asked);
                     (data, Some(node))
                 }
                 None => {
-                    turn = Some(shared.turn(end - start).await?);
+                    permit = Some(shared.turn(end - start).await?);
                     (self.origin.read(start, end - start).await?, None)
                 }
             };
             if data.len() as u64 != end - start {
                 return Err(self.origin.differs("it is shorter than expected"));
             }
-            let counter = if giver.is_some() { &shared.peer_bytes } else { &shared.source_bytes };
+            let counter = if supplier.is_some() { &shared.peer_bytes } else { &shared.source_bytes };
             counter.fetch_add(end - start, Ordering::Relaxed);
             let written = data.clone();
             let write = move || match claim.partial.file.write_all_at(&written, start) {
-                Ok(()) => Ok((claim, turn)),
+                Ok(()) => Ok((claim, permit)),
                 Err(error) => Err(claim.partial.refused(&error)),
             };
-            (claim, turn) = match blocking("write", write).await {
+            (claim, permit) = match blocking("write", write).await {
                 Ok(written) => written,
                 Err(error) => return Err(self.give_up(&shared, error)),
             };
-            self.note(start, &data, giver, source_only || shared.is_shared());
+            self.note(start, &data, supplier, source_only || shared.is_shared());
             whole = (data.len() as u64 == self.origin.file.bytes).then_some(data);
         }
         if !claim.there() {
@@ -331,7 +331,7 @@ impl Partial {
         // Runs in the background, since a reader of one part does not wait for it.
         let partial = self.clone();
         let finishing = blocking("keep file", move || {
-            let _turn = turn;
+            let _permit = permit;
             partial.finish(&shared, whole)
         });
         let finishing = tokio::spawn(finishing);
@@ -352,10 +352,10 @@ impl Partial {
             return None;
         }
         let range = self.origin.shared(start, length)?;
-        let turn = shared.asked.clone().acquire_owned().await.ok()?;
+        let permit = shared.asked.clone().acquire_owned().await.ok()?;
         let given = peers.read(&range).await?;
         if given.data.len() as u64 == length {
-            return Some((given, turn));
+            return Some((given, permit));
         }
         tracing::warn!(node = given.node, path = self.origin.file.path, "a node returned too few bytes");
         peers.distrust(&given.node);
@@ -363,10 +363,10 @@ impl Partial {
     }
 
     /// Records the parts' origin, and their hashes if peers may request them.
-    fn note(&self, start: u64, data: &[u8], giver: Option<String>, shared: bool) {
+    fn note(&self, start: u64, data: &[u8], supplier: Option<String>, shared: bool) {
         let hashes: Vec<_> = if shared { hashes_of(data).map(Some).collect() } else { Vec::new() };
         let mut parts = self.parts();
-        parts.from.givers.extend(giver);
+        parts.from.suppliers.extend(supplier);
         if shared && parts.from.hashes.is_empty() {
             parts.from.hashes = vec![None; parts.parts.len()];
         }
@@ -395,7 +395,7 @@ impl Partial {
             && let Err(error) = room.disown()
         {
             // The digest check would detect it again.
-            tracing::warn!(error = &error as &dyn std::error::Error, "wrong contents are not forgotten");
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
         }
         let mut parts = self.parts();
         let mut retried = false;
@@ -410,9 +410,9 @@ impl Partial {
             }
             Ok(None) => {
                 // Retry from the source before reporting an error.
-                let givers = std::mem::take(&mut parts.from.givers);
-                retried = !givers.is_empty() || std::mem::take(&mut parts.from.earlier);
-                for node in givers {
+                let suppliers = std::mem::take(&mut parts.from.suppliers);
+                retried = !suppliers.is_empty() || std::mem::take(&mut parts.from.earlier);
+                for node in suppliers {
                     tracing::warn!(
                         node,
                         path = self.origin.file.path,
@@ -524,7 +524,7 @@ pub(super) struct Unnoted {
 
 impl Unnoted {
     /// Whether the checkpoint is still valid. Call with the index locked; a later invalidation deletes the row.
-    pub(super) fn stands(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         self.partial.noted.store(true, Ordering::Relaxed);
         self.partial.epoch.load(Ordering::Acquire) == self.epoch
     }
@@ -562,7 +562,7 @@ impl Filling for Filler {
 }
 
 /// How long an open waits for the previous holder to suspend the download, which takes a few system calls.
-const RESTS_WITHIN: Duration = Duration::from_secs(5);
+const SUSPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The active downloads.
 #[derive(Default)]
@@ -585,7 +585,7 @@ impl Partials {
     ) -> Result<Option<Arc<Partial>>, E> {
         // A download without holders keeps its reservation until it has been suspended.
         let rests = |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
-        let waited = self.rested.wait_timeout_while(self.by_object(), RESTS_WITHIN, rests);
+        let waited = self.rested.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, rests);
         let (mut by_object, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if let Some(partial) = by_object.get(object).and_then(Weak::upgrade) {
             return Ok(Some(partial));

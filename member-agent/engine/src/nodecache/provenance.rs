@@ -12,7 +12,7 @@ pub(super) struct Provenance {
     /// Each part's hash on arrival, if peers may request it.
     pub(super) hashes: Vec<Option<blake3::Hash>>,
     /// The peers that supplied parts.
-    pub(super) givers: BTreeSet<String>,
+    pub(super) suppliers: BTreeSet<String>,
     /// A peer sent wrong bytes, so only the source is used from now on.
     pub(super) source_only: bool,
     /// Some parts predate a restart, so their origin is unknown.

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use fluvial_model::manifest::RelativePath;
 use futures::StreamExt as _;
 
-use super::fill::{Begun, begin};
+use super::access_order::{Access, Order};
+use super::fill::{Download, begin};
 use super::index::Index;
-use super::order::{Access, Order};
-use super::origin::Of;
+use super::origin::DatasetVersion;
 use super::{PART_BYTES, Shared, with_index};
 use crate::engine::EngineError;
 
@@ -125,7 +125,8 @@ async fn one(shared: &Arc<Shared>, uid: &str, access: &Access) -> Result<(), Eng
         return Ok(());
     }
     let mounts = shared.mounts_of(uid)?;
-    let Begun::Partial(partial) = begin(shared, &dataset, Of { uid: uid.to_owned(), root }, file, &mounts).await?
+    let Download::Partial(partial) =
+        begin(shared, &dataset, DatasetVersion { uid: uid.to_owned(), root }, file, &mounts).await?
     else {
         return Ok(());
     };
@@ -137,8 +138,8 @@ async fn one(shared: &Arc<Shared>, uid: &str, access: &Access) -> Result<(), Eng
         while at < end {
             let length = (end - at).min(u64::from(shared.replayed / 2).max(1) * PART_BYTES);
             let parts = u32::try_from(length.div_ceil(PART_BYTES)).unwrap_or(1);
-            let turn = shared.replays.acquire_many(parts).await;
-            let _turn = turn.map_err(|_| EngineError::Stopped { op: "replay" })?;
+            let permit = shared.replays.acquire_many(parts).await;
+            let _permit = permit.map_err(|_| EngineError::Stopped { op: "replay" })?;
             partial.fill_ahead(at, length).await?;
             at += length;
         }

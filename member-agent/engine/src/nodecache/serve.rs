@@ -41,7 +41,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     }
     let parts = first_part(offset)..first_part(offset + length + PART_BYTES - 1);
     match contents {
-        Contents::Through(through) => through.read(offset, length).await,
+        Contents::Through(reader) => reader.read(offset, length).await,
         Contents::Complete(file) => {
             let shared = shared.clone();
             blocking("share", move || {

@@ -11,19 +11,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
-use dormant::Dormant;
 use fluvial_model::kinds::MediumUsage;
 use fluvial_model::manifest::RelativePath;
+use suspended::Suspended;
 
 use super::Tier;
 use super::index::{Held, Index, Object};
 use super::provenance::digest_of;
 use crate::engine::EngineError;
 
-mod dormant;
-mod room;
+mod reservation;
+mod suspended;
 
-pub(super) use room::Room;
+pub(super) use reservation::Reservation;
 
 /// Directory of complete files in a tier.
 const OBJECTS: &str = "objects";
@@ -39,7 +39,7 @@ const WAY: u64 = 16 << 20;
 /// The maximum interval between syncs while files keep arriving.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// How long a tier is skipped after a file system error.
-const TIER_REST: Duration = Duration::from_secs(10);
+const TIER_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Tiers and index.
 pub(super) struct Store {
@@ -59,9 +59,9 @@ pub(super) struct Inner {
     /// Bytes reserved for partial files, by tier.
     promised: Vec<u64>,
     /// Suspended downloads, least recently opened first.
-    dormant: VecDeque<Dormant>,
+    suspended: VecDeque<Suspended>,
     /// Each tier's last file system error and its time.
-    trouble: Vec<Option<(Instant, String)>>,
+    tier_failure: Vec<Option<(Instant, String)>>,
     /// Objects whose files may not be on the disk yet.
     unsynced: Vec<Object>,
     synced_at: Instant,
@@ -133,14 +133,15 @@ impl Store {
             }
         }
         index.forget(&gone)?;
-        let dormant = dormant::found(&index, &tiers, &used)?;
+        let suspended = suspended::found(&index, &tiers, &used)?;
         let mut promised = vec![0; used.len()];
-        dormant.iter().for_each(|dormant| promised[dormant.tier] += dormant.file.bytes);
+        suspended.iter().for_each(|suspended| promised[suspended.tier] += suspended.file.bytes);
         for (number, tier) in tiers.iter().enumerate() {
             let unfinished = tier.dir.join(UNFINISHED);
             fs::create_dir_all(&unfinished).map_err(failed("make directory", &unfinished))?;
-            let begun = dormant.iter().filter(|dormant| dormant.tier == number).map(|found| found.file.file.clone());
-            remove_others(&unfinished, &begun.collect())?;
+            let partial_files =
+                suspended.iter().filter(|suspended| suspended.tier == number).map(|found| found.file.file.clone());
+            remove_others(&unfinished, &partial_files.collect())?;
             for fan_out in entries(&tier.dir.join(OBJECTS))? {
                 remove_others(&fan_out.path(), &known[number])?;
             }
@@ -149,8 +150,8 @@ impl Store {
             index,
             open: HashMap::new(),
             promised,
-            dormant,
-            trouble: vec![None; used.len()],
+            suspended,
+            tier_failure: vec![None; used.len()],
             used,
             unsynced: Vec::new(),
             synced_at: Instant::now(),
@@ -171,16 +172,16 @@ impl Store {
     /// Skips a tier for a while after a file system error.
     fn troubled(&self, tier: usize, op: &'static str, error: &io::Error) -> EngineError {
         let dir = key(&self.tiers[tier]);
-        tracing::warn!(tier = dir, %error, "the cache cannot {op}; the tier is left alone for {TIER_REST:?}");
+        tracing::warn!(tier = dir, %error, "the cache cannot {op}; the tier is left alone for {TIER_BACKOFF:?}");
         let why = error.to_string();
-        self.lock().trouble[tier] = Some((Instant::now(), why.clone()));
+        self.lock().tier_failure[tier] = Some((Instant::now(), why.clone()));
         EngineError::TierFailed { op, tier: dir, why }
     }
 
     /// The error of a tier that is currently skipped, if any.
-    pub(super) fn trouble(&self, op: &'static str) -> Option<EngineError> {
+    pub(super) fn tier_failure(&self, op: &'static str) -> Option<EngineError> {
         let inner = self.lock();
-        let found = inner.trouble.iter().enumerate().find(|(_, trouble)| rests(trouble))?;
+        let found = inner.tier_failure.iter().enumerate().find(|(_, error)| rests(error))?;
         let (tier, (_, why)) = (found.0, found.1.as_ref()?);
         Some(EngineError::TierFailed { op, tier: key(&self.tiers[tier]), why: why.clone() })
     }
@@ -281,12 +282,13 @@ impl Store {
         lost
     }
 
-    /// Usage per medium across all datasets, including the partial files in `begun` (bytes by tier).
-    pub(super) fn media(&self, begun: &[(String, u64)]) -> Vec<MediumUsage> {
+    /// Usage per medium across all datasets, including the partial files in `partial_files` (bytes by tier).
+    pub(super) fn media(&self, partial_files: &[(String, u64)]) -> Vec<MediumUsage> {
         let used = self.lock().used.clone();
         self.by_medium(|tier| {
-            let begun = begun.iter().filter(|(name, _)| *name == key(&self.tiers[tier])).map(|(_, bytes)| bytes);
-            used[tier] + begun.sum::<u64>()
+            let partial_files =
+                partial_files.iter().filter(|(name, _)| *name == key(&self.tiers[tier])).map(|(_, bytes)| bytes);
+            used[tier] + partial_files.sum::<u64>()
         })
     }
 
@@ -324,8 +326,8 @@ impl Drop for Lease {
 }
 
 /// Whether a tier is currently skipped.
-fn rests(trouble: &Option<(Instant, String)>) -> bool {
-    trouble.as_ref().is_some_and(|(since, _)| since.elapsed() < TIER_REST)
+fn rests(error: &Option<(Instant, String)>) -> bool {
+    error.as_ref().is_some_and(|(since, _)| since.elapsed() < TIER_BACKOFF)
 }
 
 /// The file of an object: two hex digits of fan-out.
@@ -337,10 +339,10 @@ fn place(tier: &Tier, id: &str) -> PathBuf {
 fn make_way(tiers: &[Tier]) -> bool {
     let mut removed = 0;
     for tier in tiers {
-        let begun = entries(&tier.dir.join(UNFINISHED)).unwrap_or_default();
+        let partial_files = entries(&tier.dir.join(UNFINISHED)).unwrap_or_default();
         let shelves = entries(&tier.dir.join(OBJECTS)).unwrap_or_default();
         let complete = shelves.into_iter().flat_map(|shelf| entries(&shelf.path()).unwrap_or_default());
-        for file in begun.into_iter().chain(complete) {
+        for file in partial_files.into_iter().chain(complete) {
             let bytes = file.metadata().map_or(0, |found| found.len()).max(1);
             if removed < WAY && fs::remove_file(file.path()).is_ok() {
                 removed += bytes;
@@ -412,22 +414,22 @@ pub(super) struct PartialBytes {
 }
 
 /// All partial files: those in `open` and the suspended ones.
-pub(super) fn begun(inner: &Inner, open: Vec<PartialBytes>) -> Result<Vec<PartialBytes>, EngineError> {
-    let mut begun = Vec::new();
+pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Vec<PartialBytes>, EngineError> {
+    let mut partial_files = Vec::new();
     for file in open {
         // It may have completed meanwhile.
         if inner.index.tier_of(&file.object)?.is_none() {
-            begun.push(file);
+            partial_files.push(file);
         }
     }
-    begun.extend(inner.dormant_bytes());
-    Ok(begun)
+    partial_files.extend(inner.suspended_bytes());
+    Ok(partial_files)
 }
 
 /// A dataset's cached totals, including partial files, accurate to one part.
 pub(super) fn held(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<Held>, EngineError> {
     let Some(mut held) = inner.index.held(uid)? else { return Ok(None) };
-    for PartialBytes { object, tier, bytes } in begun(inner, open)? {
+    for PartialBytes { object, tier, bytes } in partial_files(inner, open)? {
         let uses = inner.index.uses_of(uid, &object)?;
         if uses > 0 {
             held.cached_bytes += bytes * uses;

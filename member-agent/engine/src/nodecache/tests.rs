@@ -29,7 +29,7 @@ fn open_among(
         medium: (*medium).to_owned(),
         dir: directory.join(medium),
         quota_bytes: *quota_bytes,
-        marks: Marks::default(),
+        watermarks: Watermarks::default(),
     };
     let config = NodeCacheConfig {
         index: directory.join("index.db"),
@@ -192,8 +192,8 @@ async fn a_corrupt_unsynced_file_is_detected_by_its_digest() {
 }
 
 /// Stops the background task, so that tests can run its steps explicitly.
-fn without_upkeep(engine: &NodeCache) {
-    engine.shared.upkeep.0.lock().unwrap().take().unwrap().abort();
+fn without_maintenance(engine: &NodeCache) {
+    engine.shared.maintenance.0.lock().unwrap().take().unwrap().abort();
 }
 
 /// Sets up a file of eight parts: three fetched and checkpointed, and two more only fetched.
@@ -201,7 +201,7 @@ async fn begun(bed: &Bed, engine: &NodeCache, contents: &[u8], digested: bool) -
     bed.write("large", contents, 1);
     let request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&["large"], digested)) };
     engine.prepare(&request).await.unwrap();
-    without_upkeep(engine);
+    without_maintenance(engine);
     let open = engine.open("uid-set", request.root, &RelativePath::parse("large").unwrap()).await.unwrap();
     let Contents::Filling(_, filling) = &open.contents else { panic!("it is not complete") };
     filling.fill(0, 3 << 20).await.unwrap();
@@ -269,7 +269,7 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1000)]);
     let request = CacheRequest { on_demand: true, ..bed.request("set", bed.version(&names, true)) };
     engine.prepare(&request).await.unwrap();
-    without_upkeep(&engine);
+    without_maintenance(&engine);
     let read = async |name: &str| {
         let open = engine.open("uid-set", request.root, &RelativePath::parse(name).unwrap()).await.unwrap();
         if let Contents::Filling(_, filling) = &open.contents {
@@ -289,7 +289,7 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     let more: Vec<&str> = names.iter().copied().chain(["29"]).collect();
     let request = CacheRequest { on_demand: true, ..bed.request("more", bed.version(&more, true)) };
     engine.prepare(&request).await.unwrap();
-    without_upkeep(&engine);
+    without_maintenance(&engine);
     let open = engine.open("uid-more", request.root, &RelativePath::parse("29").unwrap()).await.unwrap();
     let Contents::Filling(_, filling) = &open.contents else { panic!("it is not complete") };
     filling.fill(0, open.size).await.unwrap();
@@ -354,7 +354,7 @@ async fn cached_files_are_deleted_to_fit_the_index_on_a_full_disk() {
     engine.prepare(&request).await.unwrap();
     assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
     // As after SIGKILL: nothing is noted as synced.
-    without_upkeep(&engine);
+    without_maintenance(&engine);
     drop(engine);
     let mut ballast = fs::File::create(disk.path().join("ballast")).unwrap();
     while std::io::Write::write_all(&mut ballast, &[1; 4096]).is_ok() {}

@@ -44,10 +44,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn writes_are_debounced_with_a_maximum_delay() {
         let news = Arc::new(WriteNotifier::default());
-        let begun = Instant::now();
+        let started = Instant::now();
         news.wrote();
         news.next().await;
-        assert_eq!(begun.elapsed(), QUIET);
+        assert_eq!(started.elapsed(), QUIET);
         assert!(timeout(LATEST * 2, news.next()).await.is_err(), "nothing more to tell");
 
         let writer = tokio::spawn({
@@ -59,11 +59,11 @@ mod tests {
                 }
             }
         });
-        let begun = Instant::now();
+        let started = Instant::now();
         for _ in 0..3 {
             news.next().await;
         }
-        assert!((LATEST * 3..LATEST * 3 + QUIET).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+        assert!((LATEST * 3..LATEST * 3 + QUIET).contains(&started.elapsed()), "{:?}", started.elapsed());
         writer.abort();
     }
 }

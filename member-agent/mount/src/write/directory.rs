@@ -20,7 +20,9 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, symlinkat, unlinkat};
 
 use crate::files::read_file;
-use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Space, Time, errno, split};
+use crate::write::home::{
+    Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Space, Time, WritableBackend, errno, split,
+};
 
 const SET_GROUP_ID: u32 = 0o2000;
 
@@ -154,7 +156,7 @@ fn give(given: nix::Result<()>) -> io::Result<()> {
     }
 }
 
-impl Home for Directory {
+impl WritableBackend for Directory {
     fn stat(&self, path: &RelativePath) -> io::Result<Attr> {
         if path.is_root() {
             return attr(&fstat(&self.root)?);

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::manifest::path::MAX_COMPONENT_BYTES;
-use fluvial_transfer::place::check_link;
+use fluvial_transfer::backend::check_link;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags, KernelConfig,
     LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
@@ -26,7 +26,7 @@ use crate::interrupt::{Pending, Reply, Requests};
 use crate::write::debounce::WriteNotifier;
 pub use crate::write::handlers::HomeProbe;
 use crate::write::handlers::{BLOCK_SIZE, Shared, answer, how, maker, set, text};
-use crate::write::home::{Changes, Home, How, Space, errno};
+use crate::write::home::{Changes, How, Space, WritableBackend, errno};
 use crate::write::homes::Homes;
 
 /// TTL of kernel entry and attribute caches.

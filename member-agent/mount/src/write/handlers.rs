@@ -18,7 +18,7 @@ use nix::libc;
 use tokio::sync::Semaphore;
 
 use crate::write::debounce::WriteNotifier;
-use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Time, errno};
+use crate::write::home::{Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Time, WritableBackend, errno};
 use crate::write::homes::Homes;
 use crate::write::nodes::{Nodes, bad_path};
 

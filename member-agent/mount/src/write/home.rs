@@ -124,7 +124,7 @@ pub struct Space {
 }
 
 /// A tree that is written in place.
-pub trait Home: Send + Sync + 'static {
+pub trait WritableBackend: Send + Sync + 'static {
     /// Returns an entry's current attributes.
     ///
     /// # Errors
@@ -134,13 +134,13 @@ pub trait Home: Send + Sync + 'static {
     /// Everything in a directory, in no order.
     ///
     /// # Errors
-    /// As [`Home::stat`], `ENOTDIR`.
+    /// As [`WritableBackend::stat`], `ENOTDIR`.
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>>;
 
     /// Opens an existing file.
     ///
     /// # Errors
-    /// As [`Home::stat`], or `EISDIR`.
+    /// As [`WritableBackend::stat`], or `EISDIR`.
     fn open(&self, path: &RelativePath, how: How) -> io::Result<Arc<dyn OpenFile>>;
 
     /// Creates a file, or opens it if it exists.
@@ -228,7 +228,7 @@ pub trait OpenFile: Send + Sync {
     /// Changes the file's attributes.
     ///
     /// # Errors
-    /// As [`Home::change`].
+    /// As [`WritableBackend::change`].
     fn change(&self, changes: &Changes) -> io::Result<()>;
 
     /// Allocates space, like `fallocate`.

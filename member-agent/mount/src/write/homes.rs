@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use fluvial_model::manifest::RelativePath;
 use nix::libc;
 
-use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Space, errno};
+use crate::write::home::{Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Space, WritableBackend, errno};
 
 /// The home's index is mixed into inode numbers above this many bits.
 const NUMBER_BITS: u32 = 56;
@@ -20,12 +20,12 @@ pub struct Placed {
     /// The home's path. No other home is at or below it.
     pub path: RelativePath,
     /// The home.
-    pub home: Arc<dyn Home>,
+    pub home: Arc<dyn WritableBackend>,
     /// Whether writes are rejected.
     pub read_only: bool,
 }
 
-/// The combined tree, which itself implements `Home`.
+/// The combined tree, which itself implements `WritableBackend`.
 pub struct Homes {
     placed: Vec<Placed>,
     since: SystemTime,
@@ -33,7 +33,7 @@ pub struct Homes {
 
 /// Where a path leads.
 enum Found<'h> {
-    Home(usize, &'h Placed, RelativePath),
+    WritableBackend(usize, &'h Placed, RelativePath),
     /// A synthetic directory above one or more homes.
     Way,
 }
@@ -48,7 +48,7 @@ impl Homes {
     fn find(&self, path: &RelativePath) -> io::Result<Found<'_>> {
         for (index, placed) in self.placed.iter().enumerate() {
             if let Some(inside) = path.strip_prefix(&placed.path) {
-                return Ok(Found::Home(index, placed, inside));
+                return Ok(Found::WritableBackend(index, placed, inside));
             }
         }
         let way = self.placed.iter().any(|placed| placed.path.strip_prefix(path).is_some());
@@ -58,7 +58,7 @@ impl Homes {
     /// Resolves a path for writing.
     fn writable(&self, path: &RelativePath) -> io::Result<(&Placed, RelativePath)> {
         match self.find(path) {
-            Ok(Found::Home(_, placed, inside)) if !placed.read_only => Ok((placed, inside)),
+            Ok(Found::WritableBackend(_, placed, inside)) if !placed.read_only => Ok((placed, inside)),
             // Paths outside every home have no backing storage.
             _ => Err(errno(libc::EROFS)),
         }
@@ -93,10 +93,10 @@ fn tagged(index: usize, number: u64) -> u64 {
     number ^ (u64::try_from(index).unwrap_or(0) << NUMBER_BITS)
 }
 
-impl Home for Homes {
+impl WritableBackend for Homes {
     fn stat(&self, path: &RelativePath) -> io::Result<Attr> {
         match self.find(path)? {
-            Found::Home(index, placed, inside) => {
+            Found::WritableBackend(index, placed, inside) => {
                 let attr = placed.home.stat(&inside)?;
                 Ok(Attr { number: tagged(index, attr.number), ..attr })
             }
@@ -106,7 +106,7 @@ impl Home for Homes {
 
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
         match self.find(path)? {
-            Found::Home(index, placed, inside) => {
+            Found::WritableBackend(index, placed, inside) => {
                 let listed = placed.home.list(&inside)?.into_iter();
                 Ok(listed.map(|listed| Listed { number: tagged(index, listed.number), ..listed }).collect())
             }
@@ -131,7 +131,7 @@ impl Home for Homes {
             return placed.home.open(&inside, how);
         }
         match self.find(path)? {
-            Found::Home(_, placed, inside) => placed.home.open(&inside, how),
+            Found::WritableBackend(_, placed, inside) => placed.home.open(&inside, how),
             Found::Way => Err(errno(libc::EISDIR)),
         }
     }
@@ -153,7 +153,7 @@ impl Home for Homes {
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
         match self.find(path)? {
-            Found::Home(_, placed, inside) => placed.home.read_link(&inside),
+            Found::WritableBackend(_, placed, inside) => placed.home.read_link(&inside),
             Found::Way => Err(errno(libc::EINVAL)),
         }
     }
@@ -184,7 +184,7 @@ impl Home for Homes {
 
     fn sync_directory(&self, path: &RelativePath) -> io::Result<()> {
         match self.find(path)? {
-            Found::Home(_, placed, inside) => placed.home.sync_directory(&inside),
+            Found::WritableBackend(_, placed, inside) => placed.home.sync_directory(&inside),
             Found::Way => Ok(()),
         }
     }

@@ -11,15 +11,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_model::manifest::{Entry, File as FileEntry, RelativePath};
-use fluvial_transfer::place::s3::S3Backend;
-use fluvial_transfer::place::s3::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
-use fluvial_transfer::place::{Found, StorageBackend, Tag};
+use fluvial_transfer::backend::s3::S3Backend;
+use fluvial_transfer::backend::s3::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::{Location, TransferError};
 use nix::libc;
 use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
-use crate::write::home::{Attr, Changes, CreateAttrs, Home, How, Kind, Listed, OpenFile, Space, Time, errno, split};
+use crate::write::home::{
+    Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Space, Time, WritableBackend, errno, split,
+};
 use crate::write::staged::{Context, Staged, everyone, nanoseconds, system_time};
 use crate::write::staging::{Staging, Unfinished};
 
@@ -50,9 +52,9 @@ impl S3Home {
     /// If the location is invalid.
     pub fn open(location: &Location, staging: Staging, number: usize, runtime: Handle) -> Result<Self, TransferError> {
         let rest = location.uri.strip_prefix("s3://").unwrap_or_default();
-        let place = S3Backend::new(location, rest)?;
+        let backend = S3Backend::new(location, rest)?;
         Ok(Self {
-            context: Arc::new(Context { place, staging, home: number, runtime, seen: Cache::new(SEEN) }),
+            context: Arc::new(Context { backend, staging, home: number, runtime, seen: Cache::new(SEEN) }),
             open: Mutex::default(),
             turns: std::array::from_fn(|_| Mutex::new(())),
             since: SystemTime::now(),
@@ -65,11 +67,11 @@ impl S3Home {
     /// If the store rejects the request.
     pub async fn abort(&self, upload: &Unfinished) -> Result<(), TransferError> {
         let Ok(path) = RelativePath::parse(&upload.path) else { return Ok(()) };
-        self.context.place.abort(&path, &upload.upload).await
+        self.context.backend.abort(&path, &upload.upload).await
     }
 
-    fn place(&self) -> &S3Backend {
-        &self.context.place
+    fn backend(&self) -> &S3Backend {
+        &self.context.backend
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<RelativePath, Weak<Staged>>> {
@@ -102,15 +104,15 @@ impl S3Home {
         if path.is_root() {
             return Ok(directory_at(path));
         }
-        match self.context.wait(self.place().stat(path)) {
+        match self.context.wait(self.backend().stat(path)) {
             Ok(found) => {
                 self.context.seen.insert(path.clone(), (Instant::now(), found.clone()));
                 Ok(found)
             }
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
-                let level = self.context.wait(self.place().directory(path))?;
+                let level = self.context.wait(self.backend().directory(path))?;
                 let marked = level.ok_or(error)?.marked;
-                let mode = if marked { self.context.wait(self.place().directory_mode(path))? } else { None };
+                let mode = if marked { self.context.wait(self.backend().directory_mode(path))? } else { None };
                 Ok(Found {
                     entry: mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode }),
                     ..directory_at(path)
@@ -177,9 +179,9 @@ impl S3Home {
     /// Ensures that the parent directory has a marker, so it survives the removal of `path`.
     fn keep_parent(&self, path: &RelativePath) -> io::Result<()> {
         let (parent, _) = split(path)?;
-        match self.context.wait(self.place().directory(&parent))? {
+        match self.context.wait(self.backend().directory(&parent))? {
             Some(Level { marked: true, .. }) => Ok(()),
-            _ => self.context.wait(self.place().make_directory(&parent, true)),
+            _ => self.context.wait(self.backend().make_directory(&parent, true)),
         }
     }
 
@@ -187,7 +189,7 @@ impl S3Home {
     fn remove(&self, path: &RelativePath) -> io::Result<()> {
         self.keep_parent(path)?;
         self.context.seen.remove(path);
-        self.context.wait(self.place().remove(path))
+        self.context.wait(self.backend().remove(path))
     }
 
     /// Marks the open file at `path`, if any, as unlinked.
@@ -229,7 +231,7 @@ impl S3Home {
             Some(_) => return Err(errno(libc::ENOTDIR)),
         }
         let mode = self.attr(&self.look(from)?).mode;
-        self.context.wait(self.place().put_directory(to, mode))?;
+        self.context.wait(self.backend().put_directory(to, mode))?;
         self.remove(from)
     }
 }
@@ -245,7 +247,7 @@ fn directory_at(path: &RelativePath) -> Found {
     Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) }
 }
 
-impl Home for S3Home {
+impl WritableBackend for S3Home {
     fn stat(&self, path: &RelativePath) -> io::Result<Attr> {
         let staged = self.staged(path);
         if let Some(staged) = staged.as_ref().filter(|staged| staged.is_newer()) {
@@ -261,7 +263,7 @@ impl Home for S3Home {
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
         let here = Instant::now();
         let mut listed: HashMap<String, Kind> = HashMap::new();
-        for found in self.context.wait(self.place().children(path))? {
+        for found in self.context.wait(self.backend().children(path))? {
             let kind = self.attr(&found).kind;
             if let Some(name) = found.path.name() {
                 listed.insert(name.to_owned(), kind);
@@ -283,7 +285,7 @@ impl Home for S3Home {
     }
 
     fn open(&self, path: &RelativePath, how: How) -> io::Result<Arc<dyn OpenFile>> {
-        let _turn = self.turn(&[path]);
+        let _guard = self.turn(&[path]);
         let staged = match self.staged(path).filter(|staged| staged.is_newer()) {
             Some(staged) => staged,
             None => self.open_file(path, &self.look(path)?)?,
@@ -295,7 +297,7 @@ impl Home for S3Home {
     }
 
     fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>> {
-        let _turn = self.turn(&[path]);
+        let _guard = self.turn(&[path]);
         let known = match self.staged(path).filter(|staged| staged.is_newer()) {
             Some(staged) => Some(staged),
             None => self.find(path)?.map(|found| self.open_file(path, &found)).transpose()?,
@@ -315,19 +317,19 @@ impl Home for S3Home {
     }
 
     fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()> {
-        let _turn = self.turn(&[path]);
+        let _guard = self.turn(&[path]);
         if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
         }
-        self.context.wait(self.place().put_directory(path, maker.mode & 0o7777))
+        self.context.wait(self.backend().put_directory(path, maker.mode & 0o7777))
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, _maker: CreateAttrs) -> io::Result<()> {
-        let _turn = self.turn(&[path]);
+        let _guard = self.turn(&[path]);
         if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
         }
-        self.context.wait(self.place().make_symlink(path, target)).map(drop)
+        self.context.wait(self.backend().make_symlink(path, target)).map(drop)
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
@@ -338,7 +340,7 @@ impl Home for S3Home {
     }
 
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
-        let _turn = self.turn(&[path]);
+        let _guard = self.turn(&[path]);
         let new = self.staged(path).is_some_and(|staged| !staged.exists_in_store());
         if !new && self.look(path)?.entry.is_directory() {
             return Err(errno(libc::EISDIR));
@@ -350,7 +352,7 @@ impl Home for S3Home {
     }
 
     fn remove_directory(&self, path: &RelativePath) -> io::Result<()> {
-        let _turn = self.turn(&[path]);
+        let _guard = self.turn(&[path]);
         if !self.look(path)?.entry.is_directory() {
             return Err(errno(libc::ENOTDIR));
         }
@@ -364,7 +366,7 @@ impl Home for S3Home {
         if from == to {
             return Ok(());
         }
-        let _turn = self.turn(&[from, to]);
+        let _guard = self.turn(&[from, to]);
         let staged = self.staged(from).filter(|staged| staged.is_newer());
         let found = if staged.is_some() { self.find(from)? } else { Some(self.look(from)?) };
         let there = self.staged(to).is_some_and(|staged| staged.is_newer()) || self.find(to)?.is_some();
@@ -386,7 +388,7 @@ impl Home for S3Home {
         let moving = staged.or_else(|| self.staged(from));
         let moved = match &moving {
             Some(moving) if moving.is_newer() => moving.move_to(to, None),
-            _ => self.context.wait(self.place().copy(from, to, found.as_ref().map_or(0, size), None)).and_then(
+            _ => self.context.wait(self.backend().copy(from, to, found.as_ref().map_or(0, size), None)).and_then(
                 |copied| match &moving {
                     Some(moving) => moving.move_to(to, Some(copied.tag)),
                     None => Ok(()),
@@ -402,7 +404,7 @@ impl Home for S3Home {
     }
 
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()> {
-        let _turn = self.turn(&[path]);
+        let _guard = self.turn(&[path]);
         if let Some(staged) = self.staged(path).filter(|staged| staged.is_newer()) {
             return staged.change(changes);
         }
@@ -412,7 +414,7 @@ impl Home for S3Home {
             // Owners, and times of directories and links, are dropped without an error: `tar` and `cp -a` set them.
             Entry::Directory { mode } if !path.is_root() => {
                 let changed = changes.mode.map(|changed| changed & 0o7777).filter(|changed| changed != mode);
-                return changed.map_or(Ok(()), |mode| self.context.wait(self.place().put_directory(path, mode)));
+                return changed.map_or(Ok(()), |mode| self.context.wait(self.backend().put_directory(path, mode)));
             }
             Entry::Directory { .. } | Entry::Symlink { .. } => return Ok(()),
         };
@@ -438,7 +440,7 @@ impl Home for S3Home {
         if file.size > MAX_SERVER_SIDE_COPY_BYTES {
             return Err(errno(libc::EPERM));
         }
-        let copied = self.context.wait(self.place().copy(path, path, file.size, Some(&file)))?;
+        let copied = self.context.wait(self.backend().copy(path, path, file.size, Some(&file)))?;
         self.context.seen.insert(path.clone(), (Instant::now(), copied));
         Ok(())
     }

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::device;
 use crate::write::directory::Directory;
-use crate::write::home::Home;
+use crate::write::home::WritableBackend;
 use crate::write::homes::{Homes, Placed};
 use crate::write::s3::S3Home;
 use crate::write::staging::{Staging, Unfinished};
@@ -136,7 +136,7 @@ pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinish
         let text = spec.path.trim_matches('/');
         let path = if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) };
         let path = path.map_err(|error| OpenError::Path { uri: uri.clone(), why: error.to_string() })?;
-        let home: Arc<dyn Home> = match uri.split_once("://") {
+        let home: Arc<dyn WritableBackend> = match uri.split_once("://") {
             Some(("file", directory)) => {
                 let directory = open_directory(Path::new(directory), &spec.options);
                 Arc::new(directory.map_err(|source| OpenError::Directory { uri, source })?)

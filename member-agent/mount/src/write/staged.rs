@@ -13,9 +13,9 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 use fluvial_model::manifest::{File as FileEntry, RelativePath};
 use fluvial_transfer::TransferError;
-use fluvial_transfer::place::s3::S3Backend;
-use fluvial_transfer::place::s3::live::MAX_SERVER_SIDE_COPY_BYTES;
-use fluvial_transfer::place::{Found, StorageBackend, Tag};
+use fluvial_transfer::backend::s3::S3Backend;
+use fluvial_transfer::backend::s3::live::MAX_SERVER_SIDE_COPY_BYTES;
+use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc;
 use quick_cache::sync::Cache;
@@ -34,7 +34,7 @@ const PARTS_AT_ONCE: usize = 4;
 
 /// State shared by a home's open files.
 pub(super) struct Context {
-    pub place: S3Backend,
+    pub backend: S3Backend,
     pub staging: Staging,
     /// The home's index within the mount.
     pub home: usize,
@@ -249,7 +249,7 @@ impl Staged {
     /// Fetches a chunk's data from the base object, if needed, and returns it with its offset.
     fn fetch(&self, content: &Content, chunk: u64) -> io::Result<Option<(Bytes, u64)>> {
         let Some((tag, start, end)) = content.wanting(chunk) else { return Ok(None) };
-        let data = self.context.wait(self.context.place.read(&content.path, Some(&tag), start, end - start))?;
+        let data = self.context.wait(self.context.backend.read(&content.path, Some(&tag), start, end - start))?;
         if data.len() as u64 != end - start {
             return Err(errno(libc::EIO));
         }
@@ -355,13 +355,13 @@ impl Staged {
 
     /// Uploads the file to its path; what is not staged of it comes from the version that it is based on, at `from`.
     fn upload(&self, content: &mut Content, from: &RelativePath) -> io::Result<()> {
-        let (place, entry, path) = (&self.context.place, content.entry(), content.path.clone());
+        let (backend, entry, path) = (&self.context.backend, content.entry(), content.path.clone());
         let unchanged = !content.dirty && content.base.is_some() && content.size <= MAX_SERVER_SIDE_COPY_BYTES;
         let tag = if unchanged && content.dirty_metadata && *from == path {
-            self.context.wait(place.copy(&path, &path, content.size, Some(&entry)))?.tag
+            self.context.wait(backend.copy(&path, &path, content.size, Some(&entry)))?.tag
         } else if content.size <= PART_BYTES {
             let data = self.part(content, from, 0, content.size)?;
-            self.context.wait(place.put(&path, &entry, data))?
+            self.context.wait(backend.put(&path, &entry, data))?
         } else {
             self.upload_parts(content, from, &entry)?
         };
@@ -372,10 +372,11 @@ impl Staged {
     }
 
     fn upload_parts(&self, content: &Content, from: &RelativePath, entry: &FileEntry) -> io::Result<Tag> {
-        let (place, path) = (&self.context.place, &content.path);
-        let part_bytes = content.size.div_ceil(place.part_limits().most).max(PART_BYTES).next_multiple_of(CHUNK_BYTES);
+        let (backend, path) = (&self.context.backend, &content.path);
+        let part_bytes =
+            content.size.div_ceil(backend.part_limits().most).max(PART_BYTES).next_multiple_of(CHUNK_BYTES);
         let parts = content.size.div_ceil(part_bytes);
-        let upload = self.context.wait(place.begin(path, entry))?;
+        let upload = self.context.wait(backend.begin(path, entry))?;
         let unfinished = Unfinished { home: self.context.home, path: path.to_string(), upload: upload.clone() };
         let uploaded = self.context.staging.note(&unfinished).and_then(|note| {
             let put = |number: u64| {
@@ -384,18 +385,18 @@ impl Staged {
                 async move {
                     let data = self.gather(content, from, start, end).await?;
                     let number = u32::try_from(number).unwrap_or(u32::MAX);
-                    place.put_part(path, upload, number, start, data).await.map_err(|error| shown(&error))
+                    backend.put_part(path, upload, number, start, data).await.map_err(|error| shown(&error))
                 }
             };
             let receipts = stream::iter(0..parts).map(put).buffered(PARTS_AT_ONCE).try_collect::<Vec<String>>();
             let receipts = self.context.runtime.block_on(receipts)?;
-            let tag = self.context.wait(place.complete(path, &upload, entry, &receipts))?;
+            let tag = self.context.wait(backend.complete(path, &upload, entry, &receipts))?;
             drop(note);
             Ok(tag)
         });
         if uploaded.is_err() {
             // Ignore abort errors, to report the original failure.
-            let _ = self.context.wait(place.abort(path, &upload));
+            let _ = self.context.wait(backend.abort(path, &upload));
         }
         uploaded
     }
@@ -412,7 +413,7 @@ impl Staged {
         for chunk in chunks(start, end) {
             let Some((tag, first, last)) = content.wanting(chunk) else { continue };
             let last = last.min(end);
-            let read = self.context.place.read(from, Some(&tag), first, last - first).await;
+            let read = self.context.backend.read(from, Some(&tag), first, last - first).await;
             let read = read.map_err(|error| shown(&error))?;
             let at = |position: u64| usize::try_from(position - start).unwrap_or(usize::MAX);
             if read.len() as u64 != last - first {

@@ -66,7 +66,7 @@ impl Context {
         }
         if plan.status != status.operation {
             status.operation = plan.status;
-            self.tell(&kind, object, &status).await?;
+            self.write_status(&kind, object, &status).await?;
         }
         for name in &plan.forget {
             delete(&api, name, "delete an old run of a DataProcess").await?;

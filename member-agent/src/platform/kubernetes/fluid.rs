@@ -89,14 +89,14 @@ fn wanted(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
 /// Converts Fluid's DataLoad status to a report. Fluid reports no progress, so the cached size is used.
 fn report(work: &LoadWork, dataset: &Adopted, status: &Value) -> LoadReport {
     let last = status["conditions"].as_array().and_then(|conditions| conditions.last());
-    let said = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
+    let received = last.and_then(|condition| condition["message"].as_str()).unwrap_or_default();
     let phase = match status["phase"].as_str() {
         Some("Complete") => LoadPhase::Done,
         Some("Failed") => LoadPhase::Failed,
         _ => LoadPhase::Loading,
     };
     let failed = || {
-        let why = if said.is_empty() { "no reason given" } else { said };
+        let why = if received.is_empty() { "no reason given" } else { received };
         problem("FluidFailed", format!("Fluid has not loaded it: {why}"), false)
     };
     let only_cached = work.page_cache && phase == LoadPhase::Done;

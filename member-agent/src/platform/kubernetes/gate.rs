@@ -33,7 +33,7 @@ pub struct Gate {
     ledger: Ledger,
     /// The service account user name of node agent pods.
     account: String,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 impl Gate {
@@ -41,7 +41,7 @@ impl Gate {
     #[must_use]
     pub fn new(client: Client, link: HubLink, ledger: Ledger) -> Self {
         let account = format!("system:serviceaccount:{}:{NODE}", client.default_namespace());
-        Self { client, link, ledger, account, turns: Semaphore::new(MAX_CONCURRENT_JOINS) }
+        Self { client, link, ledger, account, permits: Semaphore::new(MAX_CONCURRENT_JOINS) }
     }
 
     /// Authenticates a token with a TokenReview.
@@ -114,7 +114,7 @@ fn machine(user: &UserInfo, account: &str) -> Result<String, Status> {
 impl JoinService for Gate {
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let busy = |_| Status::unavailable("too many pods are joining at once: try again");
-        let _turn = self.turns.try_acquire().map_err(busy)?;
+        let _permit = self.permits.try_acquire().map_err(busy)?;
         let v1::JoinRequest { token, csr, node, claim, gives_claims, .. } = request.into_inner();
         let user = self.user(token).await?;
         let namespace =
@@ -127,10 +127,10 @@ impl JoinService for Gate {
         if !claim.is_empty() {
             let namespace = namespace()?;
             let dataset = self.dataset_of(namespace, &claim).await?;
-            let told = serde_json::to_vec(&dataset).map_err(|error| Status::internal(error.to_string()))?;
+            let reported = serde_json::to_vec(&dataset).map_err(|error| Status::internal(error.to_string()))?;
             let rest = v1::AdmitNodeRequest { csr, dataset: dataset.uid, ..v1::AdmitNodeRequest::default() };
             let admitted = self.admit(rest).await?;
-            return Ok(Response::new(v1::JoinResponse { dataset: told.into(), ..admitted }));
+            return Ok(Response::new(v1::JoinResponse { dataset: reported.into(), ..admitted }));
         }
         let machine = machine(&user, &self.account)?;
         if node != machine {

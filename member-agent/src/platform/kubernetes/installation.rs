@@ -147,11 +147,11 @@ impl Installation {
         };
         let identity: serde_json::Map<String, Value> = FILES.into_iter().map(read).collect::<Result<_, Error>>()?;
         let Some(given) = self.given(dir)? else { return Ok(()) };
-        let told = json!({ "data": given });
+        let result = json!({ "data": given });
         self.note(&identity.into()).await?;
         let maps = Api::<ConfigMap>::namespaced(self.client.clone(), &self.namespace);
-        let told = maps.patch(MEMBER, &PatchParams::default(), &Patch::Merge(told)).await;
-        told.map(drop).map_err(api("tell the nodes how to join"))
+        let result = maps.patch(MEMBER, &PatchParams::default(), &Patch::Merge(result)).await;
+        result.map(drop).map_err(api("publish the nodes' join settings"))
     }
 
     /// Saves the identity after each renewal, and sets the owner references. Never returns.

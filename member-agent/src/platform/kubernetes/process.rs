@@ -29,7 +29,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// The problem that blocks the job.
-    pub async fn reconcile_process(&self, work: &ProcessWork, has_begun: bool) -> Result<ProcessReport, Problem> {
+    pub async fn reconcile_process(&self, work: &ProcessWork, has_started: bool) -> Result<ProcessReport, Problem> {
         let (namespace, name) = (&work.dataset.namespace, &work.name);
         let all = self.processes(namespace);
         let there = all.get_opt(name).await.map_err(|error| away(&error))?;
@@ -37,15 +37,15 @@ impl Kubernetes {
             let message = format!("the cluster has another DataProcess {name} in namespace {namespace}");
             return Err(problem("NameTaken", message, false));
         }
-        if there.is_none() && has_begun {
+        if there.is_none() && has_started {
             let message = format!("someone deleted DataProcess {name} in the cluster while it was running");
             return Err(problem("Deleted", message, false));
         }
-        let is_told = |there: &DynamicObject| {
+        let is_reported = |there: &DynamicObject| {
             let spec = &there.data["spec"];
             (!work.cancel || spec["cancel"] == true) && spec["pause"] != true
         };
-        let there = match there.filter(is_told) {
+        let there = match there.filter(is_reported) {
             Some(there) => there,
             None => {
                 let made = all.patch(name, &apply_params(), &Patch::Apply(wanted(work))).await;
@@ -77,8 +77,8 @@ impl Kubernetes {
         if there.is_some_and(|there| belongs_to_work(&there, work)) {
             let mut resting = wanted(work);
             resting["spec"]["pause"] = json!(true);
-            let told = all.patch(&work.name, &apply_params(), &Patch::Apply(resting)).await;
-            told.map_err(|error| refused(&error))?;
+            let result = all.patch(&work.name, &apply_params(), &Patch::Apply(resting)).await;
+            result.map_err(|error| refused(&error))?;
         }
         Ok(())
     }
@@ -120,7 +120,7 @@ impl Kubernetes {
             let part = LogParams { container, limit_bytes, ..LogParams::default() };
             let pods = Api::<Pod>::namespaced(self.client.clone(), &pod.namespace().unwrap_or_default());
             match pods.logs(&pod.name_any(), &part).await {
-                Ok(said) => text.extend(said.into_bytes()),
+                Ok(reported) => text.extend(reported.into_bytes()),
                 // The pod has not started, or is gone.
                 Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
                 Err(error) => return Err(away(&error)),

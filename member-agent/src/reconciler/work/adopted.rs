@@ -21,16 +21,16 @@ impl WorkContext {
         work: &CacheWork,
         kubernetes: &Kubernetes,
     ) -> Result<Report, WorkError> {
-        let mut told = None;
+        let mut last_sent = None;
         loop {
             // Wait for Fluid's status; an earlier report would look like an empty cache.
-            if let Some(said) = kubernetes.adopted(&work.dataset) {
+            if let Some(reported) = kubernetes.adopted(&work.dataset) {
                 let held = self.engine.status(&work.dataset.uid).await?.unwrap_or_default();
-                let cached_bytes = said.cached_bytes.max(held.cached_bytes);
-                let now = CacheReport { engine: said.engine, cached_bytes, ..held };
-                if told.as_ref() != Some(&now) {
-                    self.tell(id, generation, Report::Cache(now.clone())).await?;
-                    told = Some(now);
+                let cached_bytes = reported.cached_bytes.max(held.cached_bytes);
+                let now = CacheReport { engine: reported.engine, cached_bytes, ..held };
+                if last_sent.as_ref() != Some(&now) {
+                    self.publish(id, generation, Report::Cache(now.clone())).await?;
+                    last_sent = Some(now);
                 }
             }
             tokio::time::sleep(FOLLOW_EVERY).await;
@@ -39,16 +39,16 @@ impl WorkContext {
 
     /// Delegates a load to Fluid and polls until it finishes.
     pub(super) async fn adopted_load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, WorkError> {
-        let Some(kubernetes) = &self.peers.kubernetes else { return Err(WorkError::Cancelled) };
-        let mut told = None;
+        let Some(kubernetes) = &self.env.kubernetes else { return Err(WorkError::Cancelled) };
+        let mut reported = None;
         loop {
             let now = kubernetes.reconcile_load(work).await.map_err(WorkError::Problem)?;
             if now.phase != LoadPhase::Loading {
                 return Ok(Report::Load(now));
             }
-            if told.as_ref() != Some(&now) {
-                self.tell(id, generation, Report::Load(now.clone())).await?;
-                told = Some(now);
+            if reported.as_ref() != Some(&now) {
+                self.publish(id, generation, Report::Load(now.clone())).await?;
+                reported = Some(now);
             }
             tokio::time::sleep(API_POLL_INTERVAL).await;
         }
@@ -56,7 +56,7 @@ impl WorkContext {
 
     /// Deletes the Fluid DataLoad.
     pub(super) async fn remove_adopted_load(&self, work: &LoadWork) -> Result<(), WorkError> {
-        match &self.peers.kubernetes {
+        match &self.env.kubernetes {
             Some(kubernetes) => kubernetes.remove_load(work).await.map_err(WorkError::Problem),
             None => Ok(()),
         }

@@ -54,7 +54,7 @@ impl WorkContext {
         };
         let (meter, began) = (Arc::new(Meter::default()), Instant::now());
         let saving = async {
-            let _turn = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
             save(job, &self.blocks, meter.clone(), cancel.clone()).await.map_err(WorkError::from)
         };
         let mut saving = Box::pin(saving);
@@ -64,12 +64,12 @@ impl WorkContext {
                 saved = &mut saving => break saved?,
                 _ = tick.tick() => {
                     let progress = progress(&meter, began);
-                    self.tell(id, generation, Report::Backup(BackupReport { progress, ..BackupReport::default() })).await?;
+                    self.publish(id, generation, Report::Backup(BackupReport { progress, ..BackupReport::default() })).await?;
                 }
             }
         };
         let mut written = WrittenSnapshot {
-            snapshot: told(saved.snapshot),
+            snapshot: snapshot_info(saved.snapshot),
             bytes_read: saved.bytes_read,
             ..WrittenSnapshot::default()
         };
@@ -129,15 +129,15 @@ impl WorkContext {
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             target: locate::location(&work.copy.target, secrets)?,
             streams: usize::try_from(work.copy.streams.max(1)).unwrap_or(usize::MAX),
-            memory: Some(self.peers.memory.of_a_copy()),
+            memory: Some(self.env.memory.of_a_copy()),
         };
         let progress = watch::Sender::new(Progress::default());
         let news = progress.subscribe();
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
-            let _turn = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
             Box::pin(restore(job, context)).await.map_err(|error| match error {
-                BackupError::Transfer(error) => self.copy_trouble(&work.copy, error),
+                BackupError::Transfer(error) => self.copy_error(&work.copy, error),
                 error => error.into(),
             })
         };
@@ -145,7 +145,7 @@ impl WorkContext {
         blocks::push(&self.link, &self.blocks, restored.copy.root).await?;
         Ok(Report::Restore(RestoreReport {
             copy: report::copied(&restored.copy),
-            snapshot: Some(told(restored.snapshot)),
+            snapshot: Some(snapshot_info(restored.snapshot)),
             catalog: restored.entry.map(|entry| entry.catalog.to_string()),
         }))
     }
@@ -179,7 +179,7 @@ impl WorkContext {
             Err(_) if problems.as_ref().is_some_and(|problems| !problems.is_empty()) => (Vec::new(), 0),
             found => found?,
         };
-        let newest = found.0.into_iter().map(told).collect();
+        let newest = found.0.into_iter().map(snapshot_info).collect();
         let found = Some(FoundSnapshots { newest, count: found.1 as u64 });
         Ok(Report::Repository(RepositoryReport { request: work.request.clone(), found, problems, problem: None }))
     }
@@ -223,7 +223,7 @@ fn retention(keep: &Retention) -> fluvial_backup::Retention {
     }
 }
 
-fn told(snapshot: Snapshot) -> SnapshotInfo {
+fn snapshot_info(snapshot: Snapshot) -> SnapshotInfo {
     SnapshotInfo {
         id: snapshot.id,
         time: snapshot.time,

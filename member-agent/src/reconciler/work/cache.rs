@@ -7,8 +7,8 @@ use fluvial_engine::{CacheRequest, Loaded};
 use fluvial_model::desired::{CacheWork, Work};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::report::{CachePhase, CacheReport, Problem, Report};
+use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::readonly::ReadOnly;
 use tokio::time::Instant;
 
 use super::super::report::{self, WorkError};
@@ -27,12 +27,12 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
 impl WorkContext {
     /// Opens the dataset's sources or, if the assignment has none, a backend that reads from the nodes.
-    fn places(&self, work: &CacheWork, secrets: &Secrets) -> Result<Vec<OpenMount>, WorkError> {
+    fn backends(&self, work: &CacheWork, secrets: &Secrets) -> Result<Vec<OpenMount>, WorkError> {
         if !work.sources.is_empty() {
             return self.open(&work.dataset, &locate::mounts(&work.sources, secrets)?);
         }
-        let place = NodesBackend::new(self.peers.share.clone(), self.blocks.clone(), &work.dataset, work.root.parse()?);
-        Ok(vec![OpenMount { path: RelativePath::root(), place: Arc::new(ReadOnly(place)) }])
+        let backend = NodesBackend::new(self.env.share.clone(), self.blocks.clone(), &work.dataset, work.root.parse()?);
+        Ok(vec![OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }])
     }
 
     pub(super) async fn cache(
@@ -45,12 +45,12 @@ impl WorkContext {
         let request = CacheRequest {
             dataset: work.dataset.clone(),
             root: work.root.parse()?,
-            sources: self.places(work, secrets)?,
+            sources: self.backends(work, secrets)?,
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             pinned: work.pinned,
-            on_demand: work.on_demand || !self.peers.caches || work.external.is_some(),
+            on_demand: work.on_demand || !self.env.caches || work.external.is_some(),
         };
-        self.peers.workers.want(work);
+        self.env.workers.want(work);
         match self.engine.prepare(&request).await {
             Err(error) if report::lacks_blocks(&error) => {
                 blocks::pull(&self.link, &self.blocks, request.root).await?;
@@ -58,20 +58,20 @@ impl WorkContext {
             }
             prepared => prepared?,
         }
-        if let Some(kubernetes) = self.peers.kubernetes.as_ref().filter(|_| work.adopted) {
+        if let Some(kubernetes) = self.env.kubernetes.as_ref().filter(|_| work.adopted) {
             return Box::pin(self.follow_adopted(id, generation, work, kubernetes)).await;
         }
         if let Some(external) = &work.external {
             return Box::pin(self.follow_engine_cache(id, generation, work, external, &request.paths)).await;
         }
         let uid = &work.dataset.uid;
-        if !self.peers.caches {
+        if !self.env.caches {
             let held = self.engine.status(uid).await?.unwrap_or_default();
             let phase = if work.on_demand { held.phase } else { CachePhase::Filling };
             return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..held }));
         }
         let load = async {
-            let _turn = self.loads.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.loads.acquire().await.map_err(|_| WorkError::Cancelled)?;
             self.engine.load(&request).await.map_err(WorkError::from)
         };
         tokio::pin!(load);
@@ -81,7 +81,7 @@ impl WorkContext {
                 loaded = &mut load => break loaded?,
                 _ = tick.tick() => {
                     let held = self.engine.status(uid).await?.unwrap_or_default();
-                    self.tell(id, generation, Report::Cache(held)).await?;
+                    self.publish(id, generation, Report::Cache(held)).await?;
                 }
             }
         };
@@ -91,7 +91,7 @@ impl WorkContext {
             Loaded::Partial(message) => Some(Problem { reason: "NoSpace".to_owned(), message, retrying: false }),
         };
         if work.on_demand {
-            self.tell(id, generation, Report::Cache(held.clone())).await?;
+            self.publish(id, generation, Report::Cache(held.clone())).await?;
             return Box::pin(self.follow(id, generation, work, held)).await;
         }
         Ok(Report::Cache(CacheReport { problem, ..held }))
@@ -103,7 +103,7 @@ impl WorkContext {
         let Some(work @ (Work::Cache(_) | Work::Engine(_))) = work else { return true };
         let unused = async {
             self.volumes.until_unused(&work.dataset().uid).await;
-            self.peers.nodes.until_no_readers(&work.dataset().uid).await;
+            self.env.nodes.until_no_readers(&work.dataset().uid).await;
             self.until_engine_unused(id).await;
         };
         let assigned_again = async {
@@ -137,7 +137,7 @@ impl WorkContext {
             let media = known.nodes.iter().flat_map(|node| &node.media);
             let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Choosing workers scans all nodes, so skip it when nothing is cached.
-            let is_kept = held == 0 || self.peers.workers.is_local_worker(uid) || self.mounts.show(uid);
+            let is_kept = held == 0 || self.env.workers.is_local_worker(uid) || self.mounts.show(uid);
             given_up = if is_kept { None } else { given_up.or_else(|| Some(Instant::now())) };
             let is_over = given_up.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
             let most = if is_over { Some(0) } else { work.quota_bytes };
@@ -146,7 +146,7 @@ impl WorkContext {
             }
             let held = self.engine.status(uid).await?.unwrap_or_default();
             if held != known {
-                self.tell(id, generation, Report::Cache(held.clone())).await?;
+                self.publish(id, generation, Report::Cache(held.clone())).await?;
                 known = held;
             }
         }

@@ -36,11 +36,11 @@ impl WorkContext {
     ) -> Result<Report, WorkError> {
         let (own, mut changes) = watch::channel(None);
         let supervise = async {
-            let peers = &self.peers;
-            if !peers.caches {
+            let env = &self.env;
+            if !env.caches {
                 return std::future::pending().await;
             }
-            let supervisor = Supervisor::new(&peers.engines, &peers.node, work, &secrets.0, peers.folder.as_deref());
+            let supervisor = Supervisor::new(&env.engines, &env.node, work, &secrets.0, env.folder.as_deref());
             let mut supervisor = supervisor.map_err(|why| WorkError::Problem(not_ready(why)))?;
             loop {
                 own.send_replace(Some(Box::pin(supervisor.reconcile()).await));
@@ -51,14 +51,14 @@ impl WorkContext {
             let (mut last, mut last_seen) = (None, HashMap::new());
             let (mut topology, mut backoff) = (self.last_topology(id, work), Backoff::default());
             let values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
-            if self.peers.caches {
+            if self.env.caches {
                 // Cannot fail: the sender outlives this future.
                 let _ = changes.changed().await;
             }
             loop {
                 let nodes = changes.borrow_and_update().clone().into_iter().collect();
                 let mut report = EngineReport { engine: work.engine.clone(), topology, nodes, problem: None };
-                if self.peers.leads {
+                if self.env.leads {
                     self.coordinate(id, work, &mut report, &mut last_seen);
                     if let Some(pods) = self.engine_pods() {
                         pods.reconcile(work, &values, &mut report, &mut backoff).await;
@@ -68,12 +68,12 @@ impl WorkContext {
                 }
                 topology = report.topology.clone();
                 if last.as_ref() != Some(&report) {
-                    self.tell(id, generation, Report::Engine(report.clone())).await?;
+                    self.publish(id, generation, Report::Engine(report.clone())).await?;
                     last = Some(report);
                 }
                 tokio::select! {
                     _ = changes.changed() => {}
-                    () = tokio::time::sleep(MERGE_INTERVAL), if self.peers.leads => {}
+                    () = tokio::time::sleep(MERGE_INTERVAL), if self.env.leads => {}
                 }
             }
         };
@@ -84,12 +84,12 @@ impl WorkContext {
     }
 
     fn engine_pods(&self) -> Option<&EnginePods> {
-        self.peers.kubernetes.as_ref()?.engine_pods()
+        self.env.kubernetes.as_ref()?.engine_pods()
     }
 
     /// Waits until no node reads through the pods of this assignment, if it has any.
     pub(super) async fn until_engine_unused(&self, id: &str) {
-        while self.peers.nodes.engine_reports(id).iter().any(|node| node.in_use) {
+        while self.env.nodes.engine_reports(id).iter().any(|node| node.in_use) {
             tokio::time::sleep(MERGE_INTERVAL).await;
         }
     }
@@ -97,7 +97,7 @@ impl WorkContext {
     /// The topology that this agent last chose, which the hub may not have returned yet.
     fn last_topology(&self, id: &str, work: &EngineWork) -> Option<Topology> {
         match self.ledger.last_report(id).map(|stored| stored.report) {
-            _ if !self.peers.leads => None,
+            _ if !self.env.leads => None,
             Some(Report::Engine(report)) => report.topology,
             _ => work.topology.clone(),
         }
@@ -111,10 +111,9 @@ impl WorkContext {
         report: &mut EngineReport,
         last_seen: &mut HashMap<String, Instant>,
     ) {
-        report.nodes.extend(self.peers.nodes.engine_reports(id));
+        report.nodes.extend(self.env.nodes.engine_reports(id));
         let find = |name: &str| report.nodes.iter().find(|node| node.node == name);
-        let mut ranked =
-            self.peers.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
+        let mut ranked = self.env.workers.ranked(&work.dataset.uid, WorkerRequirements::on(work.worker_nodes.as_ref()));
         // Scans and migrations run on this machine, so it is the best first worker.
         ranked.sort_by_key(|node| !node.leads);
         let eligible: Vec<String> =
@@ -132,7 +131,7 @@ impl WorkContext {
         if topology.workers.is_empty() {
             report.problem = Some("no connected node has the engine enabled and may cache the dataset".to_owned());
         } else {
-            self.peers.workers.note_master(&work.dataset.uid, topology.workers.first());
+            self.env.workers.note_master(&work.dataset.uid, topology.workers.first());
             report.topology = Some(topology);
         }
     }
@@ -145,11 +144,11 @@ impl WorkContext {
 
     /// Stops an engine and deletes its cache.
     pub(super) async fn remove_engine(&self, work: &EngineWork) -> Result<(), WorkError> {
-        self.peers.workers.note_master(&work.dataset.uid, None);
+        self.env.workers.note_master(&work.dataset.uid, None);
         if let Some(pods) = self.engine_pods() {
             pods.remove(&work.dataset.uid).await.map_err(|error| WorkError::new("Unreachable", &error, true))?;
         }
-        let removed = self.peers.engines.remove(&work.dataset.uid).await;
+        let removed = self.env.engines.remove(&work.dataset.uid).await;
         removed.map_err(|error| WorkError::Problem(not_ready(format!("remove engine {}: {error}", work.engine))))
     }
 }

@@ -33,7 +33,7 @@ impl WorkContext {
         let totals = self.engine.status(uid).await?.unwrap_or_default();
         let node = self.engine.usage().await?.into_iter().next().unwrap_or_default();
         let has_objects = engines::definition(&external.engine).is_some_and(|engine| engine.access == Access::Socket);
-        let is_worker = external.workers.contains(&self.peers.node);
+        let is_worker = external.workers.contains(&self.env.node);
         let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
             (true, _) => (CachePhase::OnDemand, None),
             (false, true) => (CachePhase::Filling, None),
@@ -41,7 +41,7 @@ impl WorkContext {
         };
         let progress = watch::Sender::default();
         let mut load = Box::pin(self.load_engine(uid, external, paths, &progress));
-        let (mut state, mut last) = (self.peers.engines.watch(uid), None);
+        let (mut state, mut last) = (self.env.engines.watch(uid), None);
         loop {
             let usage = state.borrow_and_update().usage.clone();
             let medium = if has_objects { "MEM" } else { "SSD" }.to_owned();
@@ -63,7 +63,7 @@ impl WorkContext {
                 ..totals.clone()
             };
             if last.as_ref() != Some(&report) {
-                self.tell(id, generation, Report::Cache(report.clone())).await?;
+                self.publish(id, generation, Report::Cache(report.clone())).await?;
                 last = Some(report);
             }
             tokio::select! {
@@ -91,10 +91,10 @@ impl WorkContext {
                 format!("{} holds objects that programs put there, so there is nothing to load", external.engine);
             return Err(WorkError::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
         };
-        let mut attachment = self.peers.engines.attach(uid);
+        let mut attachment = self.env.engines.attach(uid);
         let serving = attachment.ready().await.map_err(|why| WorkError::Problem(not_ready(why)))?;
         let rank =
-            external.workers.iter().position(|worker| *worker == self.peers.node).filter(|_| definition.distributed);
+            external.workers.iter().position(|worker| *worker == self.env.node).filter(|_| definition.distributed);
         let (share, shares) = rank.map_or((0, 1), |rank| (rank as u64, external.workers.len() as u64));
         let prefetch = Prefetch { serving: &serving, paths, share, shares };
         prefetch.run(Pass::Count, progress).await?;

@@ -18,7 +18,7 @@ use crate::mounts::{self, DesiredMount};
 impl WorkContext {
     /// Maintains the mount and reports status changes until cancelled.
     pub(super) async fn mount_engine(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, WorkError> {
-        let (engines, uid) = (&self.peers.engines, &work.dataset.uid);
+        let (engines, uid) = (&self.env.engines, &work.dataset.uid);
         let directory = mounts::resolve(Path::new(&work.directory)).await?;
         // Only the job reaches its mount, and it runs as an unprivileged user.
         let for_all = mounts::is_job_mount(&work.directory).await?;
@@ -51,7 +51,7 @@ impl WorkContext {
             };
             report.problem = serving.err().map(not_ready).or(report.problem);
             if last.as_ref() != Some(&report) {
-                self.tell(id, generation, Report::Mount(report.clone())).await?;
+                self.publish(id, generation, Report::Mount(report.clone())).await?;
                 last = Some(report);
             }
             let changed = tokio::select! {

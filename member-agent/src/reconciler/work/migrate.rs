@@ -5,8 +5,8 @@ use std::sync::Arc;
 use fluvial_model::desired::{MigrateWork, RemoveWork};
 use fluvial_model::kinds::{self, MigrateVerify};
 use fluvial_model::report::{MigratePhase, MigrateReport, Problem, RemoveReport, Report};
+use fluvial_transfer::backend::limited::{Limit, Limited};
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::limited::{Limit, Limited};
 use fluvial_transfer::{CopyContext, CopyJob, Progress, TransferError, Verify};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -19,10 +19,10 @@ use crate::{blocks, locate};
 impl WorkContext {
     /// Throttles sources to the operation's Link rate allocation.
     async fn limited(&self, operation: &str, sources: Vec<OpenMount>) -> Vec<OpenMount> {
-        let rate = self.peers.rates.of(operation).await;
+        let rate = self.env.rates.of(operation).await;
         let limit = Arc::new(Limit::new(Arc::new(move || rate.now())));
         let limited =
-            |OpenMount { path, place }| OpenMount { path, place: Arc::new(Limited::new(place, limit.clone())) };
+            |OpenMount { path, backend }| OpenMount { path, backend: Arc::new(Limited::new(backend, limit.clone())) };
         sources.into_iter().map(limited).collect()
     }
 
@@ -46,7 +46,7 @@ impl WorkContext {
             MigrateVerify::Checksum => Verify::Checksum,
             MigrateVerify::ReadBack => Verify::ReadBack,
         };
-        job.memory = Some(self.peers.memory.of_a_copy());
+        job.memory = Some(self.env.memory.of_a_copy());
         if work.streams > 0 {
             job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
         }
@@ -57,11 +57,11 @@ impl WorkContext {
         let news = progress.subscribe();
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
-            let _turn = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
             let sources = self.limited(&work.operation, sources).await;
             fluvial_transfer::copy::copy_between(job, context, sources, to)
                 .await
-                .map_err(|error| self.copy_trouble(work, error))
+                .map_err(|error| self.copy_error(work, error))
         };
         let copied = self.follow_copy((id, generation), news, copy, Report::Migrate).await?;
         blocks::push(&self.link, &self.blocks, copied.root).await?;
@@ -71,11 +71,11 @@ impl WorkContext {
     /// Losing access in mid-copy is retried: failing would throw away what was copied, and could not even remove it.
     /// Credentials that never worked, and single files of the source that cannot be read, still fail at once.
     /// A full target is retried too.
-    pub(super) fn copy_trouble(&self, work: &MigrateWork, error: TransferError) -> WorkError {
+    pub(super) fn copy_error(&self, work: &MigrateWork, error: TransferError) -> WorkError {
         let lost_access = match &error {
             TransferError::CredentialsRefused { .. } => true,
-            TransferError::Denied { place, .. } | TransferError::Refused { place, .. } => {
-                *place == work.target.uri.to_string()
+            TransferError::Denied { backend, .. } | TransferError::Refused { backend, .. } => {
+                *backend == work.target.uri.to_string()
             }
             _ => false,
         };
@@ -95,7 +95,7 @@ impl WorkContext {
                 problem.message.push_str("; it continues when access is restored or the Secret has new credentials");
                 WorkError::Problem(problem)
             }
-            trouble => trouble,
+            failure => failure,
         }
     }
 
@@ -105,7 +105,7 @@ impl WorkContext {
         (id, generation): (&str, u64),
         mut news: watch::Receiver<Progress>,
         copy: impl Future<Output = Result<T, WorkError>>,
-        told: fn(MigrateReport) -> Report,
+        reported: fn(MigrateReport) -> Report,
     ) -> Result<T, WorkError> {
         tokio::pin!(copy);
         let mut tick = ticker();
@@ -118,7 +118,7 @@ impl WorkContext {
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
                         MigrateReport { phase, progress, version: None, problem: None, unchanged_bytes: 0 }
                     };
-                    self.tell(id, generation, told(report)).await?;
+                    self.publish(id, generation, reported(report)).await?;
                 }
             }
         }
@@ -128,7 +128,7 @@ impl WorkContext {
         let target = locate::location(&work.target, secrets)?;
         fluvial_transfer::discard(&work.operation, &target, &self.journal)
             .await
-            .map_err(|error| self.copy_trouble(work, error))?;
+            .map_err(|error| self.copy_error(work, error))?;
         let progress = kinds::Progress::default();
         Ok(MigrateReport { phase: MigratePhase::Discarded, progress, version: None, problem: None, unchanged_bytes: 0 })
     }

@@ -34,17 +34,17 @@ impl WorkContext {
             let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
             MountContent::Homes { homes, staging: self.mounts.staging(&work.mount), for_all }
         };
-        let wish = DesiredMount {
+        let desired = DesiredMount {
             id: work.mount.clone(),
             uid: work.dataset.uid.clone(),
             source: mounts::source(&work.dataset, &work.mount),
             directory: mounts::resolve(Path::new(&work.directory)).await?,
             shows,
         };
-        let mut state = self.mounts.want(&wish);
+        let mut state = self.mounts.want(&desired);
         loop {
             let now = state.borrow_and_update().clone();
-            self.tell(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
+            self.publish(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
             if state.changed().await.is_err() {
                 return Err(WorkError::Cancelled);
             }
@@ -58,7 +58,7 @@ impl WorkContext {
         generation: u64,
         work: &MountWork,
     ) -> Result<Report, WorkError> {
-        let nodes = &self.peers.nodes;
+        let nodes = &self.env.nodes;
         let mut changed = nodes.changed();
         loop {
             changed.borrow_and_update();
@@ -67,14 +67,14 @@ impl WorkContext {
                 let problem = Problem { reason: "NodeAway".to_owned(), message, retrying: true };
                 MountReport { root: work.root.clone(), problem: Some(problem), ..MountReport::default() }
             };
-            let report = match nodes.said(&work.node, id, generation) {
-                Some(said @ Report::Mount(_)) => said,
+            let report = match nodes.last_report(&work.node, id, generation) {
+                Some(reported @ Report::Mount(_)) => reported,
                 _ if nodes.is_here(&work.node) => {
                     Report::Mount(MountReport { root: work.root.clone(), ..MountReport::default() })
                 }
                 _ => Report::Mount(away()),
             };
-            self.tell(id, generation, report).await?;
+            self.publish(id, generation, report).await?;
             if changed.changed().await.is_err() {
                 return Err(WorkError::Cancelled);
             }

@@ -16,17 +16,17 @@ const API_POLL_INTERVAL: Duration = Duration::from_secs(1);
 impl WorkContext {
     /// Runs a job and reports its status until it finishes.
     pub(super) async fn process(&self, id: &str, generation: u64, work: &ProcessWork) -> Result<Report, WorkError> {
-        let pause = if self.peers.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
-        let mut told = self.last_process(id);
+        let pause = if self.env.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
+        let mut reported = self.last_process(id);
         loop {
-            let has_begun = told.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
-            let now = self.reconcile_process(work, has_begun).await?;
+            let has_started = reported.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
+            let now = self.reconcile_process(work, has_started).await?;
             if !matches!(now.phase, ProcessPhase::Waiting | ProcessPhase::Running) {
                 return Ok(Report::Process(now));
             }
-            if told.as_ref() != Some(&now) {
-                self.tell(id, generation, Report::Process(now.clone())).await?;
-                told = Some(now);
+            if reported.as_ref() != Some(&now) {
+                self.publish(id, generation, Report::Process(now.clone())).await?;
+                reported = Some(now);
             }
             tokio::time::sleep(pause).await;
         }
@@ -40,11 +40,11 @@ impl WorkContext {
         }
     }
 
-    async fn reconcile_process(&self, work: &ProcessWork, has_begun: bool) -> Result<ProcessReport, WorkError> {
-        if let Some(kubernetes) = &self.peers.kubernetes {
-            return kubernetes.reconcile_process(work, has_begun).await.map_err(WorkError::Problem);
+    async fn reconcile_process(&self, work: &ProcessWork, has_started: bool) -> Result<ProcessReport, WorkError> {
+        if let Some(kubernetes) = &self.env.kubernetes {
+            return kubernetes.reconcile_process(work, has_started).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.peers.processes.clone(), work.clone());
+        let (processes, work) = (self.env.processes.clone(), work.clone());
         let looked =
             tokio::task::spawn_blocking(move || processes.look(&work)).await.map_err(|_| WorkError::Cancelled)?;
         looked.map_err(WorkError::Problem)
@@ -52,10 +52,10 @@ impl WorkContext {
 
     /// Pauses a job.
     pub(super) async fn pause_process(&self, work: &ProcessWork) -> Result<(), WorkError> {
-        if let Some(kubernetes) = &self.peers.kubernetes {
+        if let Some(kubernetes) = &self.env.kubernetes {
             return kubernetes.pause_process(work).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.peers.processes.clone(), work.clone());
+        let (processes, work) = (self.env.processes.clone(), work.clone());
         let paused =
             tokio::task::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
         paused.map_err(|error| WorkError::new("Internal", &error, true))
@@ -63,10 +63,10 @@ impl WorkContext {
 
     /// Stops an unassigned job and deletes its log.
     pub(super) async fn remove_process(&self, work: &ProcessWork) -> Result<(), WorkError> {
-        if let Some(kubernetes) = &self.peers.kubernetes {
+        if let Some(kubernetes) = &self.env.kubernetes {
             return kubernetes.remove_process(work).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.peers.processes.clone(), work.clone());
+        let (processes, work) = (self.env.processes.clone(), work.clone());
         let removed =
             tokio::task::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
         removed.map_err(|error| WorkError::new("Internal", &error, true))

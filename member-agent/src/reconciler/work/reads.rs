@@ -24,10 +24,10 @@ pub(crate) enum CachedAt {
 impl WorkContext {
     /// Checks that the work's host directories are allowed, and adds the cluster's own Secrets.
     async fn admit_request(&self, work: &Work, secrets: &mut Secrets) -> Result<(), WorkError> {
-        if let Some(problem) = folders::refused(work, self.peers.folder.as_deref(), self.peers.caches) {
+        if let Some(problem) = folders::refused(work, self.env.folder.as_deref(), self.env.caches) {
             return Err(WorkError::Problem(problem));
         }
-        match &self.peers.kubernetes {
+        match &self.env.kubernetes {
             Some(kubernetes) => kubernetes.complete(work, secrets).await.map_err(WorkError::Problem),
             None => Ok(()),
         }
@@ -68,10 +68,10 @@ impl WorkContext {
         if assignment.withdrawn || work.adopted || work.external.is_some() || work.root != version.root.to_string() {
             return None;
         }
-        Some(if self.peers.caches {
+        Some(if self.env.caches {
             CachedAt::Here(self.engine.clone())
         } else {
-            CachedAt::Nodes(self.peers.share.clone())
+            CachedAt::Nodes(self.env.share.clone())
         })
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use fluvial_model::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use fluvial_model::report::{Problem, Report, ServeReport};
 use fluvial_model::uri::{ENGINE_URI, Uri};
+use fluvial_transfer::backend::StorageBackend;
+use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::place::StorageBackend;
-use fluvial_transfer::place::readonly::ReadOnly;
 use fluvial_transfer::{Location, SourceMount};
 
 use super::super::report::WorkError;
@@ -25,19 +25,19 @@ impl WorkContext {
         mounts: &[SourceMount],
     ) -> Result<Vec<OpenMount>, WorkError> {
         let open = |mount: &SourceMount| {
-            let share = || self.peers.share.clone();
+            let share = || self.env.share.clone();
             let is_engine = mount.location.uri == ENGINE_URI;
-            if is_engine && self.peers.caches {
-                let engine = EngineBackend { engines: self.peers.engines.clone(), uid: dataset.uid.clone() };
-                return Ok(OpenMount { path: mount.path.clone(), place: Arc::new(ReadOnly(engine)) });
+            if is_engine && self.env.caches {
+                let engine = EngineBackend { engines: self.env.engines.clone(), uid: dataset.uid.clone() };
+                return Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(engine)) });
             }
-            let place = match Uri::parse(&mount.location.uri) {
+            let backend = match Uri::parse(&mount.location.uri) {
                 _ if is_engine => ExportedBackend::engine(share(), &dataset.uid),
                 Ok(uri) if uri.is_claim() => ExportedBackend::claim(share(), &dataset.namespace, &uri),
-                Ok(uri) if uri.is_folder() && !self.peers.caches => ExportedBackend::folder(share(), &uri),
+                Ok(uri) if uri.is_folder() && !self.env.caches => ExportedBackend::folder(share(), &uri),
                 _ => return Ok(mount.open()?),
             };
-            Ok(OpenMount { path: mount.path.clone(), place: Arc::new(ReadOnly(place)) })
+            Ok(OpenMount { path: mount.path.clone(), backend: Arc::new(ReadOnly(backend)) })
         };
         mounts.iter().map(open).collect()
     }
@@ -50,7 +50,7 @@ impl WorkContext {
         work: &ServeWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        if !self.peers.front.awaited.port && work.peer_address.is_empty() {
+        if !self.env.handler.awaited.port && work.peer_address.is_empty() {
             let message = format!(
                 "serve sources: neither this agent nor that of {} listens: run one of them with --listen and --advertise",
                 work.peer
@@ -58,12 +58,12 @@ impl WorkContext {
             return Err(WorkError::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
         }
         let mounts = locate::mounts(&work.sources, secrets)?;
-        let places = self.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.place).collect();
-        let _served = self.peers.relays.serve(&work.operation, &work.peer, places);
-        self.tell(id, generation, Report::Serve(ServeReport { problem: None })).await?;
+        let backends = self.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.backend).collect();
+        let _served = self.env.relays.serve(&work.operation, &work.peer, backends);
+        self.publish(id, generation, Report::Serve(ServeReport { problem: None })).await?;
         if !work.peer_address.is_empty() {
-            let (dialler, front) = (&self.peers.dialler, &self.peers.front);
-            listener::keep_dialling(dialler, front, &work.peer, &work.peer_address, &work.operation).await;
+            let (dialler, handler) = (&self.env.dialler, &self.env.handler);
+            listener::keep_dialling(dialler, handler, &work.peer, &work.peer_address, &work.operation).await;
         }
         std::future::pending().await
     }
@@ -79,8 +79,8 @@ impl WorkContext {
             let open = self.open(&work.dataset, &mounts)?;
             return Ok((mounts, open));
         };
-        let awaited = &self.peers.front.awaited;
-        let channel = awaited.channel(&self.peers.dialler, cluster, address, &work.operation).map_err(|error| {
+        let awaited = &self.env.handler.awaited;
+        let channel = awaited.channel(&self.env.dialler, cluster, address, &work.operation).map_err(|error| {
             let message = fluvial_model::causes::chain(&error);
             WorkError::Problem(Problem { reason: "Unreachable".to_owned(), message, retrying: true })
         })?;
@@ -90,9 +90,9 @@ impl WorkContext {
             let path =
                 locate::path(&endpoint.path).map_err(|source| locate::Error::Path { uri: uri.clone(), source })?;
             let name = format!("{uri} through the agent of {cluster}");
-            let place = ReadOnly(RelayBackend::new(channel.clone(), name, &work.operation, number));
-            let place: Arc<dyn StorageBackend> = Arc::new(place);
-            open.push(OpenMount { path: path.clone(), place });
+            let backend = ReadOnly(RelayBackend::new(channel.clone(), name, &work.operation, number));
+            let backend: Arc<dyn StorageBackend> = Arc::new(backend);
+            open.push(OpenMount { path: path.clone(), backend });
             mounts.push(SourceMount { path, location: Location::new(uri) });
         }
         Ok((mounts, open))

@@ -9,9 +9,9 @@ use fluvial_model::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::backend::{Detail, StorageBackend};
 use crate::listing::{Listed, Listing, OpenMount, top_mode};
-use crate::place::local::blocking;
-use crate::place::{Detail, StorageBackend};
 
 /// Read, write and search for the owner.
 const OWNER: u32 = 0o700;
@@ -46,9 +46,9 @@ pub(super) async fn read_modes(listing: &Listing, sources: &[OpenMount]) -> Resu
 }
 
 async fn read_mode(listing: &Listing, mount: &OpenMount, path: &RelativePath) -> Result<(), TransferError> {
-    if mount.place.source_detail() == Detail::Tags
+    if mount.backend.source_detail() == Detail::Tags
         && let Some(below) = path.strip_prefix(&mount.path)
-        && let Some(mode) = mount.place.directory_mode(&below).await?
+        && let Some(mode) = mount.backend.directory_mode(&below).await?
     {
         listing.set_directory_mode(path, mode)?;
     }

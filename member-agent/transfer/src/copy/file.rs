@@ -1,6 +1,6 @@
 //! Copies one file: read a single version, write, complete, verify, record.
 //!
-//! A file is verified by the target's own checksum comparison ([`crate::place::Written::checked`]), or by reading it
+//! A file is verified by the target's own checksum comparison ([`crate::backend::Written::checked`]), or by reading it
 //! back if the target has none or the job requires it.
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,11 +15,11 @@ use super::Verify;
 use super::progress::Meter;
 use super::record::Recorder;
 use super::verify::without_digest;
+use crate::backend::local::blocking;
+use crate::backend::{Detail, PartLimits, StorageBackend, Tag, Written};
 use crate::digest::{merge, part_value};
 use crate::journal::{Done, DoneFile, DonePart, Journal, Upload};
 use crate::listing::{Listed, Listing, OpenMount};
-use crate::place::local::blocking;
-use crate::place::{Detail, PartLimits, StorageBackend, Tag, Written};
 use crate::{BlockStore, TransferError};
 
 /// Memory permits are counted in units of this size.
@@ -30,7 +30,7 @@ const HASH_INLINE: usize = 128 << 10;
 /// The last complete copy of a series: its job in the journal, and where it is.
 pub(super) struct Previous {
     pub(super) job: String,
-    pub(super) place: Arc<dyn StorageBackend>,
+    pub(super) backend: Arc<dyn StorageBackend>,
 }
 
 /// What all streams of a round share.
@@ -76,20 +76,20 @@ pub(super) async fn copy_entry(
     mut row: Listed,
     earlier: Option<Box<DoneFile>>,
 ) -> Result<(), TransferError> {
-    let place = shared.sources[row.mount].place.clone();
+    let backend = shared.sources[row.mount].backend.clone();
     let part_size_of = |size| part_size(shared.part_size, shared.target.part_limits(), size);
     if let (Entry::File(_), None) = (&row.entry, &earlier)
-        && (shared.reuse_unchanged(&row, &*place).await? || shared.inside(&row, &*place).await?)
+        && (shared.reuse_unchanged(&row, &*backend).await? || shared.inside(&row, &*backend).await?)
     {
         return Ok(());
     }
-    let known = place.source_detail() == Detail::Full || !matches!(row.entry, Entry::File(_));
+    let known = backend.source_detail() == Detail::Full || !matches!(row.entry, Entry::File(_));
     if !known {
         let size = row_size(&row);
         if earlier.is_none() && size <= part_size_of(size) {
             return shared.small_with_metadata(row, size).await;
         }
-        let Some(found) = shared.settled(&row, place.stat(&shared.below(&row)).await)? else { return Ok(()) };
+        let Some(found) = shared.settled(&row, backend.stat(&shared.below(&row)).await)? else { return Ok(()) };
         if found.tag != row.tag {
             shared.note_changed(&row.path);
             return Ok(());
@@ -147,7 +147,7 @@ impl Shared {
     }
 
     async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Option<Bytes>, TransferError> {
-        let data = self.sources[row.mount].place.read(&self.below(row), Some(&row.tag), offset, length).await;
+        let data = self.sources[row.mount].backend.read(&self.below(row), Some(&row.tag), offset, length).await;
         match self.settled(row, data)? {
             Some(data) if data.len() as u64 == length => Ok(Some(data)),
             Some(_) => {
@@ -166,7 +166,7 @@ impl Shared {
     }
 
     fn mismatch(&self, path: &RelativePath) -> TransferError {
-        TransferError::DigestMismatch { place: self.target.name().to_owned(), path: path.to_string() }
+        TransferError::DigestMismatch { backend: self.target.name().to_owned(), path: path.to_string() }
     }
 
     async fn link(&self, row: &Listed, target: &str) -> Result<(), TransferError> {
@@ -197,7 +197,7 @@ impl Shared {
     async fn is_unchanged(
         &self,
         row: &Listed,
-        place: &dyn StorageBackend,
+        backend: &dyn StorageBackend,
         copied: &DoneFile,
     ) -> Result<bool, TransferError> {
         if let Some(file) = self.in_manifest(&row.path).await?.filter(|file| file.digest.is_some()) {
@@ -207,9 +207,9 @@ impl Shared {
             return Ok(false);
         }
         // An ETag does not cover mode and time.
-        let now = match place.source_detail() {
+        let now = match backend.source_detail() {
             Detail::Full => Some(row.entry.clone()),
-            Detail::Tags => self.settled(row, place.stat(&self.below(row)).await)?.map(|found| found.entry),
+            Detail::Tags => self.settled(row, backend.stat(&self.below(row)).await)?.map(|found| found.entry),
         };
         Ok(now == Some(without_digest(&copied.entry)))
     }
@@ -218,15 +218,16 @@ impl Shared {
     async fn reuse_unchanged(
         self: &Arc<Self>,
         row: &Listed,
-        place: &dyn StorageBackend,
+        backend: &dyn StorageBackend,
     ) -> Result<bool, TransferError> {
         let Some(previous) = &self.previous else { return Ok(false) };
         let Some(old) = self.journal.done_file(&previous.job, &row.path)? else { return Ok(false) };
         let Entry::File(file) = old.entry else { return Ok(false) };
-        if self.journal.upload(&self.job, &row.path)?.is_some() || !self.is_unchanged(row, place, &old).await? {
+        if self.journal.upload(&self.job, &row.path)?.is_some() || !self.is_unchanged(row, backend, &old).await? {
             return Ok(false);
         }
-        let copied = self.target.copy_server_side(&row.path, &file, &*previous.place, &row.path, &old.target_tag).await;
+        let copied =
+            self.target.copy_server_side(&row.path, &file, &*previous.backend, &row.path, &old.target_tag).await;
         let Written { tag, checked } = match copied {
             Ok(Some(written)) => written,
             Err(error) if error.is_throttled() || matches!(error, TransferError::Unreachable { .. }) => {
@@ -243,13 +244,13 @@ impl Shared {
     }
 
     /// Tries a server-side copy, which needs store support and a digest in the manifest.
-    async fn inside(self: &Arc<Self>, row: &Listed, place: &dyn StorageBackend) -> Result<bool, TransferError> {
-        if place.as_s3().is_none() || self.target.as_s3().is_none() {
+    async fn inside(self: &Arc<Self>, row: &Listed, backend: &dyn StorageBackend) -> Result<bool, TransferError> {
+        if backend.as_s3().is_none() || self.target.as_s3().is_none() {
             return Ok(false);
         }
         let Some(file) = self.in_manifest(&row.path).await? else { return Ok(false) };
         let Some(digest) = file.digest.filter(|_| file.size == row_size(row)) else { return Ok(false) };
-        let copied = self.target.copy_server_side(&row.path, &file, place, &self.below(row), &row.tag).await;
+        let copied = self.target.copy_server_side(&row.path, &file, backend, &self.below(row), &row.tag).await;
         let Some(written) = self.settled(row, copied)? else { return Ok(true) };
         let Some(Written { tag, checked }) = written else { return Ok(false) };
         if !self.trusts(checked) && self.digest_at_target(&row.path, &tag, file.size).await? != Some(digest) {
@@ -306,7 +307,7 @@ impl Shared {
     /// Copies a single-part entry whose listing lacks metadata, so it may turn out to be a symlink.
     async fn small_with_metadata(&self, row: Listed, size: u64) -> Result<(), TransferError> {
         let memory = self.memory(size).await?;
-        let answer = self.sources[row.mount].place.read_listed(&self.below(&row), &row.tag, size).await;
+        let answer = self.sources[row.mount].backend.read_listed(&self.below(&row), &row.tag, size).await;
         let Some((entry, data)) = self.settled(&row, answer)? else { return Ok(()) };
         let row = Listed { entry, ..row };
         match &row.entry {

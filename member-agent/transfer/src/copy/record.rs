@@ -7,9 +7,9 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::TransferError;
+use crate::backend::StorageBackend;
+use crate::backend::local::blocking;
 use crate::journal::{Done, Journal};
-use crate::place::StorageBackend;
-use crate::place::local::blocking;
 
 /// Queue capacity. Each stream and in-flight small file waits on at most one record (256 streams × 8).
 const QUEUE: usize = 2048;

@@ -13,10 +13,10 @@ use super::progress::{Meter, Phase};
 use super::record::{Recorder, recorder};
 use super::verify::{self, NAMED_PATHS};
 use super::{CopyContext, CopyJob, CopyReport, directories};
+use crate::backend::local::blocking;
+use crate::backend::{Detail, StorageBackend};
 use crate::journal::{DoneFile, Journal, Stage};
 use crate::listing::{Listed, Listing, OpenMount, Rows};
-use crate::place::local::blocking;
-use crate::place::{Detail, StorageBackend};
 use crate::{Location, TransferError};
 
 /// Maximum rounds before a copy fails because its source keeps changing.
@@ -83,7 +83,7 @@ impl Round {
 
     async fn list_source(&self) -> Result<Listing, TransferError> {
         self.meter.phase(Phase::Listing);
-        let full = self.sources.iter().all(|mount| mount.place.source_detail() == Detail::Full);
+        let full = self.sources.iter().all(|mount| mount.backend.source_detail() == Detail::Full);
         let detail = if full { Detail::Full } else { Detail::Tags };
         let listing = Listing::of(&self.file("source"), &self.sources, detail).await?;
         if let Some(root) = self.job.source_root {
@@ -102,7 +102,7 @@ impl Round {
     /// Lists the target, treating a missing one as empty.
     pub(super) async fn list_target(&self, detail: Detail) -> Result<Listing, TransferError> {
         let file = self.file("target");
-        let mount = OpenMount { path: RelativePath::root(), place: self.target.clone() };
+        let mount = OpenMount { path: RelativePath::root(), backend: self.target.clone() };
         match Listing::of(&file, &[mount], detail).await {
             Err(TransferError::NotFound { .. }) => blocking(move || Listing::create(&file)).await,
             result => result,
@@ -182,7 +182,7 @@ impl Round {
         let copies_inside = self.target.as_s3().is_some() || self.target.as_local().is_some();
         let Some(series) = self.job.series.as_ref().filter(|_| copies_inside) else { return Ok(None) };
         let Some((job, uri)) = self.ctx.journal.last_of(series)? else { return Ok(None) };
-        Ok(Some(Previous { job, place: Location { uri, ..self.job.target.clone() }.open()? }))
+        Ok(Some(Previous { job, backend: Location { uri, ..self.job.target.clone() }.open()? }))
     }
 
     async fn copy_all(
@@ -276,7 +276,7 @@ impl Round {
                     work.push(Work::Directory { path: row.path, mode, empty });
                 } else {
                     let earlier = shared.earlier(&row)?;
-                    let full = shared.sources[row.mount].place.source_detail() == Detail::Full;
+                    let full = shared.sources[row.mount].backend.source_detail() == Detail::Full;
                     match earlier.filter(|done| !full || verify::without_digest(&done.entry) == row.entry) {
                         Some(_) if full => {
                             let totals = row.entry.totals();
@@ -328,7 +328,7 @@ impl Round {
             job: self.job.id.clone(),
             journal: self.ctx.journal.clone(),
             blocks: self.ctx.blocks.clone(),
-            place: self.target.name().to_owned(),
+            backend: self.target.name().to_owned(),
             detail: self.target.verify_detail(),
         };
         let (listing, at_target, root) = (listing.clone(), at_target.clone(), self.job.source_root);

@@ -4,9 +4,9 @@ use std::ops::ControlFlow;
 
 use fluvial_model::manifest::{Change, Entry, File, RelativePath, Root, Totals, TreeBuilder, diff, walk};
 
+use crate::backend::Detail;
 use crate::journal::Journal;
 use crate::listing::{Listed, Listing};
-use crate::place::Detail;
 use crate::{BlockStore, TransferError};
 
 /// Maximum paths listed in an error.
@@ -89,7 +89,7 @@ pub(super) struct Check {
     pub(super) job: String,
     pub(super) journal: Journal,
     pub(super) blocks: BlockStore,
-    pub(super) place: String,
+    pub(super) backend: String,
     pub(super) detail: Detail,
 }
 
@@ -115,11 +115,11 @@ impl Check {
         if expected.root != found.root {
             let Differences { missing, extra, different } =
                 Differences::between(expected.root, found.root, &self.blocks)?;
-            let place = self.place.clone();
+            let backend = self.backend.clone();
             if missing.is_empty() && extra.is_empty() && different.is_empty() {
-                return Err(TransferError::RootMismatch { place, expected: expected.root, found: found.root });
+                return Err(TransferError::RootMismatch { backend, expected: expected.root, found: found.root });
             }
-            return Err(TransferError::TargetMismatch { place, missing, extra, different });
+            return Err(TransferError::TargetMismatch { backend, missing, extra, different });
         }
         if let Some(root) = source_root.filter(|root| *root != expected.root) {
             let digests = Differences::between(root, expected.root, &self.blocks)?;

@@ -78,8 +78,8 @@ impl Answer {
         match range {
             None => Self::new("200 OK", data),
             Some(range) => {
-                let said = format!("bytes {}-{}/{}", range.start, range.end - 1, data.len());
-                Self::new("206 Partial Content", &data[range]).with("content-range", said)
+                let response = format!("bytes {}-{}/{}", range.start, range.end - 1, data.len());
+                Self::new("206 Partial Content", &data[range]).with("content-range", response)
             }
         }
     }
@@ -250,8 +250,8 @@ pub fn serve<S: Send + Sync + 'static>(store: S, answer: fn(&S, &Request) -> Ans
             std::thread::spawn(move || {
                 let mut reader = BufReader::new(stream.try_clone().unwrap());
                 while let Some(request) = read(&mut reader) {
-                    let said = answer(&store, &request);
-                    if write(&stream, &request, said).is_none() || request.header("connection") == "close" {
+                    let response = answer(&store, &request);
+                    if write(&stream, &request, response).is_none() || request.header("connection") == "close" {
                         return;
                     }
                 }

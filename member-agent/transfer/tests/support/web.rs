@@ -17,14 +17,14 @@ pub struct ServerCapabilities {
 }
 
 /// Serves a folder for as long as the process lives; returns its URL.
-pub fn serve(folder: &Path, manner: ServerCapabilities) -> String {
+pub fn serve(folder: &Path, capabilities: ServerCapabilities) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let folder = folder.to_owned();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let folder = folder.clone();
-            std::thread::spawn(move || answer(stream, &folder, manner));
+            std::thread::spawn(move || answer(stream, &folder, capabilities));
         }
     });
     url
@@ -50,7 +50,7 @@ fn encoded(text: &str) -> String {
         .collect()
 }
 
-fn answer(mut stream: TcpStream, folder: &Path, manner: ServerCapabilities) -> Option<()> {
+fn answer(mut stream: TcpStream, folder: &Path, capabilities: ServerCapabilities) -> Option<()> {
     let mut lines = BufReader::new(stream.try_clone().ok()?).lines();
     let first = lines.next()?.ok()?;
     let headers: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
@@ -84,14 +84,14 @@ fn answer(mut stream: TcpStream, folder: &Path, manner: ServerCapabilities) -> O
             let time = metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_secs();
             let time = jiff::Timestamp::from_second(i64::try_from(time).ok()?).ok()?;
             head.push(format!("last-modified: {}", time.strftime("%a, %d %b %Y %H:%M:%S GMT")));
-            if manner.etags {
+            if capabilities.etags {
                 head.push(format!("etag: {etag}"));
             }
-            let range = header("range").filter(|_| manner.ranges);
+            let range = header("range").filter(|_| capabilities.ranges);
             let range = range.and_then(|range| {
                 range.strip_prefix("bytes=")?.split_once('-').map(|(a, b)| (a.to_owned(), b.to_owned()))
             });
-            if manner.ranges && header("if-match").is_some_and(|wanted| wanted != etag) {
+            if capabilities.ranges && header("if-match").is_some_and(|wanted| wanted != etag) {
                 status = "412 Precondition Failed".to_owned();
             } else if let Some((from, to)) = range {
                 let (from, to): (usize, usize) = (from.parse().ok()?, to.parse().ok()?);

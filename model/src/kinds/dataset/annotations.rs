@@ -44,7 +44,7 @@ pub fn load_first(dataset: &Dataset) -> Option<LoadTier> {
 
 /// Rejects an unknown label value.
 pub(crate) fn validate_load_first(dataset: &Dataset, errors: &mut FieldErrors) {
-    if let Some(said) = dataset.metadata.labels.get(LOAD_FIRST).filter(|_| load_first(dataset).is_none()) {
-        errors.invalid(&Path::root("metadata").key("labels").key(LOAD_FIRST), said, "must be disk or page-cache");
+    if let Some(value) = dataset.metadata.labels.get(LOAD_FIRST).filter(|_| load_first(dataset).is_none()) {
+        errors.invalid(&Path::root("metadata").key("labels").key(LOAD_FIRST), value, "must be disk or page-cache");
     }
 }

@@ -136,8 +136,8 @@ fn order(operations: &[Operation]) -> Vec<u64> {
     let value = |kind| match kind {
         Kind::Read { value } | Kind::Write { value } | Kind::Swap { value, .. } => value,
     };
-    let told = operations.iter().filter_map(|one| Some((value(one.kind), one.revision?)));
-    let known: HashMap<u64, u64> = told.collect();
+    let notifications = operations.iter().filter_map(|one| Some((value(one.kind), one.revision?)));
+    let known: HashMap<u64, u64> = notifications.collect();
     operations.iter().map(|one| known.get(&value(one.kind)).copied().unwrap_or(u64::MAX)).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::watches::Told;
+use super::watches::Notification;
 use super::*;
 
 const INITIAL: u64 = 0;
@@ -107,8 +107,8 @@ fn revisions_that_contradict_the_clock_or_each_other_are_found() {
 #[test]
 fn skipped_repeated_reordered_and_invented_watch_events_are_found() {
     let writes: Vec<_> = (1..=4).map(|n| revised(at(0, write(n), n * 10, n * 10 + 5), 100 + n)).collect();
-    let told = |revision: u64| Told { revision, value: revision - 100 };
-    let all = [told(101), told(102), told(103), told(104)];
+    let notifications = |revision: u64| Notification { revision, value: revision - 100 };
+    let all = [notifications(101), notifications(102), notifications(103), notifications(104)];
     assert_eq!(watches::check(&writes, 100, &all), Ok(()));
     assert_eq!(watches::check(&writes, 102, &all[2..]), Ok(()));
     assert_eq!(watches::check(&writes, 100, &all[..2]), Ok(()), "it ended early");
@@ -116,7 +116,7 @@ fn skipped_repeated_reordered_and_invented_watch_events_are_found() {
     assert!(watches::check(&writes, 100, &[all[0], all[1], all[1]]).is_err());
     assert!(watches::check(&writes, 100, &[all[1], all[0]]).is_err());
     assert!(watches::check(&writes, 102, &all).is_err(), "what was before");
-    assert!(watches::check(&writes, 100, &[Told { revision: 101, value: 9 }]).is_err());
+    assert!(watches::check(&writes, 100, &[Notification { revision: 101, value: 9 }]).is_err());
 }
 
 /// A brute-force checker that tries every order.

@@ -58,7 +58,7 @@ pub(crate) async fn once(arguments: Arguments) -> Result<()> {
         id: "bench".to_owned(),
         repository,
         dataset: Dataset { namespace: "bench".to_owned(), name: "tree".to_owned() },
-        sources: vec![OpenMount { path: RelativePath::root(), place: location.open()? }],
+        sources: vec![OpenMount { path: RelativePath::root(), backend: location.open()? }],
         source_root: None,
         catalog: serde_json::Value::Null,
         host: "bench".to_owned(),
@@ -98,12 +98,12 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let bytes = tokio::task::spawn_blocking(move || make(&source, large, small)).await??;
     let mut bench = Bench { minio, folder, this, repositories: 0 };
     let mut peaks = (Vec::new(), Vec::new());
-    for (place, case) in [(Place::Disk, "disk"), (Place::S3, "s3")] {
+    for (backend, case) in [(Place::Disk, "disk"), (Place::S3, "s3")] {
         let (mut ours, mut peer) = (Vec::new(), Vec::new());
         for round in 1..=rounds {
             eprintln!("{case}: round {round} of {rounds}");
-            ours.push(bench.ours(place).await?);
-            peer.push(bench.restic(place).await?);
+            ours.push(bench.ours(backend).await?);
+            peer.push(bench.restic(backend).await?);
         }
         let speed = |runs: &[Usage]| runs.iter().map(|run| bytes as f64 / MIB as f64 / run.seconds).collect::<Vec<_>>();
         let cpu = |runs: &[Usage]| {
@@ -158,9 +158,9 @@ impl Bench {
         format!("repository-{}", self.repositories)
     }
 
-    async fn ours(&mut self, place: Place) -> Result<Usage> {
+    async fn ours(&mut self, backend: Place) -> Result<Usage> {
         let (name, state) = (self.next(), self.path("state"));
-        let uri = match place {
+        let uri = match backend {
             Place::Disk => format!("file://{}", self.path(&name).display()),
             Place::S3 => format!("s3://{BUCKET}/{name}"),
         };
@@ -176,13 +176,13 @@ impl Bench {
         measured::run(command(true), &self.path("ours.log")).await?;
         let usage = measured::run(command(false), &self.path("ours.log")).await?;
         std::fs::remove_dir_all(&state).context("removing the state folder")?;
-        self.clean(&name, place).await?;
+        self.clean(&name, backend).await?;
         Ok(usage)
     }
 
-    async fn restic(&mut self, place: Place) -> Result<Usage> {
+    async fn restic(&mut self, backend: Place) -> Result<Usage> {
         let name = self.next();
-        let uri = match place {
+        let uri = match backend {
             Place::Disk => self.path(&name).display().to_string(),
             Place::S3 => format!("s3:{}/{BUCKET}/{name}", self.minio.endpoint),
         };
@@ -199,13 +199,13 @@ impl Bench {
             .await
             .context("restic: run `tests/bed/install benches`")?;
         let usage = measured::run(command(&["backup", &source]), &log).await?;
-        self.clean(&name, place).await?;
+        self.clean(&name, backend).await?;
         Ok(usage)
     }
 
     /// Removes a repository and syncs, so that the next run does not pay for this one's writeback.
-    async fn clean(&self, name: &str, place: Place) -> Result<()> {
-        let folder = match place {
+    async fn clean(&self, name: &str, backend: Place) -> Result<()> {
+        let folder = match backend {
             Place::Disk => self.path(name),
             Place::S3 => self.minio.dir().join(BUCKET).join(name),
         };

@@ -160,6 +160,6 @@ fn watch(cluster: &Cluster) -> Result<Watch> {
     watch.arg("--kubeconfig").arg(&cluster.kubeconfig).args(["get", "datasets", "--watch"]);
     watch.arg("--output=jsonpath={.metadata.name} {.status.phase}{\"\\n\"}");
     let mut watcher = watch.stdout(Stdio::piped()).kill_on_drop(true).spawn().context("starting kubectl")?;
-    let said = watcher.stdout.take().context("kubectl has an output")?;
-    Ok((watcher, BufReader::new(said).lines()))
+    let output = watcher.stdout.take().context("kubectl has an output")?;
+    Ok((watcher, BufReader::new(output).lines()))
 }

@@ -73,7 +73,7 @@ pub(crate) struct MemberProcesses {
 }
 
 impl MemberProcesses {
-    /// Starts the processes. Members connect only after `go` is sent with [`MemberProcesses::say`].
+    /// Starts the processes. Members connect only after `go` is sent with [`MemberProcesses::send`].
     pub(crate) async fn start(hub: &Path, hubs: &[String], members: usize) -> Result<Self> {
         let program = std::env::current_exe().context("finding this program")?;
         let mut processes = Vec::new();
@@ -90,12 +90,12 @@ impl MemberProcesses {
             processes.push(Process { _child: child, words, answers: BufReader::new(answers).lines() });
         }
         let mut crowds = Self { processes };
-        crowds.say("look").await?;
+        crowds.send("look").await?;
         Ok(crowds)
     }
 
     /// Sends a command to every process and sums the replies.
-    pub(crate) async fn say(&mut self, word: &str) -> Result<Count> {
+    pub(crate) async fn send(&mut self, word: &str) -> Result<Count> {
         for process in &mut self.processes {
             process.words.write_all(format!("{word}\n").as_bytes()).await?;
         }

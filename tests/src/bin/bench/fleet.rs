@@ -28,7 +28,7 @@ const PLACEMENTS: &str = "/apis/fluvial.io/v1alpha1/namespaces/default/placement
 const MAKERS: usize = 64;
 /// Timeout for each step.
 const LIMIT: Duration = Duration::from_secs(300);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options of this benchmark.
 #[derive(Debug, clap::Args)]
@@ -92,7 +92,7 @@ impl<'a> Fleet<'a> {
         tokio::time::sleep(Duration::from_secs(3)).await;
         let addresses: Vec<String> = (0..count).map(|hub| hubs.address(hub)).collect();
         let mut crowds = MemberProcesses::start(&hubs.data_dir(0), &addresses, plan.members).await?;
-        crowds.say("look").await?;
+        crowds.send("look").await?;
         let empty_kib = resident(&hubs)?;
         Ok(Self { hubs, crowds, plan, report, empty_kib, changes: 0 })
     }
@@ -152,7 +152,7 @@ impl<'a> Fleet<'a> {
     /// Measures the first connection of all members at once.
     async fn connect(&mut self) -> Result<()> {
         let started = Instant::now();
-        self.crowds.say("go").await?;
+        self.crowds.send("go").await?;
         self.all_connected().await?;
         let connected = started.elapsed();
         self.all_ready().await?;
@@ -162,20 +162,20 @@ impl<'a> Fleet<'a> {
 
     async fn all_connected(&mut self) -> Result<()> {
         let (members, started) = (self.plan.members, Instant::now());
-        let mut told = Instant::now();
+        let mut reported = Instant::now();
         loop {
-            let connected = self.crowds.say("look").await?.connected;
+            let connected = self.crowds.send("look").await?.connected;
             if connected >= members {
                 return Ok(());
             }
-            if told.elapsed() > Duration::from_secs(5) {
+            if reported.elapsed() > Duration::from_secs(5) {
                 eprintln!("{connected} of {members} connected after {:.0?}", started.elapsed());
-                told = Instant::now();
+                reported = Instant::now();
             }
             if started.elapsed() > LIMIT {
                 bail!("{connected} of {members} members connected within {LIMIT:?}");
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -183,18 +183,18 @@ impl<'a> Fleet<'a> {
         let started = Instant::now();
         let sql = json!({ "sql": "select count(*) from clusters where state = 'Ready'", "format": "csv" });
         loop {
-            let said = async {
+            let output = async {
                 let mut api = self.api().await?;
                 api.succeed(call(Method::POST, "/apis/fluvial.io/v1alpha1/query", JSON, &sql)).await
             };
-            let text = String::from_utf8_lossy(&said.await.unwrap_or_default()).into_owned();
+            let text = String::from_utf8_lossy(&output.await.unwrap_or_default()).into_owned();
             if text.lines().any(|line| line.trim() == self.plan.members.to_string()) {
                 return Ok(());
             }
             if started.elapsed() > LIMIT {
                 bail!("not all Clusters are Ready within {LIMIT:?}: {text:?}");
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -241,7 +241,7 @@ impl<'a> Fleet<'a> {
             "metadata": { "name": "everywhere", "namespace": "default" },
             "spec": { "datasets": { "names": ["everywhere"] }, "clusters": {}, "paths": ["change-0"] },
         });
-        self.crowds.say("expect change-0").await?;
+        self.crowds.send("expect change-0").await?;
         api.succeed(call(Method::POST, PLACEMENTS, JSON, &placement)).await?;
         self.all_saw(self.plan.members).await?;
         self.settled().await
@@ -251,24 +251,24 @@ impl<'a> Fleet<'a> {
     async fn all_saw(&mut self, members: usize) -> Result<Vec<u64>> {
         let started = Instant::now();
         loop {
-            let seen = self.crowds.say("look").await?.seen;
+            let seen = self.crowds.send("look").await?.seen;
             if seen.len() >= members {
                 return Ok(seen);
             }
             if started.elapsed() > LIMIT {
                 bail!("{} of {members} members have heard of the change within {LIMIT:?}", seen.len());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Waits until reports stop arriving.
     async fn settled(&mut self) -> Result<()> {
         let started = Instant::now();
-        let mut last = (self.crowds.say("look").await?.stored, Instant::now());
+        let mut last = (self.crowds.send("look").await?.stored, Instant::now());
         while last.1.elapsed() < Duration::from_secs(6) && started.elapsed() < LIMIT {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let stored = self.crowds.say("look").await?.stored;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let stored = self.crowds.send("look").await?.stored;
             if stored != last.0 {
                 last = (stored, Instant::now());
             }
@@ -298,7 +298,7 @@ impl<'a> Fleet<'a> {
         self.changes += 1;
         let marker = format!("change-{}-", self.changes);
         let mut api = self.api().await?;
-        self.crowds.say(&format!("expect {marker}")).await?;
+        self.crowds.send(&format!("expect {marker}")).await?;
         let sent = now_us();
         let patch = json!({ "spec": { "paths": [marker] } });
         api.succeed(call(Method::PATCH, &format!("{PLACEMENTS}/everywhere"), MERGE, &patch)).await?;
@@ -317,7 +317,7 @@ impl<'a> Fleet<'a> {
             self.hubs.kill(hub);
         }
         // Wait until every member has noticed the disconnect.
-        while self.crowds.say("look").await?.connected > 0 {
+        while self.crowds.send("look").await?.connected > 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         for hub in 0..self.hubs.count() {
@@ -344,7 +344,7 @@ impl<'a> Fleet<'a> {
     /// Measures change propagation while 10% of members keep reconnecting.
     async fn flap(&mut self) -> Result<()> {
         let before = resident(&self.hubs)?;
-        let welcomes = self.crowds.say("flap").await?.welcomes;
+        let welcomes = self.crowds.send("flap").await?.welcomes;
         let started = Instant::now();
         let (mut times, mut middle) = (Vec::new(), None);
         let steady = self.plan.members - self.plan.members.div_ceil(10);
@@ -355,7 +355,7 @@ impl<'a> Fleet<'a> {
                 middle = Some(resident(&self.hubs)?);
             }
         }
-        let returns = self.crowds.say("calm").await?.welcomes - welcomes;
+        let returns = self.crowds.send("calm").await?.welcomes - welcomes;
         let seconds = started.elapsed().as_secs_f64();
         let note = format!("a tenth drops and comes back: {:.0} a second; the others", returns as f64 / seconds);
         self.percentiles("flap-change", times, &note)?;

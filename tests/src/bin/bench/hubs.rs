@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use fluvial_tests::bed::free_port;
 use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
-use fluvial_tests::federation::{DEADLINE, Process, said};
+use fluvial_tests::federation::{DEADLINE, Process, stdout_of};
 use fluvial_tests::wait::wait_for_async;
 use http::Method;
 use rustls::ClientConfig;
@@ -39,12 +39,12 @@ impl Hubs {
             if let Some(hub) = dir {
                 command.args(["--listen", &addresses[hub], "--data-dir"]).arg(folder.path().join(format!("hub-{hub}")));
             }
-            let said = said(command.output().context("starting fluvial")?);
-            said.map_err(|error| anyhow::anyhow!("`fluvial {}` failed: {error}", arguments[..2].join(" ")))
+            let output = stdout_of(command.output().context("starting fluvial")?);
+            output.map_err(|error| anyhow::anyhow!("`fluvial {}` failed: {error}", arguments[..2].join(" ")))
         };
         let mut init = Command::new(&program);
         init.args(["hub", "init", "--listen", &addresses[0], "--data-dir"]).arg(folder.path().join("hub-0"));
-        let made = said(init.arg("--kubeconfig").arg(&kubeconfig).output().context("starting fluvial")?);
+        let made = stdout_of(init.arg("--kubeconfig").arg(&kubeconfig).output().context("starting fluvial")?);
         made.map_err(|error| anyhow::anyhow!("`fluvial hub init` failed: {error}"))?;
         let tls = Arc::new(kubeconfig_tls(&kubeconfig)?);
         let mut processes = BTreeMap::from([(0, start_hub(&program, folder.path(), 0))]);

@@ -11,7 +11,7 @@ use nix::sys::time::TimeValLike as _;
 use tokio::process::Command;
 
 /// Memory poll interval. The kernel tracks the peak, so only growth just before exit can be missed.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Timeout for one run.
 const LIMIT: Duration = Duration::from_secs(600);
 
@@ -49,7 +49,7 @@ pub(crate) async fn run(mut command: Command, log: &Path) -> Result<Usage> {
     let exit = loop {
         tokio::select! {
             exit = child.wait() => break exit?,
-            () = tokio::time::sleep(LOOK_EVERY) => {
+            () = tokio::time::sleep(POLL_INTERVAL) => {
                 let text = std::fs::read_to_string(&status).unwrap_or_default();
                 peak_kib = peak_kib.max(high_water_kib(&text).unwrap_or_default());
                 ensure!(started.elapsed() < LIMIT, "{name} did not end within {LIMIT:?}");
@@ -57,8 +57,8 @@ pub(crate) async fn run(mut command: Command, log: &Path) -> Result<Usage> {
         }
     };
     let seconds = started.elapsed().as_secs_f64();
-    let said = || std::fs::read_to_string(log).unwrap_or_default();
-    ensure!(exit.success(), "{name} ended with {exit}: {}", said());
+    let printed = || std::fs::read_to_string(log).unwrap_or_default();
+    ensure!(exit.success(), "{name} ended with {exit}: {}", printed());
     Ok(Usage { seconds, cpu_seconds: children_cpu()? - before, peak_mib: peak_kib as f64 / 1024.0 })
 }
 

@@ -246,7 +246,7 @@ impl Drop for Mounted {
 fn succeed(mut command: Command) -> Result<()> {
     let output =
         command.stdin(Stdio::null()).output().with_context(|| format!("starting {:?}", command.get_program()))?;
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "{:?} ended with {}: {said}", command.get_program(), output.status);
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(output.status.success(), "{:?} ended with {}: {text}", command.get_program(), output.status);
     Ok(())
 }

@@ -57,7 +57,7 @@ impl Watcher {
     }
 
     /// Forwards each event's object name and arrival time, until the receiver closes.
-    async fn tell(mut self, heard: mpsc::Sender<(String, Instant)>) -> Result<()> {
+    async fn forward(mut self, heard: mpsc::Sender<(String, Instant)>) -> Result<()> {
         loop {
             let (line, at) = self.line().await?;
             for name in self.api.names(&line)? {
@@ -75,7 +75,7 @@ pub(crate) async fn round(side: &Side, watchers: usize, writes: usize) -> Result
     // A report of each watcher for one write, as there is one write at a time.
     let (heard, mut hearing) = mpsc::channel(watchers);
     for number in 0..watchers {
-        tasks.spawn(Watcher::begin(side, number).await?.tell(heard.clone()));
+        tasks.spawn(Watcher::begin(side, number).await?.forward(heard.clone()));
     }
     drop(heard);
     let mut writer = side.connect(0).await?;

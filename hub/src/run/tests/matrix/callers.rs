@@ -83,7 +83,7 @@ impl Who {
 
 /// The outcome of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum Outcome {
     /// The connection was refused.
     Cut,
     Answer {
@@ -132,18 +132,18 @@ impl Callers {
         (method, path): (&str, &str),
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> Heard {
+    ) -> Outcome {
         if sender.as_ref().is_none_or(|sender| sender.is_closed()) {
             *sender = self.connect(who).await;
         }
-        let Some(open) = sender else { return Heard::Cut };
+        let Some(open) = sender else { return Outcome::Cut };
         let mut request = Request::builder().method(method).uri(format!("https://{}{path}", self.hub.address()));
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::from(Bytes::copy_from_slice(body))).unwrap();
         let Ok(response) = tokio::time::timeout(LIMIT, open.send_request(request)).await.expect("an answer") else {
-            return Heard::Cut;
+            return Outcome::Cut;
         };
         let (head, body) = response.into_parts();
         let code = |headers: &HeaderMap| headers.get("grpc-status").map(|value| value.to_str().unwrap().to_owned());
@@ -152,7 +152,7 @@ impl Callers {
             let whole = tokio::time::timeout(LIMIT, body.collect()).await.expect("the answer ends");
             grpc = whole.ok().and_then(|whole| whole.trailers().and_then(code));
         }
-        Heard::Answer { status: head.status, grpc }
+        Outcome::Answer { status: head.status, grpc }
     }
 }
 

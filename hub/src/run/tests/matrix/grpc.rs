@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use fluvial_proto::METHODS;
 use tonic::Code;
 
-use super::callers::{Callers, Heard, Who};
+use super::callers::{Callers, Outcome, Who};
 
 /// The identities allowed to make a call; all others are denied.
 const ANYONE: &[Who] =
@@ -73,14 +73,14 @@ async fn every_grpc_method_admits_only_its_allowed_callers() {
         let mut connection = None;
         for (method, open_to, answer) in LINES {
             let expected = if who.is_cut() {
-                Heard::Cut
+                Outcome::Cut
             } else {
                 let code = match who {
                     _ if open_to.contains(&who) => *answer,
                     Who::Nobody => Code::Unauthenticated,
                     _ => Code::PermissionDenied,
                 };
-                Heard::Answer { status: StatusCode::OK, grpc: Some((code as i32).to_string()) }
+                Outcome::Answer { status: StatusCode::OK, grpc: Some((code as i32).to_string()) }
             };
             let from = if who == Who::RemovedHub { "9" } else { "1" };
             let headers = [
@@ -90,9 +90,9 @@ async fn every_grpc_method_admits_only_its_allowed_callers() {
                 ("fluvial-from", from),
                 ("fluvial-to", "1"),
             ];
-            let heard = callers.call(&mut connection, who, ("POST", &path(method)), &headers, &[0; 5]).await;
-            if heard != expected {
-                wrong.push(format!("{method} as {who:?}: {heard:?} instead of {expected:?}"));
+            let received = callers.call(&mut connection, who, ("POST", &path(method)), &headers, &[0; 5]).await;
+            if received != expected {
+                wrong.push(format!("{method} as {who:?}: {received:?} instead of {expected:?}"));
             }
         }
     }

@@ -23,13 +23,13 @@ use crate::run::tests::session::{Agent, assign, put_secret, register};
 /// Collects the encoded messages by id until the agent is synced to `at`. Omits `Synced`, which carries the global
 /// revision.
 async fn told(agent: &mut Agent, at: u64) -> BTreeMap<String, Vec<u8>> {
-    let mut told = BTreeMap::new();
+    let mut received = BTreeMap::new();
     loop {
         match agent.next().await.unwrap() {
-            ToAgent::Synced(synced) if synced.revision >= at => return told,
+            ToAgent::Synced(synced) if synced.revision >= at => return received,
             ToAgent::Synced(_) => {}
-            ToAgent::Assign(assign) => _ = told.insert(assign.id.clone(), assign.encode_to_vec()),
-            ToAgent::Withdraw(withdraw) => _ = told.insert(withdraw.id.clone(), withdraw.encode_to_vec()),
+            ToAgent::Assign(assign) => _ = received.insert(assign.id.clone(), assign.encode_to_vec()),
+            ToAgent::Withdraw(withdraw) => _ = received.insert(withdraw.id.clone(), withdraw.encode_to_vec()),
             other => panic!("{other:?}"),
         }
     }
@@ -93,8 +93,8 @@ async fn another_clusters_cursor_leaks_nothing() {
     hub.delete(&assignment_key("alpha", &id)).await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("beta"))), "j", 1, before).await;
     assert!(!agent.welcome().await.full);
-    let heard = told(&mut agent, last).await;
-    let work: Vec<v1::Assign> = heard.values().map(|bytes| v1::Assign::decode(bytes.as_slice()).unwrap()).collect();
+    let received = told(&mut agent, last).await;
+    let work: Vec<v1::Assign> = received.values().map(|bytes| v1::Assign::decode(bytes.as_slice()).unwrap()).collect();
     assert_eq!(work.len(), 3);
     for assign in work {
         assert_eq!(assign.secrets.into_values().collect::<Vec<_>>(), ["beta's password"], "{}", assign.id);
@@ -119,9 +119,9 @@ async fn report_on_another_clusters_work_is_ignored() {
     let report = Bytes::from(serde_json::to_vec(&report).unwrap());
     let ids = [id.clone(), format!("../alpha/{id}"), format!("/assignments/alpha/{id}"), String::new(), "..".into()];
     for id in &ids {
-        agent.say(FromAgent::Ack(v1::Ack { id: id.clone(), generation, refused: "no".into() })).await;
+        agent.send(FromAgent::Ack(v1::Ack { id: id.clone(), generation, refused: "no".into() })).await;
         agent
-            .say(FromAgent::Report(v1::WorkReport { id: id.clone(), generation, sequence: 0, report: report.clone() }))
+            .send(FromAgent::Report(v1::WorkReport { id: id.clone(), generation, sequence: 0, report: report.clone() }))
             .await;
         // The report is acknowledged so that the agent stops resending it.
         loop {
@@ -135,7 +135,7 @@ async fn report_on_another_clusters_work_is_ignored() {
     let own = AgentReport { version: "9".into(), instance: "j".into(), ..AgentReport::default() };
     let mut own = serde_json::to_value(&own).unwrap();
     own["cluster"] = "alpha".into();
-    agent.say(FromAgent::AgentReport(Bytes::from(own.to_string()))).await;
+    agent.send(FromAgent::AgentReport(Bytes::from(own.to_string()))).await;
     let noted = async || {
         let found = hub.hub.objects().get::<Cluster>("", "beta", Consistency::Linearizable).await.unwrap();
         found.and_then(|stored| stored.object.status).filter(|status| status.agent_version == "9")
@@ -173,11 +173,11 @@ async fn reply_to_another_agents_request_is_ignored() {
     let reply = |data: &'static [u8]| {
         FromAgent::Reply(v1::AskReply { id: ask.id, data: Bytes::from_static(data), problem: Bytes::new() })
     };
-    liar.say(reply(b"a lie")).await;
+    liar.send(reply(b"a lie")).await;
     // The heartbeat's echo proves that the earlier message was processed.
-    liar.say(FromAgent::Heartbeat(v1::Heartbeat { sequence: 7 })).await;
+    liar.send(FromAgent::Heartbeat(v1::Heartbeat { sequence: 7 })).await;
     while !matches!(liar.next().await.unwrap(), ToAgent::Heartbeat(_)) {}
-    asked.say(reply(b"the truth")).await;
+    asked.send(reply(b"the truth")).await;
     let answer = tokio::time::timeout(LIMIT, answer).await.unwrap().unwrap();
     assert_eq!(answer.data, Bytes::from_static(b"the truth"));
     hub.hub.shutdown().await;

@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use fluvial_model::kinds::KINDS;
 use fluvial_model::resource::Scope;
 
-use super::callers::{Callers, Heard, Who};
+use super::callers::{Callers, Outcome, Who};
 use crate::{api, hooks, views};
 
 /// Who may call a route.
@@ -235,16 +235,16 @@ fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static 
 }
 
 /// The expected outcome for `who`.
-fn expected(who: Who, open: Open, administrator: u16) -> Heard {
+fn expected(who: Who, open: Open, administrator: u16) -> Outcome {
     let code = match (who, open) {
-        (Who::Foreign | Who::Expired, _) => return Heard::Cut,
+        (Who::Foreign | Who::Expired, _) => return Outcome::Cut,
         // A revoked identity is only ever told that it is revoked.
         (Who::Revoked | Who::RemovedHub, _) => 403,
         (_, Open::Anyone | Open::Hook) | (Who::Administrator, _) | (Who::Stranger, Open::Users) => administrator,
         (Who::Nobody, _) => 401,
         _ => 403,
     };
-    Heard::Answer { status: StatusCode::from_u16(code).unwrap(), grpc: None }
+    Outcome::Answer { status: StatusCode::from_u16(code).unwrap(), grpc: None }
 }
 
 async fn check(callers: &Callers, who: Who, calls: &[(&str, String, Open, u16)], wrong: &mut Vec<String>) {
@@ -253,10 +253,10 @@ async fn check(callers: &Callers, who: Who, calls: &[(&str, String, Open, u16)],
         let media_type = if *method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let body: &[u8] = if matches!(*method, "POST" | "PUT" | "PATCH") { b"{}" } else { b"" };
         let headers = [("content-type", media_type)];
-        let heard = callers.call(&mut connection, who, (method, path), &headers, body).await;
+        let received = callers.call(&mut connection, who, (method, path), &headers, body).await;
         let expected = expected(who, *open, *administrator);
-        if heard != expected {
-            wrong.push(format!("{method} {path} as {who:?}: {heard:?} instead of {expected:?}"));
+        if received != expected {
+            wrong.push(format!("{method} {path} as {who:?}: {received:?} instead of {expected:?}"));
         }
     }
 }

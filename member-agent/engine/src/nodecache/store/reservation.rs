@@ -1,0 +1,290 @@
+//! Space in a tier: reservations, eviction on demand and background eviction.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
+
+use fluvial_model::manifest::Digest;
+
+use super::{Inner, Store, UNFINISHED, failed, key, now, place, rests};
+use crate::engine::EngineError;
+use crate::nodecache::index::{Held, Object, Unfinished};
+use crate::nodecache::provenance::Provenance;
+use crate::nodecache::store;
+
+/// Candidates per eviction pass; about 200 bytes each.
+const CONSIDERED: u32 = 10_000;
+/// Objects that a background sweep evicts before it releases the lock.
+const SWEPT_AT_ONCE: usize = 128;
+
+/// A space reservation for one file. Dropping it releases the space and deletes the file, unless the file was completed
+/// or suspended.
+pub(in crate::nodecache) struct Reservation {
+    store: Arc<Store>,
+    tier: usize,
+    bytes: u64,
+    object: String,
+    name: String,
+    /// Whether the index may have a checkpoint of the file.
+    noted: Arc<AtomicBool>,
+    /// The download is suspended and keeps its reservation.
+    rests: bool,
+}
+
+impl Store {
+    /// Reserves space in the first tier that has it, or else in the first where evicting on-demand files frees enough.
+    /// Suspended downloads may be discarded too.
+    pub(in crate::nodecache) fn room(
+        self: &Arc<Self>,
+        object: &str,
+        bytes: u64,
+    ) -> Result<Option<Reservation>, EngineError> {
+        let mut inner = self.lock();
+        let all = (0..self.tiers.len()).filter(|tier| !rests(&inner.tier_failure[*tier])).collect::<Vec<_>>();
+        if !all.iter().any(|tier| bytes <= self.tiers[*tier].quota_bytes) {
+            return Ok(None);
+        }
+        let tier = loop {
+            let mut found = all.iter().copied().find(|tier| self.lacking(&inner, *tier, bytes) == 0);
+            for tier in &all {
+                if found.is_none() && self.make_room(&mut inner, *tier, bytes)? {
+                    found = Some(*tier);
+                }
+            }
+            match found {
+                Some(tier) => break tier,
+                None if inner.discard_oldest(self) => {}
+                None => return Ok(None),
+            }
+        };
+        inner.promised[tier] += bytes;
+        let number = self.names.fetch_add(1, Ordering::Relaxed);
+        Ok(Some(Reservation {
+            store: self.clone(),
+            tier,
+            bytes,
+            object: object.to_owned(),
+            name: format!("{}-{number}", self.run),
+            noted: Arc::default(),
+            rests: false,
+        }))
+    }
+
+    /// How many bytes must be freed for `bytes` more to fit.
+    fn lacking(&self, inner: &Inner, tier: usize, bytes: u64) -> u64 {
+        self.taken(inner, tier).saturating_add(bytes).saturating_sub(self.tiers[tier].quota_bytes)
+    }
+
+    fn taken(&self, inner: &Inner, tier: usize) -> u64 {
+        inner.used[tier].saturating_add(inner.promised[tier])
+    }
+
+    /// Evicts until `bytes` fit. Returns false, evicting nothing, if that is impossible.
+    fn make_room(&self, inner: &mut Inner, tier: usize, bytes: u64) -> Result<bool, EngineError> {
+        let lacking = self.lacking(inner, tier, bytes);
+        if bytes > self.tiers[tier].quota_bytes {
+            return Ok(false);
+        }
+        let (chosen, sum) = self.choose(inner, tier, lacking, usize::MAX)?;
+        if sum < lacking {
+            return Ok(false);
+        }
+        inner.index.forget(&chosen)?;
+        self.remove(inner, &chosen)?;
+        Ok(true)
+    }
+
+    /// Chooses objects to evict to free `aim` bytes, and returns them with their total size.
+    fn choose(&self, inner: &Inner, tier: usize, aim: u64, most: usize) -> Result<(Vec<Object>, u64), EngineError> {
+        let (mut chosen, mut sum) = (Vec::new(), 0_u64);
+        for object in inner.index.evictable(&key(&self.tiers[tier]), CONSIDERED)? {
+            if sum >= aim || chosen.len() >= most {
+                break;
+            }
+            if !inner.open.contains_key(&object.id) && !is_loaded(inner, &object.id)? {
+                sum += object.bytes;
+                chosen.push(object);
+            }
+        }
+        Ok((chosen, sum))
+    }
+
+    /// Evicts a dataset's on-demand files, partial ones first, until it uses at most `most_bytes`. Keeps open and
+    /// shared files.
+    pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
+        let mut inner = self.lock();
+        let bytes =
+            |held: Option<Held>| held.iter().flat_map(|held| &held.by_tier).map(|(_, bytes)| bytes).sum::<u64>();
+        if bytes(store::held(&inner, uid, Vec::new())?) > most_bytes {
+            inner.discard_partial_files(self, uid)?;
+        }
+        let mut held = bytes(inner.index.held(uid)?);
+        let mut chosen = Vec::new();
+        for object in inner.index.read_of(uid)? {
+            if held <= most_bytes {
+                break;
+            }
+            if !inner.open.contains_key(&object.id) && !is_loaded(&inner, &object.id)? {
+                held = held.saturating_sub(object.bytes);
+                chosen.push(object);
+            }
+        }
+        inner.index.forget(&chosen)?;
+        self.remove(&mut inner, &chosen)
+    }
+
+    /// Whether a file fits below some tier's high watermark without eviction.
+    pub(in crate::nodecache) fn has_room(&self, bytes: u64) -> bool {
+        let inner = self.lock();
+        let fits = |tier: usize| self.taken(&inner, tier).saturating_add(bytes) <= self.tiers[tier].high_bytes();
+        (0..self.tiers.len()).any(|tier| !rests(&inner.tier_failure[tier]) && fits(tier))
+    }
+
+    /// Whether any tier is above its high watermark.
+    #[cfg(test)]
+    pub(in crate::nodecache) fn is_high(&self) -> bool {
+        let inner = self.lock();
+        (0..self.tiers.len()).any(|tier| self.taken(&inner, tier) > self.tiers[tier].high_bytes())
+    }
+
+    /// Evicts tiers above their high watermark down to the low one, as far as possible. Releases the lock between
+    /// batches.
+    pub(in crate::nodecache) fn sweep(&self) -> Result<(), EngineError> {
+        for (tier, made) in self.tiers.iter().enumerate() {
+            let mut sweeping = self.taken(&self.lock(), tier) > made.high_bytes();
+            while sweeping {
+                let mut inner = self.lock();
+                let aim = self.taken(&inner, tier).saturating_sub(made.low_bytes());
+                let (chosen, _) = self.choose(&inner, tier, aim, SWEPT_AT_ONCE)?;
+                sweeping = aim > 0 && !chosen.is_empty();
+                if sweeping {
+                    inner.index.forget(&chosen)?;
+                    self.remove(&mut inner, &chosen)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a running load needs an object.
+fn is_loaded(inner: &Inner, object: &str) -> Result<bool, EngineError> {
+    for (_, uid, paths) in &inner.loads {
+        if inner.index.is_below(uid, paths, object)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl Reservation {
+    /// The reservation of a suspended download.
+    pub(super) fn of(store: &Arc<Store>, tier: usize, file: &Unfinished) -> Self {
+        Self {
+            store: store.clone(),
+            tier,
+            bytes: file.bytes,
+            object: file.object.clone(),
+            name: file.file.clone(),
+            noted: Arc::new(AtomicBool::new(true)),
+            rests: false,
+        }
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
+        self.store.tiers[self.tier].dir.join(UNFINISHED).join(&self.name)
+    }
+
+    /// The tier, by its key, and the file's name there.
+    pub(in crate::nodecache) fn place(&self) -> (String, String) {
+        (key(&self.store.tiers[self.tier]), self.name.clone())
+    }
+
+    /// The flag to set before the file's first checkpoint is written.
+    pub(in crate::nodecache) fn noted(&self) -> Arc<AtomicBool> {
+        self.noted.clone()
+    }
+
+    /// Creates the partial file, entirely sparse.
+    pub(in crate::nodecache) fn create(&self) -> Result<fs::File, EngineError> {
+        let create = || {
+            let file = fs::File::options().read(true).write(true).create_new(true).open(self.path())?;
+            file.set_len(self.bytes)?;
+            Ok(file)
+        };
+        create().map_err(|error| self.troubled("create cached file", &error))
+    }
+
+    /// Marks the tier as failed after an error on this file.
+    pub(in crate::nodecache) fn troubled(&self, op: &'static str, error: &io::Error) -> EngineError {
+        self.store.troubled(self.tier, op, error)
+    }
+
+    /// Turns the finished file into an object, which takes over the reserved space. Does nothing if the object exists
+    /// or is unreferenced.
+    pub(in crate::nodecache) fn keep(&mut self, digest: &Digest) -> Result<(), EngineError> {
+        let (tier, id) = (&self.store.tiers[self.tier], &self.object);
+        let mut inner = self.store.lock();
+        if inner.index.tier_of(id)?.is_some() {
+            return Ok(());
+        }
+        let file = place(tier, id);
+        let directory = file.parent().unwrap_or(&tier.dir);
+        let write = || {
+            fs::create_dir_all(directory)?;
+            fs::rename(self.path(), &file)
+        };
+        if let Err(error) = write() {
+            drop(inner);
+            return Err(self.troubled("store cached file", &error));
+        }
+        let object = Object { id: id.clone(), tier: key(tier), bytes: self.bytes };
+        if inner.index.add(&object, digest, now())? {
+            inner.used[self.tier] += self.bytes;
+            inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
+            self.bytes = 0;
+            inner.unsynced.push(object);
+        } else {
+            fs::remove_file(&file).map_err(failed("remove", &file))?;
+        }
+        inner.wake_and_discard(&self.store, id);
+        drop(inner);
+        self.store.sync(false)
+    }
+
+    /// Durably deletes the checkpoint of a corrupt file.
+    pub(in crate::nodecache) fn disown(&self) -> Result<(), EngineError> {
+        if self.noted.load(Ordering::Relaxed) {
+            self.store.lock().index.disown_unfinished(&self.object)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Suspends the download, unless the file is no longer needed.
+    pub(in crate::nodecache) fn rest(mut self, file: Unfinished, from: Provenance) {
+        let mut inner = self.store.lock();
+        let useful =
+            inner.index.is_used(&self.object).and_then(|used| Ok(used && inner.index.tier_of(&self.object)?.is_none()));
+        // If the lookup fails, delete the file; it can be fetched again.
+        if useful.unwrap_or(false) {
+            inner.suspend(&self.store, file, from, self.tier);
+            drop(inner);
+            self.rests = true;
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        if self.rests {
+            return;
+        }
+        let store = self.store.clone();
+        let mut inner = store.lock();
+        inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
+        // A completed file has already been moved away.
+        inner.remove_unfinished(&store, self.tier, &self.object, &self.name, self.noted.load(Ordering::Relaxed));
+    }
+}

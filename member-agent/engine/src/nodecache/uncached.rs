@@ -1,0 +1,226 @@
+//! Uncached reads with readahead, for files that do not fit in the cache.
+//!
+//! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next [`AHEAD`]. A
+//! piece is dropped once fully read, or when the file has [`PIECES`] of them (32 MiB). [`super::InFlight`] limits the
+//! total. A read goes directly to the source if no buffer is free, after a seek, or if its piece was already dropped.
+//! Between seeks no piece is fetched twice, however the kernel orders its reads.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+
+use super::origin::Origin;
+use super::{PART_BYTES, Shared};
+use crate::engine::{EngineError, Through};
+
+/// Bytes of a piece.
+pub(super) const PIECE: u64 = 4 << 20;
+/// The number of pieces to read ahead.
+const AHEAD: u64 = 3;
+/// The maximum number of pieces per file.
+const PIECES: usize = 8;
+/// The largest jump that counts as sequential: the kernel has up to 64 reads of 1 MiB in flight, in any order.
+const NEAR: u64 = 64 << 20;
+/// Sequential reads needed to start readahead.
+const ROW: u64 = 2;
+
+/// A file that is read without caching.
+pub(super) struct Direct {
+    inner: Arc<Inner>,
+    window: Mutex<Window>,
+    expected: AtomicU64,
+    row: AtomicU64,
+}
+
+struct Inner {
+    shared: Arc<Shared>,
+    origin: Box<Origin>,
+}
+
+/// A file's readahead window.
+#[derive(Default)]
+struct Window {
+    kept: Vec<Arc<Piece>>,
+    /// The first piece that has not been started.
+    next: u64,
+}
+
+/// A readahead buffer; concurrent readers share one fetch.
+struct Piece {
+    number: u64,
+    contents: OnceCell<Bytes>,
+    /// Bytes served to readers.
+    served: AtomicU64,
+    _room: OwnedSemaphorePermit,
+}
+
+impl Inner {
+    async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let _permit = self.shared.turn(length).await?;
+        let data = self.origin.read(offset, length).await?;
+        self.shared.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+        if data.len() as u64 == length { Ok(data) } else { Err(self.origin.differs("it is shorter than expected")) }
+    }
+
+    fn length(&self, piece: &Piece) -> u64 {
+        PIECE.min(self.origin.file.bytes - piece.number * PIECE)
+    }
+
+    async fn piece<'a>(&self, piece: &'a Piece) -> Result<&'a Bytes, EngineError> {
+        piece.contents.get_or_try_init(|| self.read(piece.number * PIECE, self.length(piece))).await
+    }
+}
+
+impl Direct {
+    pub(super) fn new(shared: Arc<Shared>, origin: Box<Origin>) -> Self {
+        let inner = Arc::new(Inner { shared, origin });
+        Self { inner, window: Mutex::default(), expected: AtomicU64::new(0), row: AtomicU64::new(0) }
+    }
+
+    fn window(&self) -> MutexGuard<'_, Window> {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a read up to `end`, and returns whether the access is sequential.
+    fn reads_on(&self, offset: u64, end: u64) -> bool {
+        let expected = self.expected.swap(end, Ordering::Relaxed);
+        let on = offset <= expected.saturating_add(NEAR) && offset.saturating_add(NEAR) >= expected;
+        if !on {
+            self.row.store(0, Ordering::Relaxed);
+            *self.window() = Window::default();
+            return false;
+        }
+        self.row.fetch_add(1, Ordering::Relaxed) + 1 >= ROW
+    }
+
+    /// Returns the piece containing `offset` and starts readahead; `None` if no buffer is free or the piece was
+    /// dropped.
+    fn piece_at(&self, offset: u64) -> Option<Arc<Piece>> {
+        let number = offset / PIECE;
+        let last = (self.inner.origin.file.bytes - 1) / PIECE;
+        let mut window = self.window();
+        for piece in window.begin(number, last, &self.inner.shared.pieces) {
+            if piece.number == number {
+                continue;
+            }
+            let inner = self.inner.clone();
+            tokio::spawn(async move {
+                // A failed readahead is harmless: a real read retries and gets the error.
+                if let Err(error) = inner.piece(&piece).await {
+                    tracing::debug!(error = &error as &dyn std::error::Error, "readahead failed");
+                }
+            });
+        }
+        window.kept.iter().find(|piece| piece.number == number).cloned()
+    }
+}
+
+impl Window {
+    /// Allocates and returns the unstarted pieces that a reader of piece `number` needs, up to the file's `last` one.
+    fn begin(&mut self, number: u64, last: u64, room: &Arc<Semaphore>) -> Vec<Arc<Piece>> {
+        let mut begun = Vec::new();
+        for wanted in self.next.max(number)..=last.min(number + AHEAD) {
+            if self.kept.len() >= PIECES {
+                // Skipped, or read ahead for nothing.
+                let behind = self.kept.iter().enumerate().filter(|(_, piece)| piece.number < number);
+                let Some((furthest, _)) = behind.min_by_key(|(_, piece)| piece.number) else { break };
+                self.kept.remove(furthest);
+            }
+            let Ok(room) = room.clone().try_acquire_owned() else { break };
+            let (contents, served) = (OnceCell::new(), AtomicU64::new(0));
+            let piece = Arc::new(Piece { number: wanted, contents, served, _room: room });
+            self.kept.push(piece.clone());
+            self.next = wanted + 1;
+            begun.push(piece);
+        }
+        begun
+    }
+
+    /// Records that `bytes` more of a piece of size `whole` were served.
+    fn served(&mut self, piece: &Piece, bytes: u64, whole: u64) {
+        if piece.served.fetch_add(bytes, Ordering::Relaxed) + bytes >= whole {
+            self.kept.retain(|kept| kept.number != piece.number);
+        }
+    }
+}
+
+#[async_trait]
+impl Through for Direct {
+    async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let length = length.min(self.inner.origin.file.bytes.saturating_sub(offset));
+        if length == 0 {
+            return Ok(Bytes::new());
+        }
+        let border = PIECE - offset % PIECE;
+        if length > border && length <= PIECE {
+            let first = self.read(offset, border).await?;
+            let second = self.read(offset + border, length - border).await?;
+            return Ok([first, second].concat().into());
+        }
+        if self.reads_on(offset, offset + length)
+            && length <= border
+            && let Some(piece) = self.piece_at(offset)
+        {
+            let contents = self.inner.piece(&piece).await?;
+            self.window().served(&piece, length, self.inner.length(&piece));
+            let from = usize::try_from(offset % PIECE).unwrap_or(usize::MAX);
+            return Ok(contents.slice(from..from + usize::try_from(length).unwrap_or(usize::MAX)));
+        }
+        self.inner.read(offset, length).await
+    }
+}
+
+impl Shared {
+    /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large
+    /// ranges at once.
+    pub(super) async fn turn(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
+        let parts = u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX).clamp(1, self.parts);
+        self.ranges.clone().acquire_many_owned(parts).await.map_err(|_| EngineError::Stopped { op: "read" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const READ: u64 = 1 << 20;
+    const READS: u64 = PIECE / READ;
+
+    /// Simulates reading a file with `under_way` concurrent reads, ordered by `picks`. Returns the bytes fetched.
+    fn fetched(pieces: u64, under_way: usize, picks: &[prop::sample::Index]) -> u64 {
+        let (mut window, room) = (Window::default(), Arc::new(Semaphore::new(PIECES)));
+        let mut reads = 0..pieces * READS;
+        let mut waiting: Vec<u64> = reads.by_ref().take(under_way).collect();
+        let (mut bytes, mut picks) = (0, picks.iter().cycle());
+        while let Some(pick) = picks.next().filter(|_| !waiting.is_empty()) {
+            let number = waiting.remove(pick.index(waiting.len())) / READS;
+            waiting.extend(reads.next());
+            bytes += window.begin(number, pieces - 1, &room).len() as u64 * PIECE;
+            assert!(window.kept.len() <= PIECES);
+            match window.kept.iter().find(|piece| piece.number == number).cloned() {
+                Some(piece) => window.served(&piece, READ, PIECE),
+                None => bytes += READ,
+            }
+        }
+        bytes
+    }
+
+    proptest! {
+        /// A late read fetches only its own range, never its whole piece again.
+        #[test]
+        fn no_order_of_reads_fetches_a_file_twice(
+            under_way in 1_usize..=64,
+            picks in prop::collection::vec(any::<prop::sample::Index>(), 1..200),
+        ) {
+            let (pieces, whole) = (40, 40 * PIECE);
+            let bytes = fetched(pieces, under_way, &picks);
+            prop_assert!(bytes <= 2 * whole, "{bytes} of {whole}");
+            prop_assert!(under_way > 1 || bytes == whole, "{bytes} of {whole}");
+        }
+    }
+}

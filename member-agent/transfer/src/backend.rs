@@ -1,0 +1,284 @@
+//! The storage backend trait: a tree that can be listed, read and written.
+//!
+//! One contract suite (`tests/contract.rs`) covers every implementation. Paths are relative to the backend's root;
+//! entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never mixed.
+
+mod calls;
+mod dal;
+mod http;
+pub mod limited;
+pub mod local;
+pub(crate) mod objects;
+pub mod readonly;
+pub mod s3;
+pub mod skipped;
+pub(crate) mod store;
+pub(crate) mod web;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::manifest::block::MAX_TARGET_BYTES;
+use fluvial_model::manifest::{Entry, File, RelativePath};
+use tokio::sync::mpsc;
+
+use crate::TransferError;
+use crate::location::Access;
+
+/// A file's backend-specific version token: ETag and size, or size, times and inode.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Tag(pub String);
+
+/// The result of writing a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Written {
+    /// The version that is there now.
+    pub tag: Tag,
+    /// Whether the backend confirmed the upload's checksum and is known to reject mismatches, which makes a read-back
+    /// unnecessary.
+    pub checked: bool,
+}
+
+/// One entry of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Found {
+    /// The relative path.
+    pub path: RelativePath,
+    /// The entry's metadata, without a digest.
+    pub entry: Entry,
+    /// The version token.
+    pub tag: Tag,
+}
+
+/// How much metadata a listing must include.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// Everything.
+    Full,
+    /// Paths, sizes and version tokens. Type, mode and mtime may be regular-file defaults.
+    Tags,
+}
+
+/// Listing channel capacity: a few S3 pages (1,000 entries of about 200 bytes each).
+pub const LISTING_QUEUE: usize = 4096;
+
+/// A storage backend holding a file tree.
+#[async_trait]
+pub trait StorageBackend: Send + Sync + 'static {
+    /// A display name without secrets.
+    fn name(&self) -> &str;
+
+    /// Checks that the backend allows this access.
+    async fn probe(&self, access: Access) -> Result<(), TransferError>;
+
+    /// Sends every entry in any order, possibly omitting parent directories. A missing root is
+    /// [`TransferError::NotFound`]. Returns `Ok` early if the receiver is dropped.
+    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError>;
+
+    /// What listings have left out since the last call, because a dataset cannot hold it.
+    fn take_skipped(&self) -> skipped::Skipped {
+        skipped::Skipped::default()
+    }
+
+    /// The mode of a directory or of the place itself, if the place records one.
+    async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        Ok(None)
+    }
+
+    /// Gives a new directory its mode. Where a place records none, only the manifest has it.
+    async fn set_directory_mode(&self, _path: &RelativePath, _mode: u32) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    /// This place, if it is a directory of this machine.
+    fn as_local(&self) -> Option<&local::LocalBackend> {
+        None
+    }
+
+    /// Returns an entry's full metadata, or [`TransferError::NotFound`]. Implicit directories may be reported as not
+    /// found.
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError>;
+
+    /// Reads a whole file of about `size` bytes, with the [`StorageBackend::stat`] result for exactly that version.
+    async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
+        let found = self.stat(path).await?;
+        let data = self.read(path, Some(&found.tag), 0, size).await?;
+        Ok((found, data))
+    }
+
+    /// The detail needed when listing a source: [`Detail::Tags`] if [`StorageBackend::read_listed`] returns the remaining
+    /// metadata in the same request as the data.
+    fn source_detail(&self) -> Detail {
+        Detail::Full
+    }
+
+    /// Reads the data and metadata of a file listed with `tag` and `size`. Fails with [`TransferError::Changed`] if the
+    /// version differs.
+    async fn read_listed(&self, path: &RelativePath, tag: &Tag, size: u64) -> Result<(Entry, Bytes), TransferError> {
+        let found = self.stat(path).await?;
+        if found.tag != *tag {
+            return Err(TransferError::Changed { backend: self.name().to_owned(), path: path.to_string() });
+        }
+        Ok((found.entry, self.read(path, Some(tag), 0, size).await?))
+    }
+
+    /// Reads `length` bytes from `offset`; fewer at end of file. With a `tag`, any other version fails with
+    /// [`TransferError::Changed`].
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError>;
+
+    /// The detail needed for verification: only version tokens, if they identify everything written.
+    fn verify_detail(&self) -> Detail;
+
+    /// Multipart upload constraints: minimum part size, maximum count and ordering.
+    fn part_limits(&self) -> PartLimits;
+
+    /// Writes a small file atomically (for a copy target, as of the commit).
+    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError>;
+
+    /// Like [`StorageBackend::put`], and also reports whether the backend verified the data.
+    async fn put_checked(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Written, TransferError> {
+        Ok(Written { tag: self.put(path, file, data).await?, checked: false })
+    }
+
+    /// Downcasts to an S3 backend, for server-side copies within one store.
+    fn as_s3(&self) -> Option<&s3::S3Backend> {
+        None
+    }
+
+    /// Copies a file server-side from another backend in the same store, where it is listed at `below` with `tag` and
+    /// matches `file`, including its digest. Returns `None`, without writing, if that is not possible.
+    async fn copy_server_side(
+        &self,
+        _path: &RelativePath,
+        _file: &File,
+        _from: &dyn StorageBackend,
+        _below: &RelativePath,
+        _tag: &Tag,
+    ) -> Result<Option<Written>, TransferError> {
+        Ok(None)
+    }
+
+    /// Starts a multipart upload and returns its id.
+    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError>;
+
+    /// Whether an upload that was started can still be continued.
+    async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError>;
+
+    /// Writes one part and returns its receipt. Parts may come in any order and again, but for [`PartLimits::in_order`].
+    async fn put_part(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        number: u32,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<String, TransferError>;
+
+    /// Completes a multipart upload, given all part receipts in order.
+    async fn complete(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        file: &File,
+        receipts: &[String],
+    ) -> Result<Tag, TransferError>;
+
+    /// Like [`StorageBackend::complete`], and also reports whether the backend verified every part.
+    async fn complete_checked(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        file: &File,
+        receipts: &[String],
+    ) -> Result<Written, TransferError> {
+        Ok(Written { tag: self.complete(path, upload, file, receipts).await?, checked: false })
+    }
+
+    /// Aborts a multipart upload. Succeeds if it does not exist.
+    async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError>;
+
+    /// Creates a directory. `empty` means that it will have no entries.
+    async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError>;
+
+    /// Makes a symbolic link.
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError>;
+
+    /// Like [`StorageBackend::make_symlink`], and also reports whether the link is verified. If not, reading the path returns
+    /// its target.
+    async fn make_symlink_checked(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
+        Ok(Written { tag: self.make_symlink(path, target).await?, checked: true })
+    }
+
+    /// Makes what was written to these files durable.
+    async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError>;
+
+    /// Removes one file, link or empty directory; it is no error when there is none.
+    async fn remove(&self, path: &RelativePath) -> Result<(), TransferError>;
+
+    /// Removes the whole tree, including its root. Succeeds if it does not exist.
+    async fn remove_all(&self) -> Result<(), TransferError>;
+
+    /// Returns a copy target's current state.
+    async fn target_state(&self) -> Result<TargetState, TransferError>;
+
+    /// Makes everything durable and visible at once.
+    async fn commit(&self) -> Result<(), TransferError>;
+}
+
+/// The multipart constraints from [`StorageBackend::part_limits`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PartLimits {
+    /// Smallest part in bytes, the last one excepted.
+    pub smallest: u64,
+    /// Largest number of parts.
+    pub most: u64,
+    /// Parts must be written sequentially, once each.
+    pub in_order: bool,
+}
+
+/// The state of a copy target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TargetState {
+    /// Nothing.
+    Absent,
+    /// Uncommitted data, or any data on a backend without a commit step.
+    Partial,
+    /// A committed tree.
+    Visible,
+}
+
+/// Turns "not found" into `None`.
+fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+    match result {
+        Err(TransferError::NotFound { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Checks lexically that a symlink stays inside the tree.
+///
+/// # Errors
+/// The reason why a dataset cannot hold the link.
+pub fn check_link(link: &RelativePath, target: &str) -> Result<(), String> {
+    if target.is_empty() || target.contains('\0') || target.len() > MAX_TARGET_BYTES {
+        return Err(format!("the target of the link must have 1 to {MAX_TARGET_BYTES} bytes and no NUL"));
+    }
+    let outside = || format!("the link points outside the tree, to {target:?}");
+    if target.starts_with('/') {
+        return Err(outside());
+    }
+    let mut depth = link.depth() - 1;
+    for component in target.split('/') {
+        match component {
+            "" | "." => {}
+            ".." => depth = depth.checked_sub(1).ok_or_else(outside)?,
+            _ => depth += 1,
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! Tracks in-flight writes to a target that outlive their caller.
+//!
+//! A file system call or a fully sent upload takes effect even if its copy was dropped. Such calls therefore run to
+//! completion, and the target's next user waits for them, so nothing appears in a tree after it was removed or found
+//! empty. Requests from a crashed process are not tracked.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::TransferError;
+
+/// How long to wait for in-flight calls before failing with a retryable error: enough for one part on a slow disk or
+/// link.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Per-target trackers by name, alive while the target is open or has calls in flight.
+static TARGETS: LazyLock<Mutex<HashMap<String, Weak<TaskTracker>>>> = LazyLock::new(Mutex::default);
+
+/// The in-flight calls on one target.
+#[derive(Clone, Default)]
+pub(super) struct Calls(Arc<TaskTracker>);
+
+/// Counts a call as in flight until dropped.
+pub(super) struct Call {
+    _counted: TaskTrackerToken,
+    _known: Calls,
+}
+
+impl Calls {
+    /// Returns the tracker shared by all backends with this name.
+    pub(super) fn of(target: &str) -> Self {
+        let mut targets = TARGETS.lock().unwrap_or_else(PoisonError::into_inner);
+        targets.retain(|_, calls| calls.strong_count() > 0);
+        let calls = Self(targets.get(target).and_then(Weak::upgrade).unwrap_or_default());
+        targets.insert(target.to_owned(), Arc::downgrade(&calls.0));
+        calls
+    }
+
+    pub(super) fn begin(&self) -> Call {
+        Call { _counted: self.0.token(), _known: self.clone() }
+    }
+
+    /// Runs a call to completion even if the caller is dropped. Returns `None` on runtime shutdown.
+    pub(super) async fn finish<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> Option<T> {
+        let under_way = self.begin();
+        joined(tokio::spawn(async move {
+            let done = call.await;
+            drop(under_way);
+            done
+        }))
+        .await
+    }
+
+    /// Waits until no calls are in flight.
+    ///
+    /// # Errors
+    /// A retryable error on timeout.
+    pub(super) async fn ended(&self, backend: &str) -> Result<(), TransferError> {
+        // Closing lets `wait` return once the tracker is empty. New calls can still start.
+        self.0.close();
+        tokio::time::timeout(LIMIT, self.0.wait()).await.map_err(|_| TransferError::Unreachable {
+            op: "stat",
+            backend: backend.to_owned(),
+            why: "it is still busy with what an earlier copy sent".to_owned(),
+        })
+    }
+}
+
+/// Joins a task, propagating panics. Returns `None` on runtime shutdown.
+pub(super) async fn joined<T>(task: JoinHandle<T>) -> Option<T> {
+    match task.await {
+        Ok(done) => Some(done),
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn abandoned_call_completes_before_the_next_user_proceeds() {
+        let (end, ended) = oneshot::channel::<()>();
+        let mut call = Box::pin(async { Calls::of("a").finish(ended).await });
+        assert!(futures::poll!(&mut call).is_pending());
+        drop(call);
+        Calls::of("b").ended("b").await.unwrap();
+        let busy = Calls::of("a").ended("a").await.unwrap_err();
+        assert!(busy.is_transient() && busy.to_string().contains("still busy"), "{busy}");
+        let next = tokio::spawn(async { Calls::of("a").ended("a").await });
+        tokio::task::yield_now().await;
+        assert!(!next.is_finished());
+        end.send(()).unwrap();
+        next.await.unwrap().unwrap();
+    }
+}

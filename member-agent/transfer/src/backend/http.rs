@@ -1,0 +1,161 @@
+//! Shared code for HTTP backends: the client, timeouts and retries.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::Method;
+use reqwest::redirect::Policy;
+use tokio::sync::Notify;
+
+use crate::TransferError;
+
+/// Tries of one request. With the pauses below that is about 6 s of trouble that a copy does not notice.
+pub(super) const TRIES: u32 = 6;
+/// Tries while the store throttles: about a minute, in which it can scale up.
+const THROTTLED_TRIES: u32 = 12;
+/// Initial backoff. Doubles up to [`LONGEST_PAUSE`], with ±50% jitter.
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(200);
+/// Maximum backoff.
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long a request may go without progress.
+pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
+
+/// How long completing an object may take: servers join parts for minutes.
+pub(super) const COMPLETE_LIMIT: Duration = Duration::from_secs(300);
+
+/// How long connecting may take.
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+
+/// A client with connections of its own.
+///
+/// # Errors
+/// Why it cannot be built.
+pub(super) fn client(redirect: Policy) -> Result<reqwest::Client, String> {
+    // The first provider that is installed stays; every crate of the workspace installs this one.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    reqwest::Client::builder()
+        .connect_timeout(CONNECT_LIMIT)
+        .pool_idle_timeout(Duration::from_secs(20))
+        .redirect(redirect)
+        .build()
+        .map_err(|error| format!("the HTTP client cannot be built: {error}"))
+}
+
+/// The time for a body whose progress cannot be observed, at 16 KiB/s: one of 16 streams on a link of 2 Mbit/s.
+pub(super) fn body_limit(bytes: u64) -> Duration {
+    REQUEST_LIMIT + Duration::from_secs(bytes >> 14)
+}
+
+/// A deadline on progress: a request may take any time as long as its bytes move.
+#[derive(Clone, Default)]
+pub(super) struct Watchdog(Arc<Notify>);
+
+impl Watchdog {
+    /// Bytes of a request body that are handed to the connection at a time.
+    const CHUNK: usize = 256 << 10;
+
+    /// Restarts the deadline.
+    pub(super) fn progress(&self) {
+        self.0.notify_one();
+    }
+
+    /// A request body that reports progress as the connection takes it.
+    pub(super) fn body(&self, data: Bytes) -> reqwest::Body {
+        if data.len() <= Self::CHUNK {
+            return data.into();
+        }
+        let watchdog = self.clone();
+        let chunks = (0..data.len()).step_by(Self::CHUNK).map(move |at| {
+            watchdog.progress();
+            Ok::<_, Infallible>(data.slice(at..data.len().min(at + Self::CHUNK)))
+        });
+        reqwest::Body::wrap_stream(futures::stream::iter(chunks))
+    }
+
+    /// Returns once there has been no progress for `limit`.
+    pub(super) async fn stalled(&self, limit: Duration) {
+        while tokio::time::timeout(limit, self.0.notified()).await.is_ok() {}
+    }
+}
+
+/// The error of a request that made no progress for `limit`.
+pub(super) fn timed_out(op: &'static str, backend: &str, limit: Duration) -> TransferError {
+    let why = format!("timed out after {} s without progress", limit.as_secs());
+    TransferError::Unreachable { op, backend: backend.to_owned(), why }
+}
+
+/// Whether a request changes a store's visible state. Reads and part uploads do not.
+pub(super) fn changes(method: &Method, query: Option<&str>) -> bool {
+    let part = query.is_some_and(|query| query.contains("partNumber=") || query.contains("blockid="));
+    !part && *method != Method::GET && *method != Method::HEAD
+}
+
+/// Retries a request until it succeeds, fails permanently, or runs out of attempts.
+///
+/// # Errors
+/// The last attempt's error.
+pub(super) async fn retried<T, F>(mut request: impl FnMut() -> F) -> Result<T, TransferError>
+where
+    F: Future<Output = Result<T, TransferError>>,
+{
+    let mut pause = FIRST_PAUSE;
+    let mut tried = 1;
+    loop {
+        let error = match request().await {
+            Ok(done) => return Ok(done),
+            Err(error) => error,
+        };
+        let tries = if error.is_throttled() { THROTTLED_TRIES } else { TRIES };
+        if !error.is_transient() || matches!(error, TransferError::Changed { .. }) || tried >= tries {
+            return Err(error);
+        }
+        tracing::debug!(error = &error as &dyn std::error::Error, tried, "request failed, trying again");
+        tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
+        pause = (pause * 2).min(LONGEST_PAUSE);
+        tried += 1;
+    }
+}
+
+/// An error's root cause, which is the informative part and omits the URL with its signature or token.
+pub(super) fn innermost(error: &dyn std::error::Error) -> String {
+    let mut at = error;
+    while let Some(source) = at.source() {
+        at = source;
+    }
+    at.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_upload_times_out_only_after_it_stops_moving() {
+        let (watchdog, start) = (Watchdog::default(), Instant::now());
+        let body = watchdog.body(vec![0; 32 * Watchdog::CHUNK].into());
+        let mut connection = reqwest::Response::from(http::Response::new(body));
+        let send = async {
+            while connection.chunk().await.unwrap().is_some() {
+                sleep(Duration::from_secs(20)).await;
+            }
+        };
+        tokio::join!(send, watchdog.stalled(REQUEST_LIMIT));
+        assert_eq!(start.elapsed().as_secs(), 31 * 20 + 30);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn throttling_is_retried_for_longer_than_other_failures() {
+        for (code, seconds) in [("SlowDown", 30..100), ("InternalError", 3..10)] {
+            let (start, none) = (Instant::now(), String::new);
+            let busy =
+                || TransferError::Server { op: "", backend: none(), path: none(), status: 503, code: code.into() };
+            retried(|| async { Err::<(), _>(busy()) }).await.unwrap_err();
+            assert!(seconds.contains(&start.elapsed().as_secs()), "{code}: {:?}", start.elapsed());
+        }
+    }
+}

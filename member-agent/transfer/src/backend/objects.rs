@@ -1,0 +1,505 @@
+//! A bucket prefix in Azure Blob Storage, OSS or GCS, via OpenDAL. Provider specifics are in submodules.
+//!
+//! The layout matches S3 (`s3.rs`): a file is an object with mode and mtime metadata, an empty directory is an empty
+//! `dir/` object, and a symlink is a small marked object. Objects appear only when complete. Metadata names match S3's,
+//! except that Azure forbids `-`.
+//!
+//! A multipart upload is one OpenDAL writer: its parts must be sequential, and it cannot resume after a restart.
+//! Uploads carry no checksum, so everything is read back.
+
+mod azblob;
+mod capabilities;
+mod gcs;
+mod open;
+mod oss;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::manifest::{Entry, File, RelativePath};
+use futures::{StreamExt, TryStreamExt, stream};
+use opendal::layers::{RetryEvent, RetryInterceptor, RetryLayer};
+use opendal::{ErrorKind, Lister, Metadata, Operator, Writer};
+use tokio::sync::mpsc;
+
+use self::capabilities::{StoreCapabilities, Version};
+use super::dal::{Dal, mtime_of};
+use super::http::{FIRST_PAUSE, LONGEST_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
+use super::s3::{parse_seconds, show_seconds};
+use super::skipped::{SkipLog, Skipped};
+use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, check_link, if_present};
+use crate::TransferError;
+use crate::location::Access;
+
+/// Concurrent stat requests when listing, and concurrent deletes.
+const AT_ONCE: usize = 32;
+/// Listed blobs buffered before their stat: 1,000 of about 1 KiB each.
+const LISTED_AT_ONCE: usize = 1000;
+/// Timeout for one page or part, including retries.
+const STEP_LIMIT: Duration = Duration::from_secs(90);
+/// The mode of a blob without mode metadata.
+const DEFAULT_MODE: u32 = 0o644;
+/// The longest link that is read.
+const LINK_LIMIT: u64 = 4096;
+/// Metadata: decimal seconds since the epoch.
+const MTIME: &str = "mtime";
+
+/// A prefix of a bucket.
+pub(crate) struct Objects {
+    dal: Dal,
+    capabilities: StoreCapabilities,
+    /// The same operator with OpenDAL's retry layer, which retries beneath lister and writer state. Retrying from
+    /// outside is unsafe: after an error the lister ends as if complete, and the writer drops its buffered part.
+    again: Operator,
+    in_parts: Option<oss::Transport>,
+    /// Empty, or with a `/` at its end.
+    prefix: String,
+    /// In-flight multipart uploads, by id.
+    uploads: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Upload>>>>,
+    skipped: SkipLog,
+}
+
+/// A multipart upload.
+struct Upload {
+    /// Holds the last part until the next one comes: one part of memory beside what the copy counts.
+    writer: Writer,
+    /// Bytes accepted so far. `None` after a failed part, which may have been partly sent.
+    taken: Option<u64>,
+}
+
+impl Objects {
+    /// Wraps a prefix of `dal`. `in_parts` is the transport that OSS needs to start multipart uploads.
+    fn new(dal: Dal, prefix: String, capabilities: StoreCapabilities, in_parts: Option<oss::Transport>) -> Self {
+        let again = RetryLayer::new()
+            .with_jitter()
+            .with_notify(RetryLogger)
+            .with_min_delay(FIRST_PAUSE)
+            .with_max_delay(LONGEST_PAUSE)
+            .with_max_times(TRIES as usize - 1);
+        let again = dal.operator.clone().layer(again);
+        Self { dal, capabilities, again, in_parts, prefix, uploads: Mutex::default(), skipped: SkipLog::default() }
+    }
+
+    fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
+        self.dal.key(&self.prefix, path)
+    }
+
+    /// The key for a new object, rejecting names that the store would not preserve.
+    fn new_key(&self, path: &RelativePath) -> Result<String, TransferError> {
+        let key = self.key(path)?;
+        match (self.capabilities.refuses)(&key) {
+            Some(why) => Err(self.dal.bad_entry(path.as_str(), why)),
+            None => Ok(key),
+        }
+    }
+
+    /// The path to list. OpenDAL uses `/` for the whole bucket.
+    fn listed_as(&self) -> &str {
+        if self.prefix.is_empty() { "/" } else { &self.prefix }
+    }
+
+    async fn head(&self, op: &'static str, key: &str, path: &RelativePath) -> Result<Metadata, TransferError> {
+        self.dal.request(op, path.as_str(), REQUEST_LIMIT, || self.dal.operator.stat(key)).await
+    }
+
+    /// Returns up to `most` further entries.
+    async fn page(&self, lister: &mut Lister, most: usize) -> Result<Vec<opendal::Entry>, TransferError> {
+        let mut page = Vec::new();
+        while page.len() < most {
+            let next = self.dal.with_timeout("list", STEP_LIMIT, lister.try_next()).await?;
+            let Some(entry) = next.map_err(|error| self.dal.failed("list", "", &error))? else { break };
+            page.push(entry);
+        }
+        Ok(page)
+    }
+
+    async fn lister(&self) -> Result<Lister, TransferError> {
+        let list =
+            || async { self.again.lister_with(self.listed_as()).recursive(true).limit(self.capabilities.page).await };
+        self.dal.request("list", "", REQUEST_LIMIT, list).await
+    }
+
+    /// Whether nothing is there.
+    async fn is_empty(&self) -> Result<bool, TransferError> {
+        Ok(self.page(&mut self.lister().await?, 1).await?.is_empty())
+    }
+
+    /// What a listed blob is; `None` for the place itself, and for a blob that is skipped or has vanished.
+    async fn found(&self, detail: Detail, entry: &opendal::Entry) -> Result<Option<Found>, TransferError> {
+        let key = entry.path();
+        let below = key.strip_prefix(&self.prefix).unwrap_or(key);
+        let name = below.trim_end_matches('/');
+        if name.is_empty() {
+            return Ok(None);
+        }
+        let path = match self.dal.path(key, name) {
+            Err(TransferError::BadEntry { name, why, .. }) => {
+                self.skipped.record(name, why);
+                return Ok(None);
+            }
+            path => path?,
+        };
+        if key.ends_with('/') {
+            return Ok(Some(Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) }));
+        }
+        let (tag, size) = (self.tag_of(entry.metadata()), entry.metadata().content_length());
+        let may_be_directory = size == 0 && self.capabilities.directory.is_some();
+        if detail == Detail::Tags && !may_be_directory {
+            let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };
+            return Ok(Some(Found { path, entry: Entry::File(file), tag }));
+        }
+        if_present(self.stat(&path).await)
+    }
+
+    /// The version token of a written object, from the response `said` or else a stat.
+    async fn written(&self, path: &RelativePath, response: &Metadata, size: u64) -> Result<Tag, TransferError> {
+        match self.capabilities.version_of(response) {
+            Some(version) => Ok(tag(version, size)),
+            None => Ok(self.stat(path).await?.tag),
+        }
+    }
+
+    /// Handles an upload that the store no longer knows. If the object exists, an earlier attempt completed it and the
+    /// response was lost. Its contents are read back as usual.
+    async fn completed(&self, path: &RelativePath, file: &File) -> Result<Tag, TransferError> {
+        let found = self.stat(path).await?;
+        let same = |there: &File| (there.size, there.mtime_ns, there.mode) == (file.size, file.mtime_ns, file.mode);
+        match &found.entry {
+            Entry::File(there) if same(there) => Ok(found.tag),
+            _ => Err(self.not_there("complete", path)),
+        }
+    }
+
+    async fn write(
+        &self,
+        path: &RelativePath,
+        metadata: Vec<(String, String)>,
+        data: Bytes,
+    ) -> Result<Tag, TransferError> {
+        let (key, size) = (self.new_key(path)?, data.len() as u64);
+        let write = || {
+            let write = self.dal.operator.write_with(&key, data.clone()).user_metadata(metadata.clone());
+            async move { write.await }
+        };
+        let response = self.dal.request("write", path.as_str(), body_limit(size), write).await?;
+        self.written(path, &response, size).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), TransferError> {
+        self.dal.request("remove", key, REQUEST_LIMIT, || self.dal.operator.delete(key)).await
+    }
+
+    fn tag_of(&self, metadata: &Metadata) -> Tag {
+        tag(self.capabilities.version_of(metadata).unwrap_or_default(), metadata.content_length())
+    }
+
+    fn file_of(&self, metadata: &Metadata) -> File {
+        let mode = user_metadata(metadata, self.capabilities.mode).and_then(|mode| u32::from_str_radix(mode, 8).ok());
+        File {
+            size: metadata.content_length(),
+            mtime_ns: user_metadata(metadata, MTIME).and_then(parse_seconds).unwrap_or_else(|| mtime_of(metadata)),
+            mode: mode.filter(|mode| *mode <= 0o7777).unwrap_or(DEFAULT_MODE),
+            digest: None,
+        }
+    }
+
+    fn metadata_of(&self, file: &File) -> Vec<(String, String)> {
+        let mode = (self.capabilities.mode.to_owned(), format!("{:o}", file.mode));
+        vec![mode, (MTIME.to_owned(), show_seconds(file.mtime_ns))]
+    }
+
+    fn upload(&self, upload: &str) -> Option<Arc<tokio::sync::Mutex<Upload>>> {
+        self.uploads.lock().unwrap_or_else(PoisonError::into_inner).get(upload).cloned()
+    }
+
+    fn forget(&self, upload: &str) -> Option<Arc<tokio::sync::Mutex<Upload>>> {
+        self.uploads.lock().unwrap_or_else(PoisonError::into_inner).remove(upload)
+    }
+
+    fn not_there(&self, op: &'static str, path: &RelativePath) -> TransferError {
+        TransferError::NotFound { op, backend: self.dal.name.clone(), path: path.to_string() }
+    }
+}
+
+/// Builds a version token from version and size.
+fn tag(version: &str, size: u64) -> Tag {
+    Tag(format!("{}-{size}", version.trim_matches('"')))
+}
+
+/// Splits a version token into version and size.
+fn parts_of(tag: &Tag) -> Option<(&str, u64)> {
+    let (version, size) = tag.0.rsplit_once('-')?;
+    Some((version, size.parse().ok()?))
+}
+
+fn user_metadata<'a>(metadata: &'a Metadata, key: &str) -> Option<&'a str> {
+    let mut all = metadata.user_metadata()?.into_iter();
+    all.find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value)
+}
+
+/// Logs retries without the error text, which may contain a URL with a token.
+struct RetryLogger;
+
+impl RetryInterceptor for RetryLogger {
+    fn intercept(&self, event: RetryEvent<'_>) {
+        tracing::debug!(attempt = event.attempt, "a page or a part failed, trying again");
+    }
+}
+
+#[async_trait]
+impl StorageBackend for Objects {
+    fn name(&self) -> &str {
+        &self.dal.name
+    }
+
+    async fn probe(&self, access: Access) -> Result<(), TransferError> {
+        match access {
+            Access::Read if self.is_empty().await? && !self.prefix.is_empty() => {
+                Err(self.not_there("probe", &RelativePath::root()))
+            }
+            Access::Read => Ok(()),
+            Access::Write => {
+                // Outside the prefix, so that listings never include the probe.
+                let beside = self.prefix.trim_end_matches('/');
+                let key = format!("{beside}.fluvial-probe-{:016x}", rand::random::<u64>());
+                let write = || async { self.dal.operator.write(&key, Bytes::from_static(b"1")).await };
+                self.dal.request("probe", "", REQUEST_LIMIT, write).await?;
+                self.delete(&key).await
+            }
+        }
+    }
+
+    async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let mut lister = self.lister().await?;
+        let mut any = false;
+        loop {
+            let page = self.page(&mut lister, LISTED_AT_ONCE).await?;
+            if page.is_empty() {
+                break;
+            }
+            any = true;
+            let looks: Vec<_> = page.iter().map(|entry| self.found(detail, entry)).collect();
+            let mut looks = stream::iter(looks).buffer_unordered(AT_ONCE);
+            while let Some(entry) = looks.try_next().await? {
+                if let Some(entry) = entry
+                    && found.send(entry).await.is_err()
+                {
+                    return Ok(());
+                }
+            }
+        }
+        if any || self.prefix.is_empty() { Ok(()) } else { Err(self.not_there("list", &RelativePath::root())) }
+    }
+
+    fn take_skipped(&self) -> Skipped {
+        self.skipped.take()
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        let metadata = self.head("stat", &self.key(path)?, path).await?;
+        if self.capabilities.directory.and_then(|key| user_metadata(&metadata, key)) == Some("true") {
+            return Ok(Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) });
+        }
+        let tag = self.tag_of(&metadata);
+        if user_metadata(&metadata, self.capabilities.kind) != Some("symlink") {
+            return Ok(Found { path: path.clone(), entry: Entry::File(self.file_of(&metadata)), tag });
+        }
+        let bad = |why: String| self.dal.bad_entry(path.as_str(), why);
+        if metadata.content_length() > LINK_LIMIT {
+            return Err(bad("it is marked as a link but too long to be one".to_owned()));
+        }
+        let body = self.read(path, Some(&tag), 0, LINK_LIMIT).await?;
+        let target =
+            String::from_utf8(body.to_vec()).map_err(|_| bad("the target of the link is not UTF-8".to_owned()))?;
+        check_link(path, &target).map_err(bad)?;
+        Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
+    }
+
+    /// Mode, mtime and type are fetched with the contents.
+    fn source_detail(&self) -> Detail {
+        Detail::Tags
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let key = self.key(path)?;
+        let tag = match tag {
+            Some(tag) => tag.clone(),
+            None => self.tag_of(&self.head("read", &key, path).await?),
+        };
+        let (version, size) = parts_of(&tag).ok_or_else(|| self.dal.changed(path))?;
+        let etag = format!("\"{version}\"");
+        let end = size.min(offset.saturating_add(length));
+        if offset >= end {
+            return Ok(Bytes::new());
+        }
+        let read = || {
+            let read = self.dal.operator.read_with(&key).range(offset..end);
+            let read = match self.capabilities.version {
+                Version::ETag => read.if_match(&etag),
+                Version::Generation => read.if_version_match(version),
+            };
+            async move { read.await }
+        };
+        let data = self.dal.request("read", path.as_str(), body_limit(end - offset), read).await?.to_bytes();
+        if data.len() as u64 != end - offset {
+            let why = format!("received {} of {} bytes", data.len(), end - offset);
+            return Err(TransferError::Unreachable { op: "read", backend: self.dal.name.clone(), why });
+        }
+        Ok(data)
+    }
+
+    /// The listed ETag identifies everything that was written with it.
+    fn verify_detail(&self) -> Detail {
+        Detail::Tags
+    }
+
+    fn part_limits(&self) -> PartLimits {
+        self.capabilities.parts
+    }
+
+    async fn put(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Tag, TransferError> {
+        self.write(path, self.metadata_of(file), data).await
+    }
+
+    async fn begin(&self, path: &RelativePath, file: &File) -> Result<String, TransferError> {
+        let key = self.new_key(path)?;
+        let metadata = self.metadata_of(file);
+        let operator = match &self.in_parts {
+            Some(transport) => transport.beginning_with(&self.again, &metadata),
+            None => self.again.clone(),
+        };
+        let begin = || {
+            let writer = operator.writer_with(&key).user_metadata(metadata.clone());
+            async move { writer.await }
+        };
+        let writer = self.dal.request("write", path.as_str(), REQUEST_LIMIT, begin).await?;
+        let upload = format!("{:032x}", rand::random::<u128>());
+        let entry = Arc::new(tokio::sync::Mutex::new(Upload { writer, taken: Some(0) }));
+        self.uploads.lock().unwrap_or_else(PoisonError::into_inner).insert(upload.clone(), entry);
+        Ok(upload)
+    }
+
+    /// Not resumable: OpenDAL does not expose an upload's block ids.
+    async fn can_continue(&self, _: &RelativePath, _: &str) -> Result<bool, TransferError> {
+        Ok(false)
+    }
+
+    async fn put_part(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        number: u32,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<String, TransferError> {
+        let upload = self.upload(upload).ok_or_else(|| self.not_there("write", path))?;
+        let mut upload = upload.lock().await;
+        let length = data.len() as u64;
+        let taken = upload.taken.ok_or_else(|| self.not_there("write", path))?;
+        if offset != taken {
+            let what =
+                format!("part {number} of {path} arrived at byte {offset}; the next part must start at byte {taken}");
+            return Err(TransferError::BadJob { what });
+        }
+        upload.taken = None;
+        let write = self.dal.with_timeout("write", STEP_LIMIT + body_limit(length), upload.writer.write(data)).await?;
+        write.map_err(|error| self.dal.failed("write", path.as_str(), &error))?;
+        upload.taken = Some(taken + length);
+        Ok(String::new())
+    }
+
+    async fn complete(
+        &self,
+        path: &RelativePath,
+        upload: &str,
+        file: &File,
+        _: &[String],
+    ) -> Result<Tag, TransferError> {
+        let entry = self.upload(upload).ok_or_else(|| self.not_there("complete", path))?;
+        let mut entry = entry.lock().await;
+        let taken = entry.taken.ok_or_else(|| self.not_there("complete", path))?;
+        if taken != file.size {
+            let what = format!("{path} has {} bytes, of which {taken} came", file.size);
+            return Err(TransferError::BadJob { what });
+        }
+        entry.taken = None;
+        // The last part is sent with it: 64 MiB at most in files of up to 640 GB.
+        let limit = STEP_LIMIT + body_limit(file.size.min(64 << 20));
+        let close = self.dal.with_timeout("complete", limit, entry.writer.close()).await?;
+        let tag = match close {
+            Ok(response) => self.written(path, &response, file.size).await?,
+            Err(error) if error.kind() == ErrorKind::NotFound => self.completed(path, file).await?,
+            Err(error) => return Err(self.dal.failed("complete", path.as_str(), &error)),
+        };
+        self.forget(upload);
+        Ok(tag)
+    }
+
+    async fn abort(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
+        let Some(upload) = self.forget(upload) else { return Ok(()) };
+        let abort = || async { upload.lock().await.writer.abort().await };
+        self.dal.request("give up", path.as_str(), REQUEST_LIMIT, abort).await
+    }
+
+    async fn make_directory(&self, path: &RelativePath, empty: bool) -> Result<(), TransferError> {
+        let key = if path.is_root() { self.prefix.clone() } else { format!("{}/", self.new_key(path)?) };
+        if !empty || key.is_empty() {
+            return Ok(());
+        }
+        self.dal.request("make directory", path.as_str(), REQUEST_LIMIT, || self.dal.operator.create_dir(&key)).await
+    }
+
+    async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Tag, TransferError> {
+        let data = Bytes::copy_from_slice(target.as_bytes());
+        let tag = self.write(path, vec![(self.capabilities.kind.to_owned(), "symlink".to_owned())], data).await?;
+        // Verify here: the copy does not read these symlinks back.
+        if self.read(path, Some(&tag), 0, LINK_LIMIT).await? != target.as_bytes() {
+            return Err(TransferError::DigestMismatch { backend: self.dal.name.clone(), path: path.to_string() });
+        }
+        Ok(tag)
+    }
+
+    async fn sync(&self, _: &[RelativePath]) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
+        let key = self.key(path)?;
+        self.delete(&key).await?;
+        self.delete(&format!("{key}/")).await
+    }
+
+    async fn remove_all(&self) -> Result<(), TransferError> {
+        if self.prefix.is_empty() {
+            let why = "a whole bucket is never removed; give the tree a prefix".to_owned();
+            return Err(TransferError::BadLocation { uri: self.dal.name.clone(), why });
+        }
+        let mut lister = self.lister().await?;
+        loop {
+            let page = self.page(&mut lister, LISTED_AT_ONCE).await?;
+            if page.is_empty() {
+                return Ok(());
+            }
+            let deletes: Vec<_> = page.iter().map(|entry| self.delete(entry.path())).collect();
+            stream::iter(deletes).buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
+        }
+    }
+
+    async fn target_state(&self) -> Result<TargetState, TransferError> {
+        self.dal.calls.ended(&self.dal.name).await?;
+        Ok(if self.is_empty().await? { TargetState::Absent } else { TargetState::Partial })
+    }
+
+    async fn commit(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
+}

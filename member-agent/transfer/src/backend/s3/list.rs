@@ -1,0 +1,114 @@
+//! Listing a prefix, or the one object that a source names.
+//!
+//! Keys may come in any order. A bucket is shared with other writers: a key that is no path is skipped and reported, an
+//! object that vanishes is left out, and one that is replaced is listed as it is now.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fluvial_model::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use rusty_s3::actions::list_objects_v2::ListObjectsContent;
+use tokio::sync::mpsc;
+
+use super::{DEFAULT_MODE, HEADS_AT_ONCE, PROBE, S3Backend, tag};
+use crate::TransferError;
+use crate::backend::{Detail, Found, StorageBackend as _, Tag, if_present};
+
+impl S3Backend {
+    /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.
+    pub(crate) fn or_single_object(self) -> Self {
+        Self { single: Some(AtomicBool::new(false)), ..self }
+    }
+
+    /// The name of the only file, if the location is an object.
+    pub(super) async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
+        let key = self.prefix.trim_end_matches('/');
+        let name = key.rsplit('/').next().and_then(|name| RelativePath::parse(name).ok());
+        let (Some(single), Some(name)) = (&self.single, name) else { return Ok(None) };
+        if !single.load(Ordering::Relaxed) {
+            if !self.client.list(&self.prefix, None, Some(1)).await?.contents.is_empty() {
+                return Ok(None);
+            }
+            match self.client.head(key, name.as_str()).await {
+                Ok(_) => single.store(true, Ordering::Relaxed),
+                // A policy for the prefix does not cover the key beside it.
+                Err(TransferError::NotFound { .. } | TransferError::Denied { .. }) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some(name))
+    }
+
+    pub(super) async fn key_to_read(&self, path: &RelativePath) -> Result<String, TransferError> {
+        let own = self.prefix.trim_end_matches('/');
+        let is_own_name = own.rsplit('/').next() == Some(path.as_str());
+        Ok(if is_own_name && self.single_object().await?.is_some() { own.to_owned() } else { self.key(path) })
+    }
+
+    pub(super) async fn list_tree(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let (mut token, mut any) = (None, false);
+        loop {
+            let mut page = self.client.list(&self.prefix, token, None).await?;
+            token = page.next_continuation_token.take();
+            any |= !page.contents.is_empty();
+            let entries = stream::iter(page.contents).map(|object| self.entry_of(object, detail));
+            let mut entries = entries.buffer_unordered(HEADS_AT_ONCE);
+            while let Some(entry) = entries.try_next().await? {
+                if let Some(entry) = entry
+                    && found.send(entry).await.is_err()
+                {
+                    return Ok(());
+                }
+            }
+            if token.is_none() {
+                break;
+            }
+        }
+        if !any && !self.prefix.is_empty() {
+            let missing = || TransferError::NotFound { op: "list", backend: self.name.clone(), path: String::new() };
+            let name = self.single_object().await?.ok_or_else(missing)?;
+            // A receiver that is gone wants nothing more.
+            let _ = found.send(self.stat(&name).await?).await;
+        }
+        Ok(())
+    }
+
+    async fn entry_of(&self, object: ListObjectsContent, detail: Detail) -> Result<Option<Found>, TransferError> {
+        let Some(below) = object.key.strip_prefix(&self.prefix) else {
+            return Err(self.bad_entry(&object.key, "the server listed a key outside the prefix"));
+        };
+        if below.is_empty() || is_probe(below) {
+            return Ok(None);
+        }
+        let (directory, size) = (below.strip_suffix('/'), object.size.unwrap_or(0));
+        let path = match RelativePath::parse(directory.unwrap_or(below)) {
+            Ok(path) => path,
+            Err(error) => {
+                self.skipped.record(below.escape_debug(), error);
+                return Ok(None);
+            }
+        };
+        if directory.is_some() {
+            if size > 0 {
+                self.skipped.record(below.escape_debug(), "its key ends in `/` but it holds data");
+            }
+            let mode = if detail == Detail::Full { self.directory_mode(&path).await? } else { None };
+            let entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };
+            return Ok(Some(Found { path, entry, tag: Tag(String::new()) }));
+        }
+        // Some servers list no ETags: their objects are looked at one by one.
+        match object.etag.filter(|etag| detail == Detail::Tags && !etag.is_empty()) {
+            Some(etag) => {
+                let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };
+                Ok(Some(Found { path, entry: Entry::File(file), tag: tag(&etag, size) }))
+            }
+            None => if_present(self.stat(&path).await),
+        }
+    }
+}
+
+/// Whether a key is that of a probe object.
+fn is_probe(key: &str) -> bool {
+    let id = key.rsplit('/').next().and_then(|name| name.strip_prefix(PROBE));
+    id.is_some_and(|id| id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}

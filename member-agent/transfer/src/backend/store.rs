@@ -1,0 +1,236 @@
+//! A read-only WebHDFS directory, via OpenDAL.
+//!
+//! Files have a size and mtime; all have mode 644, since OpenDAL reports none. The version token is the ETag or,
+//! without one, mtime and size, and is rechecked after every read. Writing is unsupported: the store keeps neither
+//! modes nor mtimes, so a copy could never match its source's manifest root (`docs/decisions/0010`).
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use fluvial_model::manifest::{Entry, File, RelativePath};
+use futures::TryStreamExt;
+use opendal::{Metadata, Operator, services};
+use reqwest::redirect::Policy;
+use tokio::sync::mpsc;
+
+use super::dal::{Dal, mtime_of};
+use super::http::{REQUEST_LIMIT, body_limit, retried};
+use super::readonly::Source;
+use super::{Detail, Found, Tag};
+use crate::TransferError;
+use crate::location::Location;
+
+/// Permission bits of every file.
+const MODE: u32 = 0o644;
+/// Redirects that are followed.
+const MAX_REDIRECTS: usize = 3;
+
+/// A directory of a store.
+pub(crate) struct Store {
+    dal: Dal,
+    /// One for each name node, and which of them is asked.
+    nodes: Vec<Operator>,
+    active: AtomicUsize,
+    /// Empty, or with a `/` at its end.
+    prefix: String,
+}
+
+impl Store {
+    /// A directory of HDFS, by the REST API of its name node: `webhdfs://HOST:PORT/DIR`. Options are OpenDAL's:
+    /// `endpoint` (for TLS: `https://HOST:PORT`; several name nodes separated by commas),
+    /// `user_name` and, among the secrets, `delegation`.
+    ///
+    /// # Errors
+    /// When the URI or an option cannot be used.
+    pub(crate) fn webhdfs(location: &Location, rest: &str) -> Result<Self, TransferError> {
+        let bad = |why: String| TransferError::BadLocation { uri: location.shown(), why };
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if authority.is_empty() || authority.contains(['@', '?', '#']) {
+            return Err(bad("it must be `webhdfs://HOST:PORT/DIR`, with the name node's HTTP port".to_owned()));
+        }
+        let path = path.trim_end_matches('/');
+        if !path.is_empty() {
+            RelativePath::parse(path).map_err(|error| bad(error.to_string()))?;
+        }
+        // The root stays `/`: OpenDAL makes a root that is not there, and sources are never written to.
+        let open = |endpoint: &str| {
+            let mut builder = services::Webhdfs::default().root("/").endpoint(endpoint.trim());
+            if let Some(user) = location.option("user_name") {
+                builder = builder.user_name(user);
+            }
+            if let Some(token) = location.option("delegation") {
+                builder = builder.delegation(token);
+            }
+            let operator = Operator::new(builder).map_err(|error| bad(error.message().to_owned()))?;
+            // The name node redirects reads to a data node.
+            Dal::new(operator, Policy::limited(MAX_REDIRECTS), location.shown()).map_err(bad)
+        };
+        let endpoints = location.option("endpoint").map_or_else(|| format!("http://{authority}"), str::to_owned);
+        let mut endpoints = endpoints.split(',');
+        let dal = open(endpoints.next().unwrap_or_default())?;
+        let mut nodes = vec![dal.operator.clone()];
+        for endpoint in endpoints.filter(|endpoint| !endpoint.trim().is_empty()) {
+            nodes.push(open(endpoint)?.operator);
+        }
+        let prefix = if path.is_empty() { String::new() } else { format!("{path}/") };
+        Ok(Self { dal, nodes, active: AtomicUsize::new(0), prefix })
+    }
+
+    fn key(&self, path: &RelativePath) -> Result<String, TransferError> {
+        self.dal.key(&self.prefix, path)
+    }
+
+    /// Does a request with retries; after a name node that is down or on standby, the next one is asked.
+    async fn request<'a, T, F>(
+        &'a self,
+        op: &'static str,
+        path: &str,
+        limit: Duration,
+        call: impl Fn(&'a Operator) -> F,
+    ) -> Result<T, TransferError>
+    where
+        F: Future<Output = opendal::Result<T>>,
+    {
+        retried(|| async {
+            let node = self.active.load(Ordering::Relaxed);
+            let answer = self.dal.with_timeout(op, limit, call(&self.nodes[node])).await;
+            let answer = answer.and_then(|answer| answer.map_err(|error| self.dal.failed(op, path, &error)));
+            if matches!(answer, Err(TransferError::Unreachable { .. })) {
+                self.active.store((node + 1) % self.nodes.len(), Ordering::Relaxed);
+            }
+            answer
+        })
+        .await
+    }
+
+    async fn look(&self, op: &'static str, key: &str, path: &str) -> Result<Metadata, TransferError> {
+        self.request(op, path, REQUEST_LIMIT, |node| node.stat(key)).await
+    }
+
+    /// Sends what one directory holds; returns the directories among it.
+    async fn list_one(
+        &self,
+        directory: &str,
+        found: &mpsc::Sender<Found>,
+    ) -> Result<Option<Vec<String>>, TransferError> {
+        let shown = directory.strip_prefix(&self.prefix).unwrap_or(directory);
+        let key = if directory.is_empty() { "/" } else { directory };
+        let mut entries = self.request("list", shown, REQUEST_LIMIT, |node| node.lister(key)).await?;
+        let mut below = Vec::new();
+        loop {
+            let next = self.dal.with_timeout("list", REQUEST_LIMIT, entries.try_next()).await?;
+            let Some(entry) = next.map_err(|error| self.dal.failed("list", shown, &error))? else {
+                return Ok(Some(below));
+            };
+            let name = entry.path().strip_prefix(directory).unwrap_or(entry.path()).trim_matches('/');
+            if name.is_empty() {
+                continue;
+            }
+            let full = format!("{directory}{name}");
+            let relative = full.strip_prefix(&self.prefix).unwrap_or(&full);
+            let path = self.dal.path(&full, relative)?;
+            if entry.metadata().is_dir() {
+                below.push(format!("{full}/"));
+            }
+            if found.send(found_of(path, entry.metadata())).await.is_err() {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+/// The version of a file.
+fn tag_of(metadata: &Metadata) -> Tag {
+    let size = metadata.content_length();
+    match metadata.etag() {
+        Some(etag) => Tag(format!("{etag} {size}")),
+        None => Tag(format!("{} {size}", mtime_of(metadata))),
+    }
+}
+
+/// The size encoded in a version token.
+fn size_of(tag: &Tag) -> Option<u64> {
+    tag.0.rsplit_once(' ')?.1.parse().ok()
+}
+
+fn found_of(path: RelativePath, metadata: &Metadata) -> Found {
+    if metadata.is_dir() {
+        return Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) };
+    }
+    let (size, mtime_ns) = (metadata.content_length(), mtime_of(metadata));
+    Found { path, entry: Entry::File(File { size, mtime_ns, mode: MODE, digest: None }), tag: tag_of(metadata) }
+}
+
+#[async_trait]
+impl Source for Store {
+    fn name(&self) -> &str {
+        &self.dal.name
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        let key = if self.prefix.is_empty() { "/" } else { &self.prefix };
+        self.look("probe", key, "").await.map(drop)
+    }
+
+    async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        // Probe first: a missing directory would list as empty.
+        self.probe().await?;
+        let mut open = vec![self.prefix.clone()];
+        while let Some(directory) = open.pop() {
+            match self.list_one(&directory, &found).await? {
+                Some(below) => open.extend(below),
+                None => return Ok(()),
+            }
+        }
+        Ok(())
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        Ok(found_of(path.clone(), &self.look("stat", &self.key(path)?, path.as_str()).await?))
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let key = self.key(path)?;
+        let tag = match tag {
+            Some(tag) => tag.clone(),
+            None => self.stat(path).await?.tag,
+        };
+        // Clamp the range: stores handle reads past the end differently.
+        let size = size_of(&tag).ok_or_else(|| self.dal.changed(path))?;
+        let end = size.min(offset.saturating_add(length));
+        let data = if offset < end {
+            let data = self
+                .request("read", path.as_str(), body_limit(end - offset), |node| {
+                    node.read_with(&key).range(offset..end).into_future()
+                })
+                .await;
+            match data {
+                // The file has shrunk.
+                Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. })
+                    if self.stat(path).await?.tag != tag =>
+                {
+                    return Err(self.dal.changed(path));
+                }
+                data => data?.to_bytes(),
+            }
+        } else {
+            Bytes::new()
+        };
+        if self.stat(path).await?.tag != tag {
+            return Err(self.dal.changed(path));
+        }
+        if data.len() as u64 != end.saturating_sub(offset) {
+            let why = format!("received {} of {} bytes", data.len(), end.saturating_sub(offset));
+            return Err(TransferError::Unreachable { op: "read", backend: self.dal.name.clone(), why });
+        }
+        Ok(data)
+    }
+}
