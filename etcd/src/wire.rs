@@ -168,7 +168,7 @@ impl Keys {
 
 fn range(prefix: &str) -> (Vec<u8>, Vec<u8>) {
     // A prefix begins with '/', so that it has an end.
-    (prefix.to_owned().into(), prefix_end(prefix).unwrap_or_default().into())
+    (prefix.to_owned().into(), prefix_end(prefix).unwrap_or_default())
 }
 
 fn keys_only(key: Vec<u8>) -> TxnOp {

@@ -558,7 +558,7 @@ async fn a_partial_download_survives_a_restart(open: Open) {
         let file = engine.open("uid-set", request.root, &relative("large")).await.expect("it is in the version");
         read(&file, 2 * MIB as u64, 3 * MIB).await.expect("the source is there");
         let half = Some((CachePhase::OnDemand, [3 << 20, contents.len() as u64, 0, 1, 3 << 20]));
-        assert_eq!((held(&engine, "set").await, used(&engine).await), (half.clone(), 3 << 20), "while it is open");
+        assert_eq!((held(&engine, "set").await, used(&engine).await), (half, 3 << 20), "while it is open");
         drop(file);
         assert_eq!(held(&engine, "set").await, half, "closed");
         engine.stop().await;

@@ -13,7 +13,6 @@ use std::time::Duration;
 use fluvial_model::engines;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetStatus};
 use fluvial_model::offer::Offer;
-use fluvial_model::resource::Resource as _;
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};

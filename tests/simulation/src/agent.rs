@@ -176,8 +176,8 @@ impl Worker {
     /// Records which reports a hub has confirmed as stored.
     fn note_stored(&self, entries: &[Entry]) {
         let unsent = self.ledger.unsent(usize::MAX, &HashSet::new());
-        for Entry { assignment, last_report: reports, .. } in entries {
-            let Some(last) = reports.as_ref().filter(|_| !unsent.iter().any(|unsent| unsent.id == assignment.id))
+        for Entry { assignment, last_report, .. } in entries {
+            let Some(last) = last_report.as_ref().filter(|_| !unsent.iter().any(|unsent| unsent.id == assignment.id))
             else {
                 continue;
             };
