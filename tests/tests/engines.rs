@@ -191,6 +191,7 @@ fn vineyard_shares_objects_between_processes_and_nodes() {
     assert!(fleet.api.fluvial(&["load", "objects", "--wait"]).unwrap_err().contains("nothing to load"));
     let there = fleet.mount("objects", "n1");
     vineyard(&there, GET).unwrap();
+    fleet.until_rows("select capacity_bytes from cache_nodes where node = 'n1'", &json!([[256 << 20]]));
 
     fleet.federation.kill_member("a");
     fleet.federation.run_member("a");

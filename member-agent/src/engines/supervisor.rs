@@ -129,7 +129,10 @@ impl<'a> Supervisor<'a> {
 
     /// Reconciles once, and returns this node's state.
     pub async fn reconcile(&mut self) -> NodeReport {
-        if self.readers.has_changed().unwrap_or(false) | (*self.readers.borrow_and_update() > 0) {
+        // Objects that were put on this node exist nowhere else.
+        let has_objects =
+            self.report.usage.as_ref().is_some_and(|usage| usage.objects.is_some() && usage.cached_bytes > 0);
+        if has_objects | self.readers.has_changed().unwrap_or(false) | (*self.readers.borrow_and_update() > 0) {
             self.last_used = Some(Instant::now());
         }
         let workers = self.work.topology.as_ref().map(|topology| topology.workers.clone()).unwrap_or_default();

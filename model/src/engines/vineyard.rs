@@ -36,6 +36,8 @@ const FIELDS: &[&str] = &[
 const ETCD_CLIENT: u16 = 0;
 const ETCD_PEER: u16 = 1;
 const RPC: u16 = 2;
+/// With less, `vineyardd` does not start, and it takes zero for all of the machine's memory.
+const MIN_SIZE: u64 = 1 << 20;
 /// The most names that are counted.
 const MAX_NAMES: u32 = 100_000;
 
@@ -60,11 +62,9 @@ fn render(work: &EngineWork, node: &Node<'_>) -> Result<Plan, String> {
     let settings = &work.settings;
     let levels = || settings.0.iter().filter_map(|(field, medium)| Some((field.strip_suffix(".mediumtype")?, medium)));
     let memory = levels().find(|(_, medium)| *medium == "MEM").map_or("", |(level, _)| level);
-    // A node that is not a worker holds nothing, unless the runtime gives it memory.
-    let (role, size) = match node.runs(Role::Worker) {
-        true => (Role::Worker, settings.quota_bytes(memory)),
-        false => (Role::Client, settings.get("fuse.options.size").and_then(bytes).unwrap_or(0)),
-    };
+    let role = if node.runs(Role::Worker) { Role::Worker } else { Role::Client };
+    let client_size = settings.get("fuse.options.size").and_then(bytes).filter(|_| role == Role::Client);
+    let size = client_size.unwrap_or_else(|| settings.quota_bytes(memory)).max(MIN_SIZE);
     let external = settings.get("master.endpoint.uri");
     let endpoint = external.map_or_else(|| node.master_address(ETCD_CLIENT), str::to_owned);
     let cache = node.cache(work);
