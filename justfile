@@ -11,7 +11,7 @@ default:
 
 # Formatting, lints and documentation, without changing anything.
 check:
-    tests/bed/install ruff mypy python-sdk
+    tests/bed/install ruff mypy python-sdk protoc
     ruff check .
     ruff format --check .
     mypy --strict deploy/release.py
@@ -26,7 +26,7 @@ test:
 
 # Format, and apply what clippy can mend by itself.
 fix:
-    tests/bed/install ruff
+    tests/bed/install ruff protoc
     ruff check --fix .
     ruff format .
     sdk/python/tools/unasync.py
@@ -65,7 +65,7 @@ cluster:
 bench-setup AREA='all':
     case {{AREA}} in hub) tests/bed/install etcd etcdctl ;; fleet) ;; python) tests/bed/install minio python-sdk ;; bind|place) tests/bed/install kubernetes ;; *) tests/bed/install benches ;; esac
 
-# Measure one area against its peers: hub, fleet, catalog, mount, transfer, backup, bind, place or python. BENCH_SIZE=small|full
+# Measure one area against its peers: hub, fleet, catalog, mount, engines, transfer, backup, bind, place or python. BENCH_SIZE=small|full
 bench AREA: (bench-setup AREA)
     if [[ {{AREA}} == python ]]; then \
       cargo build --release --locked -p fluvial; \
