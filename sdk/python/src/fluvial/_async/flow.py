@@ -245,7 +245,9 @@ class AsyncFlow(AsyncSteps):
         manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl, dryRun=dry_run or None)
         manifest["spec"] |= trigger._spec() if trigger else {}
         loads = await self._check_names()
-        await self._hub.request("POST", kind.collection(self._namespace), manifest, dryRun="All")
+        await self._hub.request(
+            "POST", kind.collection(self._namespace), manifest, dryRun="All", requireReferences=True
+        )
         if not trigger:
             await self._check_paths()
         for step, nearby in [] if dry_run else loads:

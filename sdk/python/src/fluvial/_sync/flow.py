@@ -246,7 +246,7 @@ class Flow(Steps):
         manifest["spec"] |= compact(priority=priority, ttlSecondsAfterFinished=ttl, dryRun=dry_run or None)
         manifest["spec"] |= trigger._spec() if trigger else {}
         loads = self._check_names()
-        self._hub.request("POST", kind.collection(self._namespace), manifest, dryRun="All")
+        self._hub.request("POST", kind.collection(self._namespace), manifest, dryRun="All", requireReferences=True)
         if not trigger:
             self._check_paths()
         for step, nearby in [] if dry_run else loads:
