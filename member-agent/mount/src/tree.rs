@@ -126,7 +126,7 @@ impl Tree {
     /// Looks up a directory entry and its pre-order index by name.
     ///
     /// # Errors
-    /// As [`Tree::backend`].
+    /// As [`Tree::place`].
     pub fn child(&self, directory: &BlockRef, rank: u64, name: &str) -> Result<Option<(u64, Item)>, ReadError> {
         rank::child(directory, rank, name, &|hash| self.nodes.get(hash))
     }
@@ -134,7 +134,7 @@ impl Tree {
     /// Visits a directory's entries, starting at the pre-order index `from`.
     ///
     /// # Errors
-    /// As [`Tree::backend`].
+    /// As [`Tree::place`].
     pub fn entries<V>(&self, directory: &BlockRef, rank: u64, from: u64, visit: &mut V) -> Result<(), ReadError>
     where
         V: FnMut(u64, &PageEntry) -> ControlFlow<()>,
@@ -145,7 +145,7 @@ impl Tree {
     /// Sums over the whole tree.
     ///
     /// # Errors
-    /// As [`Tree::backend`].
+    /// As [`Tree::place`].
     pub fn totals(&self) -> Result<fluvial_model::manifest::Totals, ReadError> {
         Ok(self.nodes.get(&self.root.block())?.totals())
     }

@@ -35,7 +35,7 @@ pub struct SharedRange {
     pub tag: Option<String>,
     /// The first byte.
     pub offset: u64,
-    /// The length; at most [`RANGE_BYTES`].
+    /// The length; at most [`fluvial_model::share::RANGE_BYTES`].
     pub length: u64,
 }
 
