@@ -4,7 +4,7 @@
 //! and then notifies Raft. Entries are readable as soon as `append` returns, because the newest stay in memory at least
 //! until they are on disk.
 //!
-//! Each commit records a commit counter and the end of the log; [`commit_counter`](crate::commit_counter) keeps a copy of the counter.
+//! Each commit records a commit counter and the end of the log; [`crate::commit_counter`] keeps a copy of the counter.
 //!
 //! Invariants: writes, including votes, happen in request order; no callback runs before the sync; nothing is written
 //! after a failed write; a checksum mismatch or a lost commit stops the node.
