@@ -142,7 +142,18 @@ impl Callers {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::from(Bytes::copy_from_slice(body))).unwrap();
-        let Ok(response) = tokio::time::timeout(LIMIT, open.send_request(request)).await.expect("an answer") else {
+        let mut response = std::pin::pin!(open.send_request(request));
+        let answered = async {
+            loop {
+                if let Ok(response) = tokio::time::timeout(Duration::from_millis(100), &mut response).await {
+                    return response;
+                }
+                // A request that is queued while its connection closes fails only when the sender is dropped.
+                sender.take_if(|sender| sender.is_closed());
+            }
+        };
+        let answer = tokio::time::timeout(LIMIT, answered).await;
+        let Ok(response) = answer.unwrap_or_else(|_| panic!("no answer to {method} {path} as {who:?}")) else {
             return Outcome::Cut;
         };
         let (head, body) = response.into_parts();
