@@ -182,3 +182,55 @@ pub(super) fn holds_objects(status: &DatasetStatus) -> bool {
         .filter_map(|engine| engines::definition(&engine.name))
         .any(|engine| engine.access == Access::Socket)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::kinds::{Cluster, ClusterStatus, DatasetMount};
+
+    /// Reconciles with a JuiceFSRuntime, which the clusters `b` and `c` have enabled. Returns where it runs.
+    fn reconcile(dataset: &mut Dataset, only: Option<&str>, mounted_in: &[&str]) -> Vec<String> {
+        let cluster = |name: &str| {
+            let engines = if name == "a" { Vec::new() } else { vec!["juicefs".to_owned()] };
+            let status = Some(ClusterStatus { state: ClusterState::Ready, engines, ..ClusterStatus::default() });
+            (name.to_owned(), Cluster { status, ..Cluster::new("", name, Default::default()) })
+        };
+        let mount = |cluster: &&str| {
+            let spec = json!({ "dataset": "d", "cluster": cluster, "directory": "/m" });
+            DatasetMount::new("n", cluster, from_value(spec).unwrap())
+        };
+        let mounts: Vec<_> = mounted_in.iter().map(mount).collect();
+        let runtime = Runtime { cluster: only.map(str::to_owned), ..Runtime::new("JuiceFSRuntime", "d", &json!({})) };
+        let next = super::super::plan(&Inputs {
+            dataset,
+            storages: &BTreeMap::new(),
+            clusters: &["a", "b", "c"].map(cluster).into(),
+            placements: &[],
+            reports: &BTreeMap::new(),
+            migrations: &[],
+            mounts: &mounts.iter().collect::<Vec<_>>(),
+            runtimes: &[&runtime],
+            now: jiff::Timestamp::UNIX_EPOCH,
+        });
+        dataset.status.insert(next.status).engines.iter().map(|engine| engine.cluster.clone()).collect()
+    }
+
+    #[test]
+    fn engine_keeps_its_primary_cluster_and_follows_mounts() {
+        let spec = json!({ "mounts": [{ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://r" } }] });
+        let dataset = &mut Dataset::new("n", "d", from_value(spec).unwrap());
+        assert_eq!(reconcile(dataset, None, &["a", "c"]), ["c"]);
+        assert_eq!(reconcile(dataset, None, &["b"]), ["c", "b"]);
+        assert_eq!(reconcile(dataset, None, &[]), ["c"]);
+        assert_eq!(reconcile(dataset, Some("b"), &["c"]), ["b"]);
+        assert!(reconcile(dataset, Some("a"), &[]).is_empty());
+        let conditions = json!(dataset.status)["conditions"].to_string();
+        assert!(conditions.contains("juicefs is not enabled in cluster a"), "{conditions}");
+        dataset.metadata.labels.insert(offer::CLUSTER_LABEL.to_owned(), "b".to_owned());
+        assert_eq!(reconcile(dataset, None, &["b"]), ["c"], "the hub's runtime does not serve a cluster's own Dataset");
+    }
+}
