@@ -26,7 +26,7 @@ pub use error::TransferError;
 pub use journal::Journal;
 pub use location::{Access, Location, SourceMount};
 pub use open::probe;
-pub use remove::{read_range, remove_tree};
+pub use remove::remove_tree;
 pub use scan::{Scan, scan};
 
 pub use fluvial_model::manifest;

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use fluvial_model::manifest::RelativePath;
-use fluvial_transfer::{CopyJob, TransferError, copy, discard, read_range, remove_tree};
+use fluvial_transfer::{CopyJob, TransferError, copy, discard, remove_tree};
 use support::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,7 +57,7 @@ async fn a_sparse_file_stays_sparse() {
     assert_eq!(copied.len(), 5 << 30);
     assert!(copied.blocks() * 512 < 1 << 20, "{} bytes on disk", copied.blocks() * 512);
     let path = RelativePath::parse("sparse").unwrap();
-    let range = read_range(&at_root(local(&bench.path("target"))), &path, 3 << 30, 6).await.unwrap();
+    let range = local(&bench.path("target")).open().unwrap().read(&path, None, 3 << 30, 6).await.unwrap();
     assert_eq!(range, &b"middle"[..]);
 }
 

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use fluvial_model::manifest::RelativePath;
 use fluvial_transfer::{
     BlockStore, CopyContext, CopyJob, CopyReport, Journal, Location, Progress, Scan, SourceMount, TransferError, copy,
-    discard, read_range, remove_tree,
+    discard, remove_tree,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -287,7 +287,7 @@ pub async fn assert_round_trip(bench: &Bench, first: Location, second: Location)
     // A finished job returns the same report; ranges are readable; removal affects only its own tree.
     assert_eq!(copy(job("3", second.clone(), local(&bench.path("back"))), bench.context()).await.unwrap(), back);
     let path = RelativePath::parse("large/odd").unwrap();
-    let range = read_range(&at_root(first.clone()), &path, 5 << 20, 1000).await.unwrap();
+    let range = first.open().unwrap().read(&path, None, 5 << 20, 1000).await.unwrap();
     assert_eq!(range, bytes(2, (13 << 20) + 17)[5 << 20..][..1000]);
     remove_tree(&second).await.unwrap();
     let gone = scan(&at_root(second), &bench.blocks(), CancellationToken::new()).await;
