@@ -143,7 +143,7 @@ impl Clients {
             let latest = histories.iter().flatten().filter_map(|one: &Operation| one.revision).max();
             self.shared.latest.store(latest.unwrap_or(self.from), Ordering::Relaxed);
             let notifications = timeout(DEADLINE, self.watchers.join_all()).await;
-            (histories, notifications.expect("every watcher is told of the latest change"))
+            (histories, notifications.expect("every watcher receives the latest change"))
         });
         let mut outcome = Outcome { writes: 0, reads: 0, unknown: 0, notifications: 0, outages: outages(&histories) };
         for (number, history) in histories.iter().enumerate() {

@@ -60,7 +60,7 @@ pub struct EnabledEngines {
 }
 
 impl EnabledEngines {
-    /// The runtime kinds that the operator looks after. The native cache cannot stand in for Vineyard.
+    /// The runtime kinds that the operator reconciles. The native cache cannot stand in for Vineyard.
     #[must_use]
     pub fn runtime_kinds(&self) -> Vec<&'static KindInfo> {
         RUNTIMES.into_iter().filter(|info| self.installed || info.kind != "VineyardRuntime").collect()

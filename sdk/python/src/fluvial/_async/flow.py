@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import ModuleType
@@ -29,11 +30,12 @@ CHECKED_PATHS = 20
 ON_DEMAND = "/.fluvial-on-demand"
 
 
-class AsyncSteps:
+class AsyncSteps(ABC):
     """The steps that can follow a dataset or another step. Each also takes `StepOptions`, and returns a new flow."""
 
+    @abstractmethod
     def _flow(self) -> AsyncFlow:
-        raise NotImplementedError
+        """The flow that the next step is appended to."""
 
     def migrate(
         self,
@@ -131,7 +133,7 @@ class AsyncSteps:
 
         """
         flow = self._flow()
-        # A function is told the path, so it gets one that hides nothing, such as an environment under /data.
+        # A function receives the path as an argument, so its mount need not hide what is in /data.
         mount_path = mount_path or ("/run/dataset" if callable(work) else "/data")
         variables = {"FLUVIAL_DATA": os.fspath(mount_path), **(env or {})}
         claims = [(f"volume-{n}", path, name_of(data)) for n, (path, data) in enumerate((volumes or {}).items())]

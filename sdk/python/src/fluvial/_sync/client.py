@@ -325,7 +325,7 @@ class Client:
         """Runs one SQLite `SELECT` over the catalog, which describes the fleet and not the files' contents.
 
         Args:
-            sql: The statement. `tables` shows what there is.
+            sql: The statement. `tables` lists the tables.
             parameters: A value for each `?`.
             stale: Accept an answer that may lag, which also works without a quorum.
 

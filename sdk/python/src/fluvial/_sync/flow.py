@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import ModuleType
@@ -30,11 +31,12 @@ CHECKED_PATHS = 20
 ON_DEMAND = "/.fluvial-on-demand"
 
 
-class Steps:
+class Steps(ABC):
     """The steps that can follow a dataset or another step. Each also takes `StepOptions`, and returns a new flow."""
 
+    @abstractmethod
     def _flow(self) -> Flow:
-        raise NotImplementedError
+        """The flow that the next step is appended to."""
 
     def migrate(
         self,
@@ -132,7 +134,7 @@ class Steps:
 
         """
         flow = self._flow()
-        # A function is told the path, so it gets one that hides nothing, such as an environment under /data.
+        # A function receives the path as an argument, so its mount need not hide what is in /data.
         mount_path = mount_path or ("/run/dataset" if callable(work) else "/data")
         variables = {"FLUVIAL_DATA": os.fspath(mount_path), **(env or {})}
         claims = [(f"volume-{n}", path, name_of(data)) for n, (path, data) in enumerate((volumes or {}).items())]
