@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kinds::SecretKeySelector;
 use crate::kinds::embedded::{NodeSelector, Toleration};
-use crate::manifest::BlockHash;
+use crate::manifest::short_hash;
 use crate::uri::Uri;
 
 /// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
@@ -84,6 +84,6 @@ impl WorkerNodes {
     #[must_use]
     pub fn rule(&self) -> String {
         let asked = serde_json::json!([self.required, self.tolerations]);
-        BlockHash::of(asked.to_string().as_bytes()).to_string()[..16].to_owned()
+        short_hash(&asked.to_string(), 16)
     }
 }

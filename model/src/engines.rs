@@ -9,6 +9,7 @@
 mod alluxio;
 mod definition;
 mod juicefs;
+pub mod log;
 mod plan;
 mod runtime_status;
 mod script;

@@ -24,7 +24,7 @@ pub mod read;
 pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};
 pub use build::{BuildError, Built, TreeBuilder};
 pub use diff::{Aspect, Change, Difference, diff};
-pub use hash::{BlockHash, Digest, HashError, Root};
+pub use hash::{BlockHash, Digest, HashError, Root, short_hash};
 pub use path::{PathError, RelativePath};
 pub use read::{Listed, ReadError, Walk, list, lookup, totals, walk};
 

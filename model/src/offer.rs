@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::kinds::{BoundRuntime, Dataset, DatasetSpec, EncryptOption};
-use crate::manifest::BlockHash;
+use crate::manifest::short_hash;
 use crate::meta::ObjectMeta;
 use crate::names::NameRule;
 
@@ -103,8 +103,7 @@ impl Offer {
         let second = if long.len() <= longest {
             long
         } else {
-            let digest = BlockHash::of(long.as_bytes()).to_string();
-            format!("{}-{}", &long[..longest - DIGEST - 1], &digest[..DIGEST])
+            format!("{}-{}", &long[..longest - DIGEST - 1], short_hash(&long, DIGEST))
         };
         [self.name.clone(), second]
     }

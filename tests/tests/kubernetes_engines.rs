@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_tests::engines;
+use fluvial_tests::engines::{self, object};
 use fluvial_tests::federation::stdout_of;
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{Image, Installation, Node, deployed};
@@ -135,10 +135,6 @@ fn explains_what_does_not_serve(bed: &Bed) {
     assert_eq!(dataset["status"]["phase"], "NotBound");
     bed.kubectl(&["delete", "dataset", "jindo", "broken"]);
     bed.until_none("--selector=fluvial.io/dataset=broken");
-}
-
-fn object(kind: &str, name: &str, spec: &Value) -> Value {
-    json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": kind, "metadata": { "name": name }, "spec": spec })
 }
 
 /// The store's two keys, as options with these names.

@@ -22,7 +22,7 @@ use fluvial_model::kinds::{CacheRuntimeClass, ThinRuntimeProfile};
 use fluvial_model::resource::Resource as _;
 use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
-use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
+use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PostParams};
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 use kube::{Client, ResourceExt as _};
@@ -34,7 +34,8 @@ use tokio::time::Instant;
 pub use self::config::{Config, Images};
 use self::plan::Changes;
 use self::render::{DATASET_UID, Renderer, Source};
-use crate::dataset::MANAGER;
+use crate::context::apply_params;
+use crate::error::ignore_stale;
 use crate::follow::{Informer, follow, resource};
 
 /// How long the agent's start waits for the first listings.
@@ -180,7 +181,7 @@ impl EnginePods {
         for pod in changes.delete {
             // The informer may lag, and a successor has the same name.
             let only = kube::api::Preconditions { uid: pod.uid(), resource_version: None };
-            unless_stale(pods.delete(&pod.name_any(), &DeleteParams::default().preconditions(only)).await)?;
+            ignore_stale(pods.delete(&pod.name_any(), &DeleteParams::default().preconditions(only)).await)?;
         }
         if changes.create.is_empty() {
             return Ok(());
@@ -188,14 +189,12 @@ impl EnginePods {
         for (kind, objects) in companion_kinds().into_iter().zip([renderer.services(), renderer.config_maps()]) {
             for object in objects {
                 let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-                self.api(&kind)
-                    .patch(&name, &PatchParams::apply(MANAGER).force(), &Patch::<Value>::Apply(object))
-                    .await?;
+                self.api(&kind).patch(&name, &apply_params(), &Patch::<Value>::Apply(object)).await?;
             }
         }
         for pod in changes.create {
             let pod = serde_json::from_value(pod).map_err(kube::Error::SerdeError)?;
-            unless_stale(pods.create(&PostParams::default(), &pod).await)?;
+            ignore_stale(pods.create(&PostParams::default(), &pod).await)?;
         }
         Ok(())
     }
@@ -221,11 +220,4 @@ impl EnginePods {
 /// The kinds that a class needs beside its pods.
 fn companion_kinds() -> [ApiResource; 2] {
     [ApiResource::erase::<Service>(&()), ApiResource::erase::<ConfigMap>(&())]
-}
-
-fn unless_stale<T>(written: kube::Result<T>) -> kube::Result<()> {
-    match written {
-        Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
-        written => written.map(drop),
-    }
 }

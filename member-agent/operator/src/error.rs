@@ -23,12 +23,9 @@ impl Error {
         move |source| Self::Api { op, source: Box::new(source) }
     }
 
-    /// The result of a write, for which it is no error that the object has changed, exists already or is gone.
+    /// [`ignore_stale`], with the operation named in the error.
     pub(crate) fn unless_stale<T>(written: kube::Result<T>, op: &'static str) -> Result<(), Self> {
-        match written {
-            Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
-            written => written.map(drop).map_err(Self::api(op)),
-        }
+        ignore_stale(written).map_err(Self::api(op))
     }
 
     /// The API server's message, if it will refuse the same request again.
@@ -36,5 +33,13 @@ impl Error {
         let Self::Api { op, source } = self else { return None };
         let kube::Error::Api(status) = &**source else { return None };
         [400, 403, 422].contains(&status.code).then(|| format!("cannot {op}: {}", status.message))
+    }
+}
+
+/// The result of a write, for which it is no error that the object has changed, exists already or is gone.
+pub(crate) fn ignore_stale<T>(written: kube::Result<T>) -> kube::Result<()> {
+    match written {
+        Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => Ok(()),
+        written => written.map(drop),
     }
 }

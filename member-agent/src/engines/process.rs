@@ -5,6 +5,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::process::Stdio;
 use std::time::Duration;
 
+use fluvial_model::engines::log::last_line;
 use fluvial_model::engines::{Component, Role};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -97,7 +98,5 @@ pub(super) fn last_log_line(directory: &EngineDirectory, role: Role) -> Option<S
     // A shorter log is read from its start.
     let is_cut = log.seek(SeekFrom::End(-16_384)).is_ok();
     log.read_to_end(&mut tail).ok()?;
-    let tail = String::from_utf8_lossy(&tail);
-    let lines = tail.lines().skip(is_cut.into());
-    lines.filter(|line| line.starts_with(|c: char| !c.is_whitespace())).last().map(str::to_owned)
+    last_line(&String::from_utf8_lossy(&tail), is_cut).map(str::to_owned)
 }

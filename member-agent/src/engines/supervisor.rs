@@ -301,7 +301,6 @@ impl<'a> Supervisor<'a> {
     }
 
     fn redact(&self, text: String) -> String {
-        let secrets = self.secrets.values().flat_map(|secret| secret.lines()).map(str::trim);
-        secrets.filter(|secret| !secret.is_empty()).fold(text, |text, secret| text.replace(secret, "[secret]"))
+        engines::log::redact(text, self.secrets.values().map(String::as_str))
     }
 }

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use super::topology::{Role, Template, Topology};
-use super::work::{EngineMount, EngineWork, short_hash};
+use super::work::{EngineMount, EngineWork};
 use crate::endpoint::Endpoint;
+use crate::manifest::short_hash;
 
 /// The number of consecutive ports that an engine has on each node.
 pub const PORTS: u16 = 8;
@@ -58,7 +59,7 @@ impl Node<'_> {
         let mounts: Vec<_> =
             mounts.map(|m| (&m.mount_point, m.read_only, &m.endpoint.path, &m.endpoint.options)).collect();
         let identity = serde_json::json!([work.engine, work.free_request, mounts, self.topology.workers.first()]);
-        format!("{}/cache/{}", self.directory, short_hash(&identity.to_string()))
+        format!("{}/cache/{}", self.directory, short_hash(&identity.to_string(), 16))
     }
 
     /// `HOST:PORT` of one of this node's ports.
@@ -110,7 +111,7 @@ impl Plan {
     /// Changes whenever a component must restart. `salt` keeps the hash from revealing a weak secret.
     #[must_use]
     pub fn revision(&self, component: &Component, salt: &str) -> String {
-        short_hash(&serde_json::json!([salt, component.script, component.arguments, self.files]).to_string())
+        short_hash(&serde_json::json!([salt, component.script, component.arguments, self.files]).to_string(), 16)
     }
 }
 

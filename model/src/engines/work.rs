@@ -6,7 +6,7 @@ use super::settings::Settings;
 use super::topology::Topology;
 use crate::endpoint::{DatasetKey, Endpoint, WorkerNodes};
 use crate::kinds::{Dataset, Mount, SecretKeySelector};
-use crate::manifest::BlockHash;
+use crate::manifest::short_hash;
 use crate::uri::Uri;
 
 /// Run an external engine.
@@ -42,18 +42,14 @@ impl EngineWork {
     #[must_use]
     pub fn component_name(&self, part: &str) -> String {
         let runtime: String = self.runtime.replace('.', "-").chars().take(32).collect();
-        format!("{runtime}-{}-{part}", &short_hash(&self.dataset.uid)[..8])
+        format!("{runtime}-{}-{part}", short_hash(&self.dataset.uid, 8))
     }
 
     /// Identifies this configuration, so that a report on an earlier one is not taken for readiness.
     #[must_use]
     pub fn revision(&self) -> String {
-        short_hash(&serde_json::json!(self).to_string())
+        short_hash(&serde_json::json!(self).to_string(), 16)
     }
-}
-
-pub(super) fn short_hash(text: &str) -> String {
-    BlockHash::of(text.as_bytes()).to_string()[..16].to_owned()
 }
 
 /// A source as an engine mounts it.

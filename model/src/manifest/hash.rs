@@ -27,6 +27,12 @@ pub enum HashError {
     },
 }
 
+/// The first `digits` hex digits of a text's hash, for names and revisions.
+#[must_use]
+pub fn short_hash(text: &str, digits: usize) -> String {
+    BlockHash::of(text.as_bytes()).to_string().chars().take(digits).collect()
+}
+
 fn parse_hex(what: &'static str, text: &str) -> Result<[u8; 32], HashError> {
     if text.len() != 64 {
         return Err(HashError::Length { what, found: text.len() });

@@ -10,7 +10,7 @@ use super::{CLUSTER_LABEL, DIGEST, Taken};
 use crate::kinds::datamigrate::DatasetRef;
 use crate::kinds::trigger::RUN_SUFFIX;
 use crate::kinds::{DataBackup, DataLoad, DataMigrate, MigrateMode, OperationKind, Recurring};
-use crate::manifest::BlockHash;
+use crate::manifest::{BlockHash, short_hash};
 use crate::names::NameRule;
 use crate::resource::DecodeError;
 
@@ -196,7 +196,7 @@ pub fn called(name: &str, uid: &str) -> String {
     // Leave space for the run suffix of recurring operations.
     let longest = NameRule::Dns1035Label.longest() - RUN_SUFFIX - DIGEST - 1;
     let name = name.get(..longest).unwrap_or(name);
-    format!("{}-{}", name, &BlockHash::of(uid.as_bytes()).to_string()[..DIGEST])
+    format!("{}-{}", name, short_hash(uid, DIGEST))
 }
 
 #[cfg(test)]

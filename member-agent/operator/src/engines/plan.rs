@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use fluvial_model::engines::log::{last_line, redact};
 use fluvial_model::engines::{EngineReport, Role};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
@@ -73,8 +74,7 @@ pub(super) fn plan(
             problems.extend(problem);
         }
         if let Some(problem) = problems.into_iter().next() {
-            let secrets = secrets.iter().flat_map(|secret| secret.lines()).map(str::trim).filter(|it| !it.is_empty());
-            let redacted = secrets.fold(problem, |text, secret| text.replace(secret, "[secret]"));
+            let redacted = redact(problem, secrets.iter().copied());
             node.problem = Some(redacted.chars().take(MAX_PROBLEM_CHARS).collect());
         }
     }
@@ -133,9 +133,7 @@ fn container_problem(container: &ContainerStatus) -> Option<String> {
     let states = || container.state.iter().chain(&container.last_state);
     if let Some(exit) = states().find_map(|state| state.terminated.as_ref()) {
         let log = exit.message.as_deref().unwrap_or_default();
-        // A line that was cut may begin in the middle of a secret. Indented lines belong to stack traces.
-        let lines = log.lines().skip((log.len() >= LOG_TAIL_BYTES).into());
-        let line = lines.filter(|line| line.starts_with(|c: char| !c.is_whitespace())).last().unwrap_or("none");
+        let line = last_line(log, log.len() >= LOG_TAIL_BYTES).unwrap_or("none");
         let reason = exit.reason.as_deref().unwrap_or("Error");
         return Some(format!("exited with code {} ({reason}); its last log line: {line}", exit.exit_code));
     }

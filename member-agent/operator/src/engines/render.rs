@@ -3,7 +3,7 @@
 use fluvial_model::engines::{
     self, Access, ComponentReport, EngineWork, NodeReport, Role, Sources, Template, contract_env,
 };
-use fluvial_model::manifest::BlockHash;
+use fluvial_model::manifest::short_hash;
 use serde_json::{Value, json};
 
 use super::config::Images;
@@ -64,10 +64,6 @@ fn items_mut<'a>(object: &'a mut Value, list: &str) -> impl Iterator<Item = &'a 
 
 fn prepend(list: &mut Value, first: impl IntoIterator<Item = Value>) {
     *list = first.into_iter().chain(items(list).cloned()).collect();
-}
-
-fn hash(text: &str, length: usize) -> String {
-    BlockHash::of(text.as_bytes()).to_string().chars().take(length).collect()
 }
 
 /// Adds a volume, and mounts it in every container.
@@ -138,7 +134,7 @@ impl Renderer<'_> {
     fn pod_name(&self, node: &str, role: Role) -> String {
         let rank = self.work.topology.iter().flat_map(|topology| &topology.workers).position(|worker| worker == node);
         let rank = rank.filter(|_| role != Role::Client && self.class_component(role).is_object());
-        let suffix = rank.map_or_else(|| hash(node, 10), |rank| rank.to_string());
+        let suffix = rank.map_or_else(|| short_hash(node, 10), |rank| rank.to_string());
         format!("{}-{suffix}", self.work.component_name(role.as_str()))
     }
 
@@ -248,7 +244,7 @@ impl Renderer<'_> {
         metadata["labels"][ROLE] = role.as_str().into();
         // The component's revision covers the folders, which a node that has just restarted may not report yet.
         let revision = json!([component.revision, name, spec, self.config_maps()]).to_string();
-        metadata["annotations"] = json!({ REVISION: hash(&revision, 16) });
+        metadata["annotations"] = json!({ REVISION: short_hash(&revision, 16) });
         let is_source = engines::definition(engine).is_some_and(|engine| matches!(engine.sources, Sources::Native(_)));
         let folders: std::collections::BTreeSet<_> = node.folders.iter().map(|it| it.trim_end_matches('/')).collect();
         for (index, folder) in folders.into_iter().enumerate() {
