@@ -24,7 +24,8 @@ const CASES: [(&str, Unit, &str); 6] = [
 struct Contender {
     name: &'static str,
     mount: Value,
-    runtime: Value,
+    /// The manifest of the runtime. The native cache needs none.
+    runtime: String,
     /// The results of each case, by round.
     results: [Vec<f64>; CASES.len()],
 }
@@ -48,16 +49,16 @@ pub(crate) fn run(size: Size, report: &mut Report) -> Result<()> {
     let volume = engines::mount("juicefs:///", &json!({ "metaurl": world.meta(), "free-space-ratio": "0.01" }), &[]);
     let cache = json!({ "tieredstore": tier("SSD", "8Gi") });
     let mut contenders = [
-        ("native", &bucket, "NodeCacheRuntime", &json!({})),
-        ("alluxio", &bucket, "AlluxioRuntime", &cache),
-        ("juicefs", &volume, "JuiceFSRuntime", &cache),
-        ("thin-rclone", &bucket, "ThinRuntime", &json!({ "profileName": "rclone" })),
-        ("thin-s3fs", &bucket, "ThinRuntime", &json!({ "profileName": "s3fs" })),
+        ("native", &bucket, None),
+        ("alluxio", &bucket, Some(("AlluxioRuntime", cache.clone()))),
+        ("juicefs", &volume, Some(("JuiceFSRuntime", cache))),
+        ("thin-rclone", &bucket, Some(("ThinRuntime", json!({ "profileName": "rclone" })))),
+        ("thin-s3fs", &bucket, Some(("ThinRuntime", json!({ "profileName": "s3fs" })))),
     ]
-    .map(|(name, mount, kind, spec)| Contender {
+    .map(|(name, mount, runtime)| Contender {
         name,
         mount: mount.clone(),
-        runtime: object(kind, name, spec),
+        runtime: runtime.map(|(kind, spec)| object(kind, name, &spec).to_string()).unwrap_or_default(),
         results: Default::default(),
     });
     for round in 1..=plan.rounds {
