@@ -14,6 +14,7 @@ mod error;
 mod files;
 mod grants;
 mod listing;
+mod locations;
 mod s3;
 mod server;
 mod socket;

@@ -159,6 +159,7 @@ pub async fn suite(open: Open) {
     a_partial_download_survives_a_restart(open).await;
     a_new_version_discards_partial_downloads_of_changed_files(open).await;
     open_complete_never_fetches(open).await;
+    the_location_table_lists_exactly_the_cached_files(open).await;
     a_load_fetches_its_files_and_protects_them_while_it_runs(open).await;
 }
 
@@ -310,6 +311,32 @@ async fn open_complete_never_fetches(open: Open) {
     let file = complete().await.expect("it can be looked for").expect("it is complete");
     assert!(matches!(file.contents, Contents::Complete(_)));
     assert_eq!(read(&file, 0, 5).await.expect("it can be read"), b"12345");
+}
+
+async fn the_location_table_lists_exactly_the_cached_files(open: Open) {
+    let bed = Bed::new(open);
+    let names = ["a.txt", "a/b", "uncached"];
+    for name in names {
+        bed.write(name, name.as_bytes(), 1);
+    }
+    let engine = bed.engine(AMPLE);
+    let request = on_demand(bed.request("set", bed.version(&["a/b", "a.txt", "uncached"], false)));
+    assert!(matches!(engine.locations("uid-set", request.root).await, Err(EngineError::NotPrepared { .. })));
+    engine.prepare(&request).await.expect("the blocks are at hand");
+    for name in &names[..2] {
+        let file = engine.open("uid-set", request.root, &relative(name)).await.expect("it can be opened");
+        read(&file, 0, name.len()).await.expect("it can be read");
+    }
+    let table = engine.locations("uid-set", request.root).await.expect("the version is prepared");
+    let table = std::io::read_to_string(table).expect("the table is readable");
+    let contents = |record: &str| {
+        let (path_and_size, location) = record.rsplit_once('\0')?;
+        Some(format!("{path_and_size}\0{}", std::fs::read_to_string(location).ok()?).replace('\0', " "))
+    };
+    let listed: Option<Vec<_>> = table.split("\0\0").skip(1).map(contents).collect();
+    assert_eq!(listed.expect("each location exists"), ["a.txt 5 a.txt", "a/b 3 a/b"]);
+    let other = bed.version(&["a.txt"], false);
+    assert!(matches!(engine.locations("uid-set", other).await, Err(EngineError::Superseded { .. })));
 }
 
 async fn an_engine_does_nothing_before_it_is_prepared_and_after_it_is_stopped(open: Open) {

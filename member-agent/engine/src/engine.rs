@@ -312,6 +312,15 @@ pub trait Engine: Send + Sync + 'static {
     /// As [`Engine::open`].
     async fn open_complete(&self, uid: &str, root: Root, path: &RelativePath) -> Result<Option<OpenFile>, EngineError>;
 
+    /// Writes the location table of the prepared version to an unnamed file, and marks the files in it as just opened.
+    ///
+    /// Each fully cached file has a record `\0\0PATH\0SIZE\0LOCATION`, in byte order of the paths. The location is an
+    /// absolute path that never has other contents, but is removed on eviction.
+    ///
+    /// # Errors
+    /// [`EngineError::Superseded`], [`EngineError::NotPrepared`], or if the table cannot be written.
+    async fn locations(&self, uid: &str, root: Root) -> Result<File, EngineError>;
+
     /// Prefetches a file that is likely to be opened soon, if there is space.
     ///
     /// # Errors

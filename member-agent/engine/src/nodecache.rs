@@ -22,6 +22,7 @@
 mod access_order;
 mod fill;
 mod index;
+mod locations;
 mod maintenance;
 mod open;
 mod origin;
@@ -332,6 +333,11 @@ impl Engine for NodeCache {
 
     async fn open(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError> {
         self.unless_stopped("open", open::open(&self.shared, uid, root, path)).await
+    }
+
+    async fn locations(&self, uid: &str, root: Root) -> Result<std::fs::File, EngineError> {
+        let uid = uid.to_owned();
+        self.blocking("list cached files", move |shared| locations::write(&shared.store, &uid, root)).await
     }
 
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {

@@ -21,6 +21,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
 use super::error::ReadError;
+use super::locations::LocationTables;
 use super::source::Sources;
 use super::tree::Trees;
 use crate::blocks::HubLink;
@@ -40,6 +41,7 @@ pub struct Files {
     pub(crate) endpoint: Option<ReadEndpoint>,
     works: Arc<WorkContext>,
     trees: Trees,
+    locations: LocationTables,
     /// By the hash of dataset, endpoints and secrets.
     sources: Cache<blake3::Hash, Arc<Sources>>,
     cache_bytes: AtomicU64,
@@ -79,7 +81,16 @@ impl Files {
     ) -> Self {
         let (trees, sources) = (Trees::new(link, blocks), Cache::new(OPEN_DATASETS));
         let (cache_bytes, peer_bytes, source_bytes) = Default::default();
-        Self { endpoint, works, trees, sources, cache_bytes, peer_bytes, source_bytes }
+        Self {
+            endpoint,
+            works,
+            trees,
+            locations: LocationTables::new(),
+            sources,
+            cache_bytes,
+            peer_bytes,
+            source_bytes,
+        }
     }
 
     /// Bytes served since startup, by where they came from.
@@ -182,6 +193,17 @@ impl View {
             None => (None, None),
         };
         Reader { path, file, view: self.clone(), cached, nodes }
+    }
+
+    /// The [location table](fluvial_engine::Engine::locations), if this machine caches the version and the local user `uid`
+    /// has access to the cache's directories anyway.
+    pub(super) async fn locations(&self, uid: u32) -> Result<Option<Arc<fs::File>>, ReadError> {
+        match self.files.works.cached_at(&self.version) {
+            Some(CachedAt::Here(engine)) if uid == 0 || uid == nix::unistd::geteuid().as_raw() => {
+                Ok(Some(self.files.locations.get(engine.as_ref(), &self.version).await?))
+            }
+            _ => Ok(None),
+        }
     }
 
     async fn sources(&self) -> Result<&Arc<Sources>, ReadError> {

@@ -40,6 +40,9 @@ struct Request {
     root: Option<String>,
     #[serde(default)]
     fetch: bool,
+    /// Asks for the location table of the dataset instead of a file.
+    #[serde(default)]
+    locations: bool,
 }
 
 /// Serves a connection until the client closes it or is idle.
@@ -70,13 +73,16 @@ async fn open(
     grants: &Grants,
     budget: &Arc<Semaphore>,
 ) -> Result<(Value, Option<Arc<File>>), ReadError> {
-    let Request { access_key_id, secret_access_key, namespace, dataset, path, root, fetch } = request;
+    let Request { access_key_id, secret_access_key, namespace, dataset, path, root, fetch, locations } = request;
     let expected = grants.secret_key(&access_key_id).await?;
     // These hashes compare in constant time.
     if blake3::hash(expected.expose_secret().as_bytes()) != blake3::hash(secret_access_key.as_bytes()) {
         return Err(ReadError::Denied("the secret does not belong to the access key".to_owned()));
     }
     let view = grants.view(&access_key_id, &namespace, &dataset, &root.unwrap_or_default()).await?;
+    if locations {
+        return Ok((json!({ "root": view.version.root }), view.locations(uid).await?));
+    }
     let (path, file) = view.stat(&path).await?;
     let reader = view.open(path, file).await;
     let descriptor = match reader.descriptor(uid, fetch).await? {

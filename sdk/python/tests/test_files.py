@@ -12,7 +12,7 @@ import pytest
 from support import Files, needs_root, optional, s3fs, until
 
 import fluvial
-from fluvial._fs import agent, session
+from fluvial._fs import agent, session, short_circuit
 from fluvial._fs.file import LocalFile, RemoteFile
 
 ODD = ["a b", "ü日本", "100%25", "a+b=c&d", "#?", "it's", "[1]", "back\\slash", "line\nfeed", "~;,:@"]
@@ -199,3 +199,28 @@ def test_a_cached_model_is_mapped_without_a_copy(fleet, bucket, client, s3):
             return path.resolve().is_relative_to(fleet.data_dir) and load_file(path)
 
     assert until(load)["w"][-1] == 499_999
+
+
+def test_location_tables_find_exactly_their_paths(tmp_path):
+    paths = sorted({*(name.encode() for name in ODD), *(b"d/%d" % n for n in range(3000)), b"long" * 1000})
+    for listed in (paths, paths[:1], []):
+        (tmp_path / "table").write_bytes(b"".join(b"\0\0%b\0%d\0/%b" % (path, len(path), path) for path in listed))
+        with open(tmp_path / "table") as file:
+            table = short_circuit.LocationTable(file.fileno())
+        assert [table.find(path) for path in listed] == [(len(path), b"/" + path) for path in listed]
+        assert not any(map(table.find, [b"", b"d", b"d/", b"d/3000", b"3", b"/d/1", b"d/1\x003", b"\xff"]))
+
+
+def test_cached_files_are_read_without_the_agent_until_they_are_evicted(fleet, client, tmp_path, monkeypatch):
+    for name in ODD:
+        (tmp_path / name).write_text(f"cached {name}")
+    dataset = client.create_dataset("short-circuit", tmp_path)
+    dataset.preload().run().wait()
+    monkeypatch.setattr(short_circuit, "MIN_READS", 0)
+    requests, original = [], agent.Agent.open
+    monkeypatch.setattr(agent.Agent, "open", lambda *request: requests.append(request[2]) or original(*request))
+    assert [dataset.read_bytes(name).decode() for name in ODD] == [f"cached {name}" for name in ODD]
+    with dataset.as_file("a b") as path:
+        assert requests == [] and path.resolve().is_relative_to(fleet.data_dir)
+        path.resolve().unlink()
+    assert dataset.read_bytes("a b") == b"cached a b" and requests == ["a b"]

@@ -44,6 +44,7 @@ const TIER_BACKOFF: Duration = Duration::from_secs(10);
 /// Tiers and index.
 pub(super) struct Store {
     tiers: Vec<Tier>,
+    index_directory: PathBuf,
     inner: Mutex<Inner>,
     /// The name prefix of partial files, unique to this process.
     run: String,
@@ -84,7 +85,7 @@ fn failed(op: &'static str, file: &Path) -> impl FnOnce(io::Error) -> EngineErro
 }
 
 /// Seconds since the epoch, to tell what was opened last.
-fn now() -> i64 {
+pub(super) fn now() -> i64 {
     let elapsed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
 }
@@ -111,6 +112,7 @@ impl Store {
         for dir in index.parent().into_iter().chain(tiers.iter().map(|tier| tier.dir.as_path())) {
             fs::create_dir_all(dir).map_err(failed("make directory", dir))?;
         }
+        let index_directory = index.with_file_name(".");
         let mut index = Index::open(index)?;
         verify_unsynced(&mut index, &tiers)?;
         let mut used = vec![0; tiers.len()];
@@ -119,7 +121,7 @@ impl Store {
         for object in index.objects()? {
             let tier = tiers.iter().position(|tier| key(tier) == object.tier);
             let right = tier.filter(|tier| {
-                fs::metadata(place(&tiers[*tier], &object.id)).is_ok_and(|file| file.len() == object.bytes)
+                fs::metadata(object_path(&tiers[*tier].dir, &object.id)).is_ok_and(|file| file.len() == object.bytes)
             });
             match right {
                 Some(tier) => {
@@ -161,7 +163,11 @@ impl Store {
         };
         let started = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let run = format!("{:x}", started.as_nanos());
-        Ok(Arc::new(Self { tiers, inner: Mutex::new(inner), run, names: AtomicU64::new(0) }))
+        Ok(Arc::new(Self { tiers, index_directory, inner: Mutex::new(inner), run, names: AtomicU64::new(0) }))
+    }
+
+    pub(super) fn index_directory(&self) -> &Path {
+        &self.index_directory
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -196,7 +202,7 @@ impl Store {
         let id = &object.id;
         let mut inner = self.lock();
         let tier = self.tiers.iter().position(|known| key(known) == object.tier);
-        let file = match tier.map(|tier| fs::File::open(place(&self.tiers[tier], id))) {
+        let file = match tier.map(|tier| fs::File::open(object_path(&self.tiers[tier].dir, id))) {
             Some(Ok(file)) => file,
             // Running out of file descriptors is not a disk failure.
             Some(Err(error)) if matches!(error.raw_os_error(), Some(nix::libc::EMFILE | nix::libc::ENFILE)) => {
@@ -239,7 +245,7 @@ impl Store {
         for object in objects {
             let Some(tier) = self.tiers.iter().position(|tier| key(tier) == object.tier) else { continue };
             inner.used[tier] = inner.used[tier].saturating_sub(object.bytes);
-            let file = place(&self.tiers[tier], &object.id);
+            let file = object_path(&self.tiers[tier].dir, &object.id);
             match fs::remove_file(&file) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed("remove", &file)(error)),
                 _ => {}
@@ -331,8 +337,8 @@ fn rests(error: &Option<(Instant, String)>) -> bool {
 }
 
 /// The file of an object: two hex digits of fan-out.
-fn place(tier: &Tier, id: &str) -> PathBuf {
-    tier.dir.join(OBJECTS).join(id.get(..2).unwrap_or("00")).join(id)
+pub(super) fn object_path(tier: &Path, id: &str) -> PathBuf {
+    tier.join(OBJECTS).join(id.get(..2).unwrap_or("00")).join(id)
 }
 
 /// Frees space by deleting partial files, or else [`WAY`] bytes of arbitrary objects. Returns false if nothing is left.
@@ -364,7 +370,7 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
     }
     let (mut right, mut lost) = (Vec::new(), Vec::new());
     for (object, digest) in unsynced {
-        let file = tiers.iter().find(|tier| key(tier) == object.tier).map(|tier| place(tier, &object.id));
+        let file = tiers.iter().find(|tier| key(tier) == object.tier).map(|tier| object_path(&tier.dir, &object.id));
         let found = file.and_then(|file| fs::File::open(file).ok()).and_then(|file| {
             let long = file.metadata().is_ok_and(|found| found.len() == object.bytes);
             long.then(|| digest_of(&file, object.bytes).ok()).flatten()

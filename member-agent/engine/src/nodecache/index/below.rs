@@ -66,6 +66,19 @@ impl Index {
         read().map_err(failed("list files"))
     }
 
+    /// Sets the last open time of the on-demand files after the path `after`, up to and including `last`.
+    pub(in super::super) fn mark_range_opened(
+        &self,
+        uid: &str,
+        after: &str,
+        last: &str,
+        now: i64,
+    ) -> Result<(), EngineError> {
+        let sql = "UPDATE objects SET opened = ?4 WHERE opened < ?4
+                   AND id IN (SELECT object FROM uses WHERE uid = ?1 AND path > ?2 AND path <= ?3 AND NOT wanted)";
+        self.connection.execute(sql, (uid, after, last, now)).map(drop).map_err(failed("record open times"))
+    }
+
     /// Whether an object is a file below one of the paths.
     pub(in super::super) fn is_below(
         &self,

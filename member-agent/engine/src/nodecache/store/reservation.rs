@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use fluvial_model::manifest::Digest;
 
-use super::{Inner, Store, UNFINISHED, failed, key, now, place, rests};
+use super::{Inner, Store, UNFINISHED, failed, key, now, object_path, rests};
 use crate::engine::EngineError;
 use crate::nodecache::index::{Held, Object, Unfinished};
 use crate::nodecache::provenance::Provenance;
@@ -229,7 +229,7 @@ impl Reservation {
         if inner.index.tier_of(id)?.is_some() {
             return Ok(());
         }
-        let file = place(tier, id);
+        let file = object_path(&tier.dir, id);
         let directory = file.parent().unwrap_or(&tier.dir);
         let write = || {
             fs::create_dir_all(directory)?;

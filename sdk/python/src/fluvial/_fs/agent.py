@@ -163,21 +163,27 @@ class Agent:
 
     def open(self, root: str, path: str, fetch: bool) -> tuple[int, int | None] | None:
         """A file's size, and a descriptor if the agent has all of it. With `fetch`, the agent caches it first."""
+        fields = f'"root":"{root}","path":{json.dumps(path)},"fetch":{"true" if fetch else "false"}'
+        reply, descriptor = self._request(fields, FETCH_SECONDS if fetch else READ_SECONDS)
+        return (reply["size"], descriptor) if "size" in reply else None
 
-        def exchange(connection: socket.socket) -> tuple[int, int | None] | None:
-            if connection.gettimeout() != (timeout := FETCH_SECONDS if fetch else READ_SECONDS):
+    def locations(self, root: str) -> int | None:
+        """A descriptor of the version's location table, if this user may open the agent's cache directly."""
+        return self._request(f'"root":"{root}","path":"","locations":true', READ_SECONDS)[1]
+
+    def _request(self, fields: str, timeout: float) -> tuple[Json, int | None]:
+        def exchange(connection: socket.socket) -> tuple[Json, int | None]:
+            if connection.gettimeout() != timeout:
                 connection.settimeout(timeout)
-            rest = f',"root":"{root}","path":{json.dumps(path)},"fetch":{"true" if fetch else "false"}}}'
-            connection.send((self._request_start + rest).encode())
+            connection.send(f"{self._request_start},{fields}}}".encode())
             packet, descriptors, _, _ = socket.recv_fds(connection, 65536, 1)
             if not packet:
                 raise ConnectionResetError("the agent closed the connection")
             for descriptor in descriptors:
                 os.set_inheritable(descriptor, False)
-            reply = json.loads(packet.decode())
-            return (reply["size"], next(iter(descriptors), None)) if "size" in reply else None
+            return json.loads(packet.decode()), next(iter(descriptors), None)
 
-        return self._socket.use(exchange) if self._socket else None
+        return (self._socket and self._socket.use(exchange)) or ({}, None)
 
     def read(self, root: str, path: str, headers: dict[str, str]) -> bytes | None:
         target, query = quote(f"{self._access.url.removeprefix('s3:/')}/{path}"), f"versionId={quote(root, safe='')}"

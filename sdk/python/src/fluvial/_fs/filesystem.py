@@ -62,7 +62,9 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         return os.fspath(path).removeprefix("fluvial://").strip("/")
 
     def _split(self, path: str) -> list[str]:
-        parts = [part for part in self._strip_protocol(path).split("/") if part not in ("", ".")]
+        parts = os.fspath(path).removeprefix("fluvial://").split("/")
+        if "" in parts or "." in parts:
+            parts = [part for part in parts if part not in ("", ".")]
         if ".." in parts:
             raise OSError(errno.EINVAL, "a path must not contain '..'", path)
         return parts

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Generic
 
 from .. import _host
@@ -22,6 +22,7 @@ from .._sync.transport import Transport
 from .._util import Json, T
 from ..errors import Forbidden, NotFound, Unavailable
 from .agent import Agent, Pools
+from .short_circuit import ShortCircuit
 from .view import Mounted, Version, as_os_errors
 
 VIEW_SECONDS = 5
@@ -113,13 +114,15 @@ class Session:
         if not (root := status.get("root")):
             why = "".join(f": {one['message']}" for one in status.get("conditions", []) if one["type"] == "Scanned")
             raise OSError(errno.ENODATA, f"the dataset is not scanned yet{why}", f"fluvial://{namespace}/{name}")
-        if mounted := self._mount(namespace, name, root):
+        agents = partial(self.agents, namespace, name)
+        cache = old.cache if old and old.cache and old.cache.root == root else ShortCircuit(agents, root)
+        if mounted := self._mount(namespace, name, cache):
             return mounted
         if isinstance(old, Version) and old.root == root:
             return old
-        return Version(self.hub, lambda: self.agents(namespace, name), namespace, name, root)
+        return Version(self.hub, agents, namespace, name, root)
 
-    def _mount(self, namespace: str, name: str, root: str) -> Mounted | None:
+    def _mount(self, namespace: str, name: str, cache: ShortCircuit) -> Mounted | None:
         """A mount that belongs to this fleet and is up to date. A writable one comes first."""
         if not (here := {uid: path for path, uid in _host.dataset_mounts(namespace, name).items()}):
             return None
@@ -128,8 +131,8 @@ class Session:
             for mount in self.hub.collect(MOUNT.collection(namespace))[0]:
                 status, path = mount.get("status", {}), here.get(mount["metadata"]["uid"])
                 if path and status.get("phase") == "Mounted" and os.access(path, os.R_OK | os.X_OK):
-                    shown[status.get("root")] = Mounted(path)
-        return shown.get(None) or shown.get(root)
+                    shown[status.get("root")] = Mounted(path, cache if status.get("root") else None)
+        return shown.get(None) or shown.get(cache.root)
 
     def _load_agents(self, namespace: str, name: str, old: list[Agent] | None) -> list[Agent]:
         path = f"{DATASET.path(namespace, name)}/access"

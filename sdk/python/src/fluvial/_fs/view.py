@@ -19,6 +19,7 @@ from .._util import Json
 from ..errors import ApiError
 from .agent import Agent
 from .file import LocalFile, RemoteFile
+from .short_circuit import ShortCircuit
 
 MAX_LINKS = 40
 MAX_CACHED_ENTRIES = 200_000
@@ -47,10 +48,10 @@ def _slice(file: LocalFile | RemoteFile, start: int | None, end: int | None) -> 
 
 
 class Mounted:
-    """A mount on this machine."""
+    """A mount on this machine. Opening a file in its `cache` saves the round trip to the mount process."""
 
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
+    def __init__(self, directory: Path, cache: ShortCircuit | None = None) -> None:
+        self.directory, self.cache = directory, cache
 
     def stat(self, path: str) -> Json:
         found = (self.directory / path).stat()
@@ -68,10 +69,13 @@ class Mounted:
             }
 
     def open(self, path: str) -> LocalFile:
-        return LocalFile(io.FileIO(f"{self.directory}/{path}"))
+        cached = self.cache and self.cache.open(path)
+        return LocalFile(io.FileIO(cached[1] if cached else f"{self.directory}/{path}"))
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
         if start is None and end is None:
+            if self.cache and (data := self.cache.read(path)) is not None:
+                return data
             with io.FileIO(f"{self.directory}/{path}") as file:
                 return file.readall()
         return _slice(self.open(path), start, end)
@@ -87,6 +91,7 @@ class Version:
         self._hub, self._agents, self.root = hub, agents, root
         self._api, self._url = DATASET.path(namespace, name), f"fluvial://{namespace}/{name}"
         self._entries: dict[str, Json] = {}
+        self.cache = ShortCircuit(agents, root)
 
     def stat(self, path: str) -> Json:
         return self._resolve(path)[1]
@@ -100,7 +105,7 @@ class Version:
                 return found
 
     def open(self, path: str, fetch: bool = False) -> LocalFile | RemoteFile:
-        if not (opened := self._descriptor(path, fetch)):
+        if not (opened := self.cache.open(path) or self._descriptor(path, fetch)):
             target, size = self._file(path)
             opened = (target != path and self._descriptor(target, fetch)) or (size, None)
             path = target
@@ -111,6 +116,8 @@ class Version:
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
         if start is None and end is None:
+            if (data := self.cache.read(path)) is not None:
+                return data
             # One round trip for each file, which is what a training loop needs.
             _, descriptor = self._descriptor(path, False) or (0, None)
             if descriptor is not None:

@@ -1,0 +1,49 @@
+//! Writes the location table, with which local programs open cached files without asking the agent.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Seek as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use fluvial_model::manifest::Root;
+
+use super::store::{self, Store};
+use crate::engine::EngineError;
+
+/// Files listed at a time. Readers get the index between pages.
+const PAGE: u32 = 1024;
+
+/// See [`crate::Engine::locations`].
+pub(super) fn write(store: &Store, uid: &str, root: Root) -> Result<File, EngineError> {
+    let directory = store.index_directory();
+    let failed = |source: io::Error| EngineError::Io {
+        op: "list cached files in",
+        file: directory.display().to_string(),
+        source,
+    };
+    let mut table = BufWriter::new(tempfile::tempfile_in(directory).map_err(failed)?);
+    let mut after = String::new();
+    loop {
+        let page = {
+            let inner = store.lock();
+            let not_prepared = || EngineError::NotPrepared { dataset: uid.to_owned() };
+            let (_, prepared) = inner.index.version(uid)?.ok_or_else(not_prepared)?;
+            if prepared != root.to_string() {
+                return Err(EngineError::Superseded { root, path: after });
+            }
+            let page = inner.index.files_below(uid, &[], &after, PAGE)?;
+            let Some((last, _)) = page.last() else { break };
+            inner.index.mark_range_opened(uid, &after, &last.path, store::now())?;
+            after.clone_from(&last.path);
+            page
+        };
+        for (file, tier) in page {
+            let Some(tier) = tier else { continue };
+            let location = std::path::absolute(store::object_path(Path::new(&tier), &file.object)).map_err(failed)?;
+            write!(table, "\0\0{}\0{}\0", file.path, file.bytes).map_err(failed)?;
+            table.write_all(location.as_os_str().as_bytes()).map_err(failed)?;
+        }
+    }
+    table.rewind().map_err(failed)?;
+    table.into_inner().map_err(|error| failed(error.into_error()))
+}

@@ -1,0 +1,91 @@
+"""Short-circuit reads: opens files in the cache of this machine's agent, without a round trip for each.
+
+A failure is never raised here. The caller reads the file another way.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import time
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+
+from .agent import Agent
+
+# A table lists the whole dataset, which does not pay for a few files.
+MIN_READS = 16
+# Each renewal checks the user's rights again.
+RENEW_SECONDS = 5
+INDEX_STRIDE = 1024
+# One system call reads less than 2 GiB.
+MAX_FILE_BYTES = 1 << 30
+SEPARATOR = b"\0\0"
+
+
+class LocationTable:
+    """Sorted records of path, size and location. Processes share the table's pages, and each keeps a sparse index."""
+
+    def __init__(self, descriptor: int) -> None:
+        self.stat = os.fstat(descriptor)
+        self._records = records = mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ) if self.stat.st_size else b""
+        self._paths: list[bytes] = []
+        self._offsets = [0]
+        while (at := records.find(SEPARATOR, self._offsets[-1] + INDEX_STRIDE)) >= 0:
+            self._paths.append(records[at + 2 : records.find(b"\0", at + 2)])
+            self._offsets.append(at)
+        self._offsets.append(len(records))
+
+    def find(self, path: bytes) -> tuple[int, bytes] | None:
+        block = bisect_right(self._paths, path)
+        records = self._records[self._offsets[block] : self._offsets[block + 1]]
+        if 0 in path or not (rest := records.partition(SEPARATOR + path + b"\0")[2]):
+            return None
+        fields = rest.split(b"\0", 2)
+        return int(fields[0]), fields[1]
+
+
+class ShortCircuit:
+    """The cached files of one version."""
+
+    def __init__(self, agents: Callable[[], Sequence[Agent]], root: str) -> None:
+        self._agents, self.root = agents, root
+        self._table: LocationTable | None = None
+        self._reads, self._renew_at = 0, 0.0
+
+    def read(self, path: str) -> bytes | None:
+        if not (opened := self.open(path)):
+            return None
+        size, descriptor = opened
+        try:
+            data = os.read(descriptor, size)
+        except OSError:
+            return None
+        finally:
+            os.close(descriptor)
+        return data if len(data) == size else None
+
+    def open(self, path: str) -> tuple[int, int] | None:
+        """A file's size and descriptor."""
+        try:
+            table = self._table if time.monotonic() < self._renew_at else self._renew()
+            if table and (found := table.find(path.encode())) and found[0] <= MAX_FILE_BYTES:
+                return found[0], os.open(found[1], os.O_RDONLY)
+        except (OSError, UnicodeError):
+            pass
+        return None
+
+    def _renew(self) -> LocationTable | None:
+        self._reads += 1
+        if self._reads < MIN_READS:
+            return None
+        old, self._table, self._renew_at = self._table, None, time.monotonic() + RENEW_SECONDS
+        for agent in self._agents():
+            if (descriptor := agent.locations(self.root)) is not None:
+                try:
+                    unchanged = old and os.path.samestat(old.stat, os.fstat(descriptor))
+                    self._table = old if unchanged else LocationTable(descriptor)
+                finally:
+                    os.close(descriptor)
+                break
+        return self._table
