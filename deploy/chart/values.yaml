@@ -1,20 +1,20 @@
-# `fluvial member manifest` fills in the same values by its options.
+# `fluvial member manifest` sets the same values from its flags.
 
 # A hub, https://HOST:PORT.
 hub: ""
-# What `fluvial token create --cluster NAME` gives: good for one cluster, once, for a quarter of an hour.
+# A join token from `fluvial token create --cluster NAME`. It is single-use and expires after 15 minutes.
 token: ""
 # The image with the program `fluvial` as its entrypoint.
 image: fluvial:0.1.0
-# The folder of the nodes' kubelets.
+# The kubelet's root directory.
 kubelet: /var/lib/kubelet
-# The cache of each node: MEDIUM=DIR or MEDIUM=DIR:BYTES, in a folder of the machine that `folder` holds.
+# Each node's cache tier: MEDIUM=DIR or MEDIUM=DIR:BYTES, with DIR below `folder`.
 tier: SSD=/var/lib/fluvial/cache
-# Where the nodes keep their identity and their cache.
+# The host directory for each node's identity and cache.
 folder: /var/lib/fluvial
-# The folder of each node that datasets may show by `local://`; it is only read.
+# The host directory that datasets may use through `local://`. It is only read.
 local: /var/lib/fluvial/local
-# Where Fluid runs: leave its Datasets to it, and tell the hub of them.
+# Lets an existing Fluid keep serving its Datasets, and registers them with the hub.
 adopt: false
 # Turns on the read-only S3 endpoint: the URL at which clients reach port 7464 of the Service `fluvial-member`, such as
 # http://fluvial-member.fluvial-system.svc:7464.
@@ -27,7 +27,7 @@ s3Url: ""
 engines: {}
 # The priority class of all pods. Only this one makes the kubelet shield them, and their mount processes, from the OOM killer.
 priorityClass: system-node-critical
-# What each pod requests.
+# The resource requests of each pod.
 cpuRequest: 100m
 memoryRequest: 256Mi
 # The limits of each pod, such as {cpu: "2", memory: 1Gi}. An agent plans for 640Mi; mount processes are not counted.

@@ -1,4 +1,4 @@
-# Files of a web server in the cluster, as a dataset, and a pod that reads them by the claim of its name.
+# A dataset whose source is a web server in the cluster, and a pod that reads it through the claim of the same name.
 apiVersion: data.fluid.io/v1alpha1
 kind: Dataset
 metadata:

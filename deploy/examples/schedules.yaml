@@ -1,7 +1,6 @@
-# A folder that every machine of a cluster has, kept warm: every two minutes it is listed again and loaded, and whenever
-# something in it has changed, its new version is loaded at once. `kubectl get dataloads` shows both, and each of their runs.
-# Machines of a Kubernetes cluster show folders below /var/lib/fluvial/local alone: have it there, and say so below. That of
-# `just cluster` has /var/lib/fluvial/local/licenses.
+# Keeps a directory that exists on every node cached. One load rescans and prefetches it every two minutes; the other
+# runs whenever the source changes. `kubectl get dataloads` shows both, with their runs. On Kubernetes, change the path
+# to one below /var/lib/fluvial/local. The cluster of `just cluster` has /var/lib/fluvial/local/licenses.
 apiVersion: data.fluid.io/v1alpha1
 kind: Dataset
 metadata:
@@ -12,7 +11,7 @@ spec:
       name: licenses
       path: /
 ---
-# Every cluster holds it.
+# Caches it in every cluster.
 apiVersion: fluvial.io/v1alpha1
 kind: Placement
 metadata:

@@ -1,6 +1,6 @@
-# Texts of two places are brought together in the store of another cluster, loaded there, and a small model is trained on them; the
-# model goes back to where the texts came from, and into a backup. `fluvial apply -f` runs it, `fluvial flow get training` shows how far
-# it is. Give your own endpoints, keys and password; the clusters are called onprem and lab.
+# Migrates texts from two sources to another cluster's store, prefetches them, trains a small model, then copies the
+# model back and backs it up. Run it with `fluvial apply -f` and follow it with `fluvial flow get training`. Fill in
+# your own endpoints, keys and password; the clusters are named onprem and lab.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -10,7 +10,7 @@ stringData:
   secret_access_key: SECRET_KEY
   password: correct horse
 ---
-# The texts: a bucket and a folder of HDFS, as one tree.
+# The input: a bucket and an HDFS directory, as one tree.
 apiVersion: data.fluid.io/v1alpha1
 kind: Dataset
 metadata:
@@ -29,7 +29,7 @@ spec:
       path: /letters
       options: { user_name: hdfs }
 ---
-# What comes of them: a process may write it.
+# The output, which a process may write to.
 apiVersion: data.fluid.io/v1alpha1
 kind: Dataset
 metadata:
@@ -83,7 +83,7 @@ spec:
     - { name: access_key_id, valueFrom: { secretKeyRef: { namespace: default, name: stores, key: access_key_id } } }
     - { name: secret_access_key, valueFrom: { secretKeyRef: { namespace: default, name: stores, key: secret_access_key } } }
 ---
-# The lab's machines keep the texts. If it is a Kubernetes cluster, its pods have both datasets by claims of their names.
+# Caches the texts in the lab. On Kubernetes, pods use both datasets through claims of the same names.
 apiVersion: fluvial.io/v1alpha1
 kind: Placement
 metadata:

@@ -1,11 +1,11 @@
-# What the agent of the cluster may do. Its nodes may do nothing at all with the API server.
+# RBAC for the cluster's agent. Node agents have no API permissions.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: fluvial-member
   labels: { app.kubernetes.io/part-of: fluvial }
 rules:
-  # Datasets of the cluster, and those that the hub brings.
+  # The cluster's own Datasets, and those that the hub places here.
   - apiGroups: [data.fluid.io]
     resources: [datasets]
     verbs: [create, patch, delete, watch]
@@ -23,15 +23,15 @@ rules:
   - apiGroups: [fluvial.io]
     resources: [nodecacheruntimes]
     verbs: [watch, patch]
-  # Loads, which go when their time is over. Where Fluid serves the Datasets it is asked for those of the hub.
+  # Loads are deleted after their TTL. In an adopted cluster, the agent creates DataLoads for Fluid to run.
   - apiGroups: [data.fluid.io]
     resources: [dataloads]
     verbs: [watch, create, patch, delete]
-  # Migrations and backups, which the hub does as well.
+  # Migrations and backups, which the hub runs for the cluster.
   - apiGroups: [data.fluid.io]
     resources: [datamigrates, databackups]
     verbs: [watch, patch, delete]
-  # Processes, of the cluster's users and of the hub's, and the Jobs that run them. What those may be is said by a policy below.
+  # Processes created in the cluster or on the hub, and their Jobs, which a policy below restricts.
   - apiGroups: [data.fluid.io]
     resources: [dataprocesses]
     verbs: [get, watch, create, patch, delete]
@@ -71,29 +71,29 @@ rules:
     resources: [vineyardruntimes, vineyardruntimes/status]
     verbs: [patch]
 {{- end }}
-  # Also to see which Secrets migrations use, and, at the end, which kinds nobody uses any more.
+  # Also to find the Secrets that migrations use and, when uninstalling, the unused CRDs.
   - apiGroups: [data.fluid.io, fluvial.io]
     resources: ["*"]
     verbs: [list]
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Their volumes and claims, and no others: see the last policy below.
+  # The Datasets' volumes and claims; the last policy below excludes all others.
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [list, watch, create, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch, create, patch, delete]
-  # Which dataset a pod may read by itself: what a claim of its namespace is bound to.
+  # To authorize sidecars: a pod may read the dataset that a claim in its namespace is bound to.
   - apiGroups: [""]
     resources: [persistentvolumes, persistentvolumeclaims]
     verbs: [get]
-  # What opens their sources: a Secret that a Dataset names, by its name.
+  # Source credentials: the Secrets that Datasets reference.
   - apiGroups: [""]
     resources: [secrets, namespaces]
     verbs: [get]
-  # Where data is near: labels of nodes, and what counts.
+  # Data locality: node labels and their configuration.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
@@ -101,15 +101,15 @@ rules:
     resources: [configmaps]
     resourceNames: [webhook-plugins]
     verbs: [list, watch]
-  # Whose token a pod shows that joins: a node's, or that of one which reads by itself.
+  # To authenticate node agents and sidecars when they join.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]
-  # Pods that give PersistentVolumeClaims to read, of which Datasets are made (`pvc://`). What they may be is said by the policy below.
+  # Exporter pods for `pvc://` sources, which a policy below restricts.
   - apiGroups: [apps]
     resources: [deployments]
     verbs: [create, patch, delete]
-  # The agent's own objects: to belong to its namespace, and to go with the cluster's membership.
+  # The installation's own objects: to set their owner, and to uninstall when the cluster is removed.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
     resourceNames: [fluvial-pods]
@@ -126,7 +126,7 @@ rules:
     resources: [namespaces]
     resourceNames: [{{ .Release.Namespace | quote }}]
     verbs: [delete]
-  # Only those with the label `app.kubernetes.io/part-of: fluvial`, and only if there is no object of them.
+  # The agent deletes only CRDs that have the label `app.kubernetes.io/part-of: fluvial` and no objects.
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     verbs: [get, delete]
@@ -150,7 +150,7 @@ spec:
     matchExpressions:
       - { scopeName: PriorityClass, operator: In, values: [system-node-critical, system-cluster-critical] }
 ---
-# Its identity, and what its nodes are told.
+# The agent's identity, and the nodes' join settings.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
@@ -176,8 +176,9 @@ roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: fluvial-member
 subjects:
   - { kind: ServiceAccount, name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
 ---
-# What the agent may have run in other namespaces: one program, without any privilege, that reads claims and sees no Secret. The agent
-# has no rights to change this. `fluvial member join` has it go with the agent's namespace; who applies it otherwise deletes it.
+# Restricts the agent's Deployments in other namespaces to one unprivileged program that reads claims and has no
+# Secrets. The agent cannot change this policy. After `fluvial member join` it is deleted with the agent's namespace;
+# otherwise delete it yourself.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -225,7 +226,7 @@ metadata:
   labels: { app.kubernetes.io/part-of: fluvial }
 spec: { policyName: fluvial-member, validationActions: [Deny] }
 ---
-# Whose processes the agent runs need not have the right to make pods: nothing of them reaches the machine.
+# Users who create processes may lack permission to create pods, so their Jobs get no access to the host.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -262,7 +263,7 @@ metadata:
   labels: { app.kubernetes.io/part-of: fluvial }
 spec: { policyName: fluvial-processes, validationActions: [Deny] }
 ---
-# The agent makes volumes of its own driver only, and leaves other people's volumes, claims and Jobs alone.
+# The agent may create volumes only for its own driver, and may not change other volumes, claims or Jobs.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -1,6 +1,6 @@
-# What the cluster's API server is told once. The agent has all of it go with its namespace.
+# Cluster-scoped objects. The agent makes its namespace their owner, so they are deleted with it.
 #
-# Tells a cluster of the driver that its nodes have: volumes are not attached, and belong to whom the dataset says.
+# The CSI driver: volumes need no attach step, and the dataset determines file ownership.
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
@@ -12,7 +12,8 @@ spec:
   fsGroupPolicy: None
   volumeLifecycleModes: [Persistent]
 ---
-# The agent fills it in: it makes the certificate. It is here so that the agent may change this one and make no others.
+# The agent fills this in with its certificate. It is created here so that the agent needs no permission to create
+# webhooks.
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:

@@ -1,9 +1,9 @@
-# The agent that speaks for the cluster.
+# The cluster's agent.
 apiVersion: v1
 kind: ServiceAccount
 metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
 ---
-# How it joins; then its identity, which has no other place that lasts.
+# The join settings and, after joining, the agent's identity. It has no other persistent storage.
 apiVersion: v1
 kind: Secret
 metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
@@ -11,7 +11,7 @@ stringData:
   hub: {{ .Values.hub | quote }}
   token: {{ .Values.token | quote }}
 ---
-# What the nodes need to join by the agent, which fills it in: they wait for that.
+# The nodes' join settings. The nodes wait until the agent has filled them in.
 apiVersion: v1
 kind: ConfigMap
 metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
@@ -34,7 +34,7 @@ metadata:
   labels: { app.kubernetes.io/name: fluvial-member, app.kubernetes.io/part-of: fluvial }
 spec:
   replicas: 1
-  # One process at a time speaks for a cluster.
+  # A cluster has only one active agent.
   strategy: { type: Recreate }
   selector:
     matchLabels: { app.kubernetes.io/name: fluvial-member }

@@ -1,4 +1,4 @@
-# On every machine: its cache, and the datasets that its pods read.
+# The node agent: each node's cache, and the mounts for its pods.
 apiVersion: v1
 kind: ServiceAccount
 metadata: { name: fluvial-node, namespace: {{ .Release.Namespace | quote }} }
@@ -20,10 +20,10 @@ spec:
     spec:
       serviceAccountName: fluvial-node
       priorityClassName: {{ .Values.priorityClass | quote }}
-      # It has one token, for the agent of the cluster, and none for the API server.
+      # Its only token is for the cluster's agent, not for the API server.
       automountServiceAccountToken: false
       tolerations: [{ operator: Exists }]
-      # Elsewhere no pod may be privileged, or there is no machine. Pods there read by themselves.
+      # Skips nodes that are virtual or forbid privileged pods. Pods there use a sidecar.
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -32,7 +32,7 @@ spec:
                   - { key: type, operator: NotIn, values: [virtual-kubelet] }
                   - { key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate] }
                   - { key: fluvial.io/agent, operator: NotIn, values: [none] }
-      # Processes that serve mounts outlive the container: readers do not notice when it is replaced.
+      # Mount processes outlive the container, so a restart does not interrupt readers.
       hostPID: true
       containers:
         - name: node
@@ -74,7 +74,7 @@ spec:
             requests: { cpu: {{ .Values.cpuRequest | quote }}, memory: {{ .Values.memoryRequest | quote }} }
             limits: {{ .Values.limits | toJson }}
           securityContext:
-            # Only a privileged container may show its mounts to other pods.
+            # Bidirectional mount propagation requires a privileged container.
             privileged: true
             readOnlyRootFilesystem: true
           volumeMounts:

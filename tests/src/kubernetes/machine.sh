@@ -1,5 +1,5 @@
-# The first process of a machine, in namespaces of its own: when it ends, the kernel ends all others, with what they have
-# mounted. It ends with the test, however that ends, because the test holds the other end of what it reads.
+# The init process of a test machine, in its own namespaces. When it exits, the kernel kills the other processes and
+# removes their mounts. It always exits with the test, which holds the other end of its standard input.
 #
 #   sh machine.sh [SCRIPT [ARGUMENT]...]   SCRIPT sets the machine up and starts what runs on it
 trap 'exit 0' TERM
@@ -13,5 +13,5 @@ if [ $# -gt 0 ]; then
   shift
   . "$script"
 fi
-# This also takes leave of processes that have lost their parents.
+# This also reaps orphaned processes.
 wait

@@ -1,11 +1,12 @@
-# Makes a machine a node: gives it folders of its own, starts what a node runs and starts it again when it ends.
+# Turns a test machine into a node: creates private directories, starts the node's daemons and restarts them when they
+# exit.
 #
 #   node.sh FOLDER PROGRAMS
 set -eu
 folder=$1 programs=$2
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
-# The usual places of a node. Other things of the machine in /var/lib stay visible; what is written there does not stay.
+# A node's standard directories. The rest of the host's /var/lib stays visible, but writes to it are discarded.
 mkdir -p "$folder/upper" "$folder/work" "$folder/log" "$folder/kubelet" "$folder/containerd"
 mount -t overlay -o "lowerdir=/var/lib,upperdir=$folder/upper,workdir=$folder/work" node /var/lib
 mkdir -p /var/lib/kubelet /var/lib/containerd
@@ -14,7 +15,7 @@ mount --bind "$folder/containerd" /var/lib/containerd
 mount --bind "$folder/log" /var/log
 mount -t tmpfs node /run
 
-# The kubelet insists on these, which are settings of the whole machine: it is shown what it wants to see.
+# The kubelet requires these host-wide settings, so it is shown fake values.
 for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
   kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
   file=$folder/$(basename "${setting%=*}")
@@ -22,7 +23,7 @@ for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/p
   mount --bind "$file" "/proc/sys/${setting%=*}"
 done
 
-# What a container mounts for others is seen by them.
+# Propagate mounts between containers.
 mount --make-rshared /
 
 keep() { # NAME COMMAND...
