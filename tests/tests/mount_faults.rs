@@ -114,6 +114,8 @@ fn killed_readers_and_writers_end_while_agent_and_store_are_away() {
         (":", "exec cat ro/unopened", Signal::SIGKILL),
         (":", "exec cat ro/unopened", Signal::SIGTERM),
         ("exec 3<ro/large; [ -t 3 ]", "exec dd iflag=direct bs=1M skip=19 <&3", Signal::SIGKILL),
+        // `dd` handles SIGINT: after EINTR it prints its totals and raises the signal again.
+        (":", "exec env --default-signal=INT dd if=ro/unopened", Signal::SIGINT),
         (":", "exec stat rw/first", Signal::SIGKILL),
         (":", "exec ls rw", Signal::SIGKILL),
         ("exec >rw/closed; echo new; [ -t 1 ]", "exec >&-", Signal::SIGKILL),

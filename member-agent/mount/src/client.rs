@@ -479,6 +479,10 @@ pub struct RemoteFiles(pub Arc<Client>);
 
 #[async_trait]
 impl Files for RemoteFiles {
+    fn is_connected(&self) -> bool {
+        self.0.link.borrow().is_some()
+    }
+
     async fn ahead(&self, root: Root, paths: Vec<RelativePath>) {
         self.0.notify(FromMount::Ahead { root, paths }).await;
     }

@@ -23,6 +23,9 @@ pub trait Files: Send + Sync + 'static {
     /// dropped.
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync>;
 
+    /// Whether the provider is connected. While it is not, opens and uncached reads wait for it.
+    fn is_connected(&self) -> bool;
+
     /// Prefetches files that will be opened soon. Does not wait for them, and ignores failures.
     async fn ahead(&self, root: Root, paths: Vec<RelativePath>);
 }

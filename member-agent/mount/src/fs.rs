@@ -241,6 +241,8 @@ impl DatasetFs {
     ) -> Self {
         // If the limit is unreadable, assume the lowest common default.
         let descriptors = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
+        let provider = files.clone();
+        let requests = Requests::start(&runtime, move || !provider.is_connected());
         let shared = Shared {
             versions,
             files,
@@ -254,7 +256,7 @@ impl DatasetFs {
             table: kernel.table,
             inherited: Mutex::new(kernel.found.files.iter().map(|(handle, open)| (open.request, *handle)).collect()),
         };
-        let made = Self { shared: Arc::new(shared), requests: Requests::start(&runtime), runtime, owner };
+        let made = Self { shared: Arc::new(shared), requests, runtime, owner };
         made.inherit(&kernel.found);
         made
     }

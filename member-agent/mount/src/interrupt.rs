@@ -1,12 +1,16 @@
-//! Ends the requests of callers that were killed.
+//! Ends the requests of callers that were killed or interrupted by a signal.
 //!
 //! The kernel keeps a killed process asleep until its request is answered. `fuser` refuses `FUSE_INTERRUPT` before a file system
 //! sees it, and the kernel sends none for the flush of a process that is already exiting. So the callers of slow requests are looked
 //! up in `/proc`, and those that were killed get `EINTR`.
 //!
+//! A caller that handles the signal lives to see the error, and FUSE cannot ask the kernel to restart a call. So only requests that
+//! can be repeated are ended for it, and never a page fault, whose failure is SIGBUS. A buffered read takes two answers: when its
+//! readahead fails, the kernel asks for the page again.
+//!
 //! Invariants: a request is answered once; the work behind an interrupted request runs to its end; while an interrupted change runs,
 //! later requests for its inodes wait, as they would for the kernel's locks that the answer released.
-//! Deliberately absent: signals that the caller handles, and callers in a PID namespace that this process cannot see.
+//! Deliberately absent: callers in a PID namespace that this process cannot see.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
@@ -16,26 +20,51 @@ use fuser::{
     Errno, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
     ReplyWrite, Request,
 };
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tokio::runtime::Handle;
 
 /// How often callers are checked, and the age from which a request counts as slow. A killed caller waits twice this at most.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
+/// Signals from the terminal, which interrupt any slow request.
+const KEYBOARD_SIGNALS: u64 = bit(Signal::SIGINT) | bit(Signal::SIGQUIT);
+/// Signals that interrupt a wait for an agent that is down. Each is fatal unless it is handled. Those that runtimes and profilers
+/// send all the time, such as SIGCHLD, SIGURG and SIGPROF, are not among them.
+const TERMINATING_SIGNALS: u64 = KEYBOARD_SIGNALS
+    | bit(Signal::SIGTERM)
+    | bit(Signal::SIGHUP)
+    | bit(Signal::SIGABRT)
+    | bit(Signal::SIGALRM)
+    | bit(Signal::SIGUSR1)
+    | bit(Signal::SIGUSR2);
+
+/// A signal's bit in the masks of `/proc`.
+const fn bit(signal: Signal) -> u64 {
+    1 << (signal as i32 - 1)
+}
+
 /// A reply of any kind.
 pub(crate) trait Reply: Send + 'static {
+    /// False for the kinds that acknowledge writes. `close` in particular cannot be called again after `EINTR`.
+    const REPEATABLE: bool;
+
     fn fail(self, errno: Errno);
 }
 
 macro_rules! replies {
-    ($($kind:ty),*) => {
+    ($repeatable:literal: $($kind:ty),*) => {
         $(impl Reply for $kind {
+            const REPEATABLE: bool = $repeatable;
+
             fn fail(self, errno: Errno) {
                 self.error(errno);
             }
         })*
     };
 }
-replies!(ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite);
+replies!(true: ReplyAttr, ReplyData, ReplyDirectory, ReplyEntry, ReplyOpen, ReplyStatfs);
+replies!(false: ReplyCreate, ReplyEmpty, ReplyWrite);
 
 struct InFlight {
     /// The calling thread; 0 for the kernel itself and for callers that cannot be seen.
@@ -43,6 +72,8 @@ struct InFlight {
     since: Instant,
     /// The inodes that it changes.
     changes: Vec<INodeNo>,
+    /// Whether the caller can make it again after `EINTR`.
+    repeatable: bool,
     /// Answers `EINTR`; `None` once that was done.
     interrupt: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -56,9 +87,9 @@ pub(crate) struct Requests {
 
 impl Requests {
     /// Checks callers for as long as the result lives.
-    pub(crate) fn start(runtime: &Handle) -> Arc<Self> {
+    pub(crate) fn start(runtime: &Handle, agent_is_down: impl Fn() -> bool + Send + 'static) -> Arc<Self> {
         let requests = Arc::new(Self::default());
-        runtime.spawn(check_callers(Arc::downgrade(&requests)));
+        runtime.spawn(check_callers(Arc::downgrade(&requests), agent_is_down));
         requests
     }
 
@@ -76,21 +107,25 @@ impl Requests {
                 reply.fail(Errno::EINTR);
             }
         });
+        let repeatable = R::REPEATABLE && changes.is_empty();
         let (thread, changes) = (request.pid(), changes.to_vec());
-        self.in_flight()
-            .insert(number, InFlight { thread, since: Instant::now(), changes, interrupt: Some(interrupt) });
+        self.in_flight().insert(
+            number,
+            InFlight { thread, since: Instant::now(), changes, repeatable, interrupt: Some(interrupt) },
+        );
         pending
     }
 
-    fn interrupt_killed(&self) {
+    fn interrupt_signalled(&self, agent_is_down: bool) {
         let slow = |(number, request): (&u64, &InFlight)| {
             let is_slow = request.thread != 0 && request.interrupt.is_some() && request.since.elapsed() >= CHECK_EVERY;
-            is_slow.then_some((*number, request.thread))
+            is_slow.then_some((*number, request.thread, request.repeatable))
         };
-        let slow: Vec<(u64, u32)> = self.in_flight().iter().filter_map(slow).collect();
-        let mut killed = HashMap::new();
-        for (number, thread) in slow {
-            if !*killed.entry(thread).or_insert_with(|| is_killed(thread)) {
+        let slow: Vec<(u64, u32, bool)> = self.in_flight().iter().filter_map(slow).collect();
+        let mut decided = HashMap::new();
+        for (number, thread, repeatable) in slow {
+            let decide = || should_interrupt(thread, repeatable, agent_is_down);
+            if !*decided.entry((thread, repeatable)).or_insert_with(decide) {
                 continue;
             }
             let interrupt = self.in_flight().get_mut(&number).and_then(|request| request.interrupt.take());
@@ -101,11 +136,11 @@ impl Requests {
     }
 }
 
-async fn check_callers(requests: Weak<Requests>) {
+async fn check_callers(requests: Weak<Requests>, agent_is_down: impl Fn() -> bool) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         let Some(requests) = requests.upgrade() else { return };
-        requests.interrupt_killed();
+        requests.interrupt_signalled(agent_is_down());
     }
 }
 
@@ -151,28 +186,51 @@ fn take<R>(reply: &Mutex<Option<R>>) -> Option<R> {
     reply.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
 
-fn is_killed(thread: u32) -> bool {
+fn should_interrupt(thread: u32, repeatable: bool, agent_is_down: bool) -> bool {
     let read = |file: &str| {
         let bytes = std::fs::read(format!("/proc/{thread}/task/{thread}/{file}")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     };
-    shows_kill(&read("status"), || read("stat"))
+    let status = read("status");
+    if status.is_empty() {
+        // Readahead outlives its caller and keeps pages locked. Once it fails, their next reader sends a request of its own.
+        let has_exited = |thread| kill(Pid::from_raw(thread), None::<Signal>) == Err(nix::errno::Errno::ESRCH);
+        return agent_is_down && i32::try_from(thread).is_ok_and(has_exited);
+    }
+    shows_kill(&status, || read("stat")) || (repeatable && shows_interrupt(&status, agent_is_down, || read("syscall")))
+}
+
+/// A signal mask of a thread's `status`.
+fn mask(status: &str, name: &str) -> u64 {
+    let text = status.lines().find_map(|line| line.strip_prefix(name));
+    text.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0)
+}
+
+/// The signals that a thread receives as soon as it leaves the kernel.
+fn deliverable(status: &str) -> u64 {
+    (mask(status, "SigPnd:") | mask(status, "ShdPnd:")) & !(mask(status, "SigBlk:") | mask(status, "SigIgn:"))
+}
+
+/// Whether a thread's `status` and `syscall` show a system call that a signal should end. In a page fault the call's number is -1.
+fn shows_interrupt(status: &str, agent_is_down: bool, syscall: impl FnOnce() -> String) -> bool {
+    let signals = if agent_is_down { TERMINATING_SIGNALS } else { KEYBOARD_SIGNALS };
+    deliverable(status) & signals != 0 && syscall().starts_with(|first: char| first.is_ascii_digit())
 }
 
 /// Whether a thread's `status` and `stat` show a fatal signal. The kernel makes SIGKILL pending in every thread for such a signal; a
 /// thread that is closing its files has no memory left, and the signal in its exit code. `stat` is read only then, because it blocks
 /// while the thread is in `execve`.
 fn shows_kill(status: &str, stat: impl FnOnce() -> String) -> bool {
-    const SIGKILL_BIT: u64 = 1 << (nix::libc::SIGKILL - 1);
     /// Field 52 of proc_pid_stat(5), counted from field 3.
     const EXIT_CODE: usize = 49;
-    let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
-    let pending = |name: &str| field(name).and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    if (pending("SigPnd:") | pending("ShdPnd:")) & SIGKILL_BIT != 0 {
+    // No SIGKILL is added for a signal that dumps core, or that arrives while another one is pending.
+    let fatal = bit(Signal::SIGKILL) | (TERMINATING_SIGNALS & !mask(status, "SigCgt:"));
+    if deliverable(status) & fatal != 0 {
         return true;
     }
     let exit_code = || stat().rsplit_once(')')?.1.split_whitespace().nth(EXIT_CODE)?.parse::<i32>().ok();
-    field("VmSize:").is_none() && exit_code().is_some_and(|code| nix::libc::WIFSIGNALED(code))
+    !status.lines().any(|line| line.starts_with("VmSize:"))
+        && exit_code().is_some_and(|code| nix::libc::WIFSIGNALED(code))
 }
 
 #[cfg(test)]
@@ -183,13 +241,34 @@ mod tests {
     fn only_a_fatal_signal_counts_as_a_kill() {
         for (case, status, exit_code, killed) in [
             ("running", "VmSize:\t1 kB\nSigPnd:\t0000\nShdPnd:\t0000", 0, false),
-            ("handles SIGINT", "VmSize:\t1 kB\nSigPnd:\t0000\nShdPnd:\t0002", 0, false),
+            ("handles SIGINT", "VmSize:\t1 kB\nSigPnd:\t0000\nShdPnd:\t0002\nSigCgt:\t0002", 0, false),
+            ("fatal SIGQUIT", "VmSize:\t1 kB\nShdPnd:\t0004\nSigCgt:\t0002", 0, true),
+            ("blocks SIGTERM", "VmSize:\t1 kB\nShdPnd:\t4000\nSigBlk:\t4000", 0, false),
             ("fatal SIGTERM", "VmSize:\t1 kB\nSigPnd:\t0100\nShdPnd:\t4000", 0, true),
             ("exits after SIGTERM", "SigPnd:\t0000\nShdPnd:\t4000", 15, true),
             ("exits with status 1", "SigPnd:\t0000\nShdPnd:\t0000", 256, false),
         ] {
             assert_eq!(shows_kill(status, || format!("7 (a) b) D {}{exit_code}\n", "0 ".repeat(48))), killed, "{case}");
         }
-        assert!(!is_killed(std::process::id()));
+        assert!(!should_interrupt(std::process::id(), true, true));
+    }
+
+    #[test]
+    fn handled_signals_interrupt_system_calls_but_not_page_faults() {
+        for (signal, with_agent, without_agent) in [
+            (Signal::SIGINT, true, true),
+            (Signal::SIGTERM, false, true),
+            (Signal::SIGALRM, false, true),
+            (Signal::SIGCHLD, false, false),
+            (Signal::SIGURG, false, false),
+            (Signal::SIGPROF, false, false),
+            (Signal::SIGWINCH, false, false),
+        ] {
+            let (status, reading) = (format!("ShdPnd:\t{:016x}", bit(signal)), || "0 0x3 0x7f00".to_owned());
+            assert_eq!(shows_interrupt(&status, false, reading), with_agent, "{signal}");
+            assert_eq!(shows_interrupt(&status, true, reading), without_agent, "{signal}");
+            assert!(!shows_interrupt(&status, true, || "-1 0x7ffd 0x7f00".to_owned()), "{signal} in a page fault");
+            assert!(!shows_interrupt(&format!("{status}\nSigBlk:\tffff"), true, reading), "{signal} is blocked");
+        }
     }
 }

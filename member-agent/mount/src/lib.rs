@@ -11,7 +11,7 @@
 //! | [`files`] | mount | where contents come from: the seam |
 //! | `opens` | mount | which inodes are open and how, and files that may be opened again |
 //! | `passthrough` | mount | whether the kernel reads complete files by itself |
-//! | `interrupt` | mount | ends the requests of callers that were killed |
+//! | `interrupt` | mount | ends the requests of callers that were killed or interrupted |
 //! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
 //! | `raw` | mount | the two calls that are not safe by their types |

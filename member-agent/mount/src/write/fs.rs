@@ -46,7 +46,7 @@ pub struct HomeFs {
     runtime: Handle,
 }
 
-/// Answers with the result or with the error. `$undo` gets a result that the kernel never sees, because the caller was killed.
+/// Answers with the result or with the error. `$undo` gets a result that the kernel never sees, because the caller was interrupted.
 macro_rules! respond {
     ($reply:ident, $done:expr, $good:expr) => {
         respond!($reply, $done, $good, |_| ())
@@ -72,7 +72,8 @@ impl HomeFs {
     #[must_use]
     pub fn new(home: Homes, news: Arc<WriteNotifier>, runtime: Handle) -> Self {
         let shared = Shared::new(home, news, TRANSFERS);
-        Self { shared: Arc::new(shared), requests: Requests::start(&runtime), runtime }
+        // No request of a writable mount waits for the agent.
+        Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
     }
 
     /// Returns a handle for inspecting the running file system.
