@@ -129,6 +129,35 @@ impl Device {
     }
 }
 
+/// Checks that this process and its children may mount.
+///
+/// # Errors
+/// With what is missing and how to provide it.
+pub fn check_privileges() -> io::Result<()> {
+    if lacks_sys_admin(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()) {
+        let user = nix::unistd::geteuid();
+        let message = format!(
+            "the agent runs as user {user} without CAP_SYS_ADMIN and cannot mount: run it as root, or read with \
+             `fluvial dataset cp` or `fluvial dataset s3`"
+        );
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
+    }
+    match OpenOptions::new().read(true).write(true).open(DEVICE) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+            let message = format!("the agent cannot open {DEVICE}: {error}; load the fuse module and allow the device");
+            Err(io::Error::new(error.kind(), message))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether a process's `status` in `/proc` shows that it does not have `CAP_SYS_ADMIN`.
+fn lacks_sys_admin(status: &str) -> bool {
+    const CAP_SYS_ADMIN: u64 = 1 << 21;
+    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    effective.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & CAP_SYS_ADMIN == 0)
+}
+
 /// Lazily unmounts a directory. Open files stay usable until closed.
 ///
 /// # Errors
@@ -248,6 +277,14 @@ pub fn raise_read_ahead(directory: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mounting_needs_cap_sys_admin() {
+        for (mask, lacks) in [("0000000000000000", true), ("00000000a80425fb", true), ("000001ffffffffff", false)] {
+            assert_eq!(lacks_sys_admin(&format!("CapPrm:\t0\nCapEff:\t{mask}\n")), lacks, "{mask}");
+        }
+        assert!(!lacks_sys_admin(""), "without /proc the mount is tried");
+    }
 
     #[test]
     fn mountinfo_line_is_parsed() {

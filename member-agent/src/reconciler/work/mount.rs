@@ -4,6 +4,7 @@ use std::path::Path;
 
 use fluvial_model::desired::MountWork;
 use fluvial_model::report::{MountReport, Problem, Report};
+use fluvial_mount::device;
 use fluvial_mount::serve::MountContent;
 
 use super::super::report::{self, WorkError};
@@ -21,6 +22,7 @@ impl WorkContext {
         work: &MountWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
+        device::check_privileges().map_err(|error| WorkError::new("CannotMount", &error, false))?;
         let shows = if work.homes.is_empty() {
             let root = work.root.parse()?;
             blocks::pull(&self.link, &self.blocks, root).await?;
