@@ -336,6 +336,9 @@ pub struct RestoreReport {
     pub snapshot: Option<SnapshotInfo>,
     /// When finished: the catalog objects saved in the snapshot, as JSON.
     pub catalog: Option<String>,
+    /// When finished: the permission bits of the top directory, unless they are 0755.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_mode: Option<u32>,
 }
 
 /// The result of a repository maintenance task.

@@ -78,6 +78,10 @@ fluvial dataset cp numbers:train/numbers.txt copy --force
 fluvial dataset cp numbers:train/numbers.txt one.txt
 cmp one.txt source/train/numbers.txt
 refuses 'has no "nothing"' fluvial dataset cp numbers:nothing copy
+mkdir -m 700 private && echo secret > private/file
+fluvial dataset create private --mount ./private --wait
+fluvial dataset cp private private-copy
+prints 700 stat -c %a private-copy
 
 # A rename takes credentials, shares and placements along.
 refuses 'holds a copy' fluvial dataset rename numbers digits

@@ -93,7 +93,12 @@ pub(super) async fn list(
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let (root, directory) = (version(&dataset, query.root.as_deref())?, path(query.path.as_deref())?);
     if query.stat {
-        let items = [named(directory.name().unwrap_or_default(), &look_up(&state, root, &directory).await?)];
+        let mut item = look_up(&state, root, &directory).await?;
+        let top_mode = dataset.status.as_ref().and_then(|status| status.top_mode).filter(|_| directory.is_root());
+        if let (Item::Directory { mode, .. }, Some(top_mode)) = (&mut item, top_mode) {
+            *mode = top_mode;
+        }
+        let items = [named(directory.name().unwrap_or_default(), &item)];
         let answer = json!({ "root": root, "path": directory.as_str(), "items": items, "next": null });
         return Ok(axum::Json(answer).into_response());
     }

@@ -55,6 +55,8 @@ pub struct Restored {
     pub entry: Option<Entry>,
     /// The copy's result.
     pub copy: CopyReport,
+    /// The mode of the top directory, if the snapshot records one.
+    pub top_mode: Option<u32>,
 }
 
 /// Starts or resumes a restore.
@@ -81,7 +83,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         // Dropping a lock waits for its thread and removes its file.
         let lock = opened.lock;
         let _ = tokio::task::spawn_blocking(move || drop(lock)).await;
-        Ok(Restored { snapshot: opened.snapshot, entry: opened.entry, copy: copied? })
+        Ok(Restored { snapshot: opened.snapshot, entry: opened.entry, copy: copied?, top_mode: opened.top_mode })
     }
     .boxed()
 }
@@ -91,6 +93,7 @@ struct Opened {
     snapshot: Snapshot,
     entry: Option<Entry>,
     root: Option<Root>,
+    top_mode: Option<u32>,
     lock: Lock,
 }
 
@@ -118,8 +121,9 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         let what = format!("snapshot {} has manifest root {root}, but its entry records {}", snapshot.id, entry.root);
         return Err(BackupError::Damaged { backend: at.to_owned(), what });
     }
+    let top_mode = top.mode;
     let backend = SnapshotBackend::new(backend, indexed, top, selection, repository.stop.clone());
-    Ok(Opened { backend, snapshot: summary, entry, root, lock })
+    Ok(Opened { backend, snapshot: summary, entry, root, top_mode, lock })
 }
 
 /// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.

@@ -49,6 +49,7 @@ async fn backup_is_restored_fully_or_partially() {
     let restored = bench.restore("whole", "latest", &[]).await.unwrap();
     assert_eq!(restored.copy.root, saved.root, "the same manifest, digests included");
     assert_eq!(describe(&bench.path("whole")), describe(&bench.path("source")));
+    assert_eq!(restored.top_mode, Some(0o700));
     let entry = restored.entry.unwrap();
     assert_eq!((entry.root, entry.dataset.name.as_str()), (saved.root.to_string(), "bert"));
 

@@ -241,7 +241,7 @@ fn complete(
         let message = format!("Storage {} was replaced meanwhile by one at another location", spec.storage);
         return Err(("StorageNotFound", message));
     }
-    let dataset = match inputs.dataset {
+    let mut dataset = match inputs.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();
             let mut known = dataset.status.unwrap_or_default();
@@ -263,6 +263,7 @@ fn complete(
         }
         None => made(inputs, report.catalog.as_deref(), &version, home),
     };
+    dataset.status.get_or_insert_default().top_mode = report.top_mode;
     let mut next = finish(inputs, status, OperationPhase::Complete, "Restored", &message);
     next.dataset = Some(dataset);
     Ok(next)

@@ -220,7 +220,12 @@ fn restored(catalog: Option<String>) -> RestoreReport {
         problem: None,
         unchanged_bytes: 0,
     };
-    RestoreReport { copy, snapshot: Some(SnapshotInfo { id: "f".repeat(64), ..SnapshotInfo::default() }), catalog }
+    RestoreReport {
+        copy,
+        snapshot: Some(SnapshotInfo { id: "f".repeat(64), ..SnapshotInfo::default() }),
+        catalog,
+        top_mode: Some(0o700),
+    }
 }
 
 #[test]
@@ -237,6 +242,7 @@ fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     let made = done.dataset.unwrap();
     assert_eq!((&made.spec, &made.metadata.labels), (&world.dataset.spec, &world.dataset.metadata.labels));
     let status = made.status.clone().unwrap();
+    assert_eq!(status.top_mode, Some(0o700));
     assert_eq!((status.homes.len(), status.root.as_deref(), status.observed_generation), (1, Some("restored"), 1));
     assert_eq!(
         crate::dataset_controller::rescan::request(&made, NOW),

@@ -56,8 +56,7 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
         None => super::root(client, namespace, name).await?,
     };
     let download = Download { client, dataset: super::path(namespace, name)?, root, force: arguments.force };
-    let entry =
-        if source.is_empty() { json!({ "name": name, "type": "directory" }) } else { download.find(source).await? };
+    let entry = if source.is_empty() { download.top(name).await? } else { download.find(source).await? };
     let mut target = arguments.destination;
     if target.is_dir() {
         target = inside(&target, &entry)?;
@@ -90,6 +89,14 @@ impl Download<'_> {
             bail!("the hub's answer has no items")
         };
         Ok((items, page["next"].as_str().map(str::to_owned)))
+    }
+
+    /// The top directory, as an entry called `name`.
+    async fn top(&self, name: &str) -> Result<Value> {
+        let query = [("root", self.root.as_str()), ("stat", "true")];
+        let found =
+            client::get(self.client, &client::with_query(&format!("{}/tree", self.dataset), query), JSON).await?;
+        Ok(json!({ "name": name, "type": "directory", "mode": found["items"][0]["mode"] }))
     }
 
     async fn find(&self, path: &str) -> Result<Value> {

@@ -25,7 +25,7 @@ const HOST: &str = "fluvial";
 
 /// Builds the report of an unfinished restore.
 pub(super) fn unfinished(copy: MigrateReport) -> Report {
-    Report::Restore(RestoreReport { copy, snapshot: None, catalog: None })
+    Report::Restore(RestoreReport { copy, snapshot: None, catalog: None, top_mode: None })
 }
 
 impl WorkContext {
@@ -147,6 +147,7 @@ impl WorkContext {
             copy: report::copied(&restored.copy),
             snapshot: Some(snapshot_info(restored.snapshot)),
             catalog: restored.entry.map(|entry| entry.catalog.to_string()),
+            top_mode: restored.top_mode.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE),
         }))
     }
 
