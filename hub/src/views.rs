@@ -17,6 +17,7 @@
 //! | `GET …/namespaces/NS/datasets/NAME/file?path=&root=&cluster=` | a file's bytes ([`mod@file`]) |
 //! | `POST …/namespaces/NS/datasets/NAME/access?machine=&cluster=&ttlSeconds=` | agents to read from, with keys ([`direct`]) |
 //! | `DELETE …/namespaces/NS/datasets/NAME/copies?storage=&cluster=` | its copies in Storages are removed ([`copies`]) |
+//! | `POST …/namespaces/NS/datasets/NAME/copies?to=` | its copies pass to another dataset ([`copies`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/clusters?machine=` | the clusters that can mount on a machine ([`machine`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
@@ -133,7 +134,10 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/access", post(direct::create)),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/clusters", get(machine::clusters)),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/check", post(storage::check)),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies", delete(copies::remove)),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies",
+            delete(copies::remove).post(copies::transfer),
+        ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(log::read)),
     ]
 }

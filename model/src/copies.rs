@@ -72,7 +72,7 @@ impl Filter<'_> {
     }
 }
 
-/// Why copies are not removed.
+/// Why copies are not removed or transferred.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
     #[error("it is already being deleted: remove the files of its copies by hand")]
@@ -81,6 +81,10 @@ pub enum Refusal {
     InUse(String),
     #[error("{0} is its only copy and it has no other source: migrate it to another Storage, or delete the dataset")]
     OnlyCopy(String),
+    #[error(
+        "dataset {0} cannot take its copies: it must be an idle dataset of the hub with the same sources and no copies"
+    )]
+    UnfitRecipient(String),
 }
 
 /// Marks the chosen copies for removal, and returns them. With a filter, the dataset must keep a source or a current copy;
@@ -107,6 +111,42 @@ pub fn remove(dataset: &mut Dataset, filter: Filter<'_>) -> Result<Vec<Home>, Re
     }
     status.homes.iter_mut().filter(|home| filter.matches(home)).for_each(|home| home.state = HomeState::Removing);
     Ok(chosen)
+}
+
+/// Gives the copies of `from`, and the version that they hold, to the dataset that replaces it under another name. No file moves,
+/// and the sources need not exist any more.
+///
+/// # Errors
+/// See [`Refusal`]; nothing is changed then.
+pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
+    let sources = |dataset: &Dataset| -> Vec<String> {
+        dataset.spec.mounts.iter().map(|mount| format!("{}={}", mount.mount_point, mount.tree_path())).collect()
+    };
+    let is_fit = sources(from) == sources(to)
+        && to.metadata.name != from.metadata.name
+        && to.metadata.deletion_timestamp.is_none()
+        && crate::offer::cluster_of(to).is_none()
+        && to.status.as_ref().is_none_or(|status| status.homes.is_empty() && status.operation_ref.is_empty());
+    if !is_fit {
+        return Err(Refusal::UnfitRecipient(to.metadata.name.clone()));
+    }
+    if from.metadata.deletion_timestamp.is_some() {
+        return Err(Refusal::Deleting);
+    }
+    let Some(status) = from.status.as_mut().filter(|status| !status.homes.is_empty()) else { return Ok(()) };
+    if let Some((kind, names)) = status.operation_ref.iter().next() {
+        return Err(Refusal::InUse(format!("{kind} {names}")));
+    }
+    let is_current = status.observed_generation == from.metadata.generation;
+    let observed_generation = if is_current { to.metadata.generation } else { 0 };
+    let engines = to.status.take().unwrap_or_default().engines;
+    let mut moved = DatasetStatus { observed_generation, engines, ..status.clone() };
+    for condition in &mut moved.conditions {
+        condition.observed_generation = observed_generation;
+    }
+    to.status = Some(moved);
+    status.homes.clear();
+    Ok(())
 }
 
 #[cfg(test)]
@@ -152,6 +192,22 @@ mod tests {
                 assert_eq!(status.conditions[0].message, "file:///st/default/d/1 (Storage st, cluster a)");
             }
         }
+    }
+
+    #[test]
+    fn transferred_copies_have_one_owner_and_keep_their_version() {
+        let [mut old, mut new] = ["old", "new"].map(|name| Dataset::new("default", name, DatasetSpec::default()));
+        (old.metadata.generation, new.metadata.generation) = (3, 1);
+        old.status = Some(DatasetStatus { observed_generation: 3, ..status(&["one"]) });
+        let with_copy = Dataset { status: Some(status(&["two"])), ..new.clone() };
+        let mut other_source = new.clone();
+        other_source.spec.mounts.push(crate::kinds::Mount::default());
+        for mut unfit in [old.clone(), with_copy, other_source] {
+            assert!(matches!(transfer(&mut old, &mut unfit), Err(Refusal::UnfitRecipient(_))));
+        }
+        transfer(&mut old, &mut new).unwrap();
+        assert_eq!(new.status, Some(DatasetStatus { observed_generation: 1, ..status(&["one"]) }));
+        assert!(old.status.unwrap().homes.is_empty());
     }
 
     #[test]

@@ -83,8 +83,13 @@ fluvial dataset create private --mount ./private --wait
 fluvial dataset cp private private-copy
 prints 700 stat -c %a private-copy
 
-# A rename takes credentials, shares and placements along.
-refuses 'holds a copy' fluvial dataset rename numbers digits
+# A rename takes copies, credentials, shares and placements along.
+fluvial migrate private --to archive --wait
+rm -r private
+fluvial dataset rename private archived
+prints secret fluvial dataset cat archived:file
+fluvial dataset delete archived --remove-copies
+test -z "$(find archive -path '*/private/*' -name file)"
 fluvial dataset create packs --mount s3://tour/restic "${s3[@]}"
 fluvial dataset share packs --with-group vision
 fluvial placement create packs --dataset packs --cluster a

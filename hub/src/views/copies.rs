@@ -1,16 +1,19 @@
-//! Removes a dataset's copies from Storages: marks them here, and the planner has agents delete the files.
+//! A dataset's copies in Storages: marks them so that the planner has agents delete the files, or gives them to another dataset.
 
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use fluvial_model::access::ActionTarget;
 use fluvial_model::copies::{self, Filter};
-use fluvial_model::kinds::{Cluster, ClusterState, Dataset};
+use fluvial_model::kinds::{Cluster, ClusterState, DATA_GROUP, Dataset};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::Consistency;
 use serde_json::json;
 
 use super::{ViewsState, subject};
+use crate::access::Verb;
+use crate::api::allowed;
 use crate::api::options::Options;
 use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
@@ -50,4 +53,48 @@ pub(super) async fn remove(
     }
     let uris: Vec<String> = chosen.into_iter().map(|home| home.uri).collect();
     Ok((StatusCode::ACCEPTED, axum::Json(json!({ "removing": uris }))).into_response())
+}
+
+/// `POST datasets/NAME/copies?to=&dryRun=`. One transaction changes both datasets, so a copy always has exactly one owner.
+pub(super) async fn transfer(
+    State(state): State<ViewsState>,
+    Path((namespace, name)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+    extensions: Extensions,
+) -> Result<Response, ApiError> {
+    let options = Options::parse(query.as_deref())?;
+    let Some(recipient) = options.text("to").filter(|to| !to.is_empty()) else {
+        return Err(ApiError::BadRequest("`to` must name the dataset that takes the copies".to_owned()));
+    };
+    // The files become readable through the recipient.
+    for (verb, subresource, name) in [(Verb::Get, "file", name.as_str()), (Verb::Update, "", recipient)] {
+        let on = ActionTarget::Resource {
+            group: DATA_GROUP,
+            resource: "datasets",
+            subresource,
+            namespace: &namespace,
+            name,
+        };
+        allowed(&extensions, verb, on, None)?;
+    }
+    let from = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
+    let mut from = from.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
+    let to = state.objects.get::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
+    let mut to = to.ok_or_else(|| ApiError::NotFound(subject(recipient)))?;
+    copies::transfer(&mut from.object, &mut to.object)
+        .map_err(|refusal| ApiError::Conflict { subject: subject(&name), message: refusal.to_string() })?;
+    if !options.dry_run()? {
+        let act = AuditAction::of_fleet("transfer", "datasets/copies", &name);
+        let objects = state.objects.recorded(&Origin::of(&extensions), act, 200, &state.issuer.clock);
+        let mut txn = Txn::replace(from.object.key(), from.revision, objects.encode(&from.object)?);
+        let second = Txn::replace(to.object.key(), to.revision, objects.encode(&to.object)?);
+        txn.compares.extend(second.compares);
+        txn.ops.extend(second.ops);
+        if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
+            let message = format!("dataset {name} or {recipient} was changed at the same time: try again");
+            return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
+        }
+    }
+    let uris: Vec<String> = to.object.status.unwrap_or_default().homes.into_iter().map(|home| home.uri).collect();
+    Ok(axum::Json(json!({ "transferred": uris })).into_response())
 }

@@ -88,7 +88,7 @@ fn needed<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarg
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "dataprocesses", name, subresource @ "log"],
         ) => Some((Verb::Get, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
         (
-            &Method::DELETE,
+            &Method::DELETE | &Method::POST,
             ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
         ) => Some((Verb::Delete, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
         (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),

@@ -123,13 +123,6 @@ async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     if let Some(cluster) = fluvial_model::offer::cluster_of(dataset) {
         bail!("it is defined in the Kubernetes cluster \"{cluster}\"");
     }
-    if let Some(home) = dataset.status.as_ref().and_then(|status| status.homes.first()) {
-        bail!(
-            "storage \"{}\" holds a copy under this name, at {}: create a new dataset instead",
-            home.storage,
-            home.uri
-        );
-    }
     for mount in objects::list::<DatasetMount>(client, namespace).await? {
         ensure!(
             mount.spec.dataset != name,
@@ -150,7 +143,7 @@ async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     Ok(())
 }
 
-/// Moves shares and placements to the new dataset, and deletes the old one.
+/// Moves shares, placements and copies to the new dataset, and deletes the old one.
 async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
     let (namespace, name) = (&old.metadata.namespace, &old.metadata.name);
     match Shares::read(client, old).await {
@@ -174,6 +167,11 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
             let patch = json!({ "spec": { "datasets": { "names": names } } });
             client::write(client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
         }
+    }
+    if old.status.as_ref().is_some_and(|status| !status.homes.is_empty()) {
+        let copies = format!("{}/copies", path(namespace, name)?);
+        let transfer = client::with_query(&copies, [("to", new.metadata.name.as_str())]);
+        client::write(client, Method::POST, &transfer, None).await.context("transferring its copies")?;
     }
     delete::remove(client, &path(namespace, name)?).await.map(drop)
 }

@@ -82,6 +82,7 @@ const LINES: &[Line] = &[
     ("POST", "/apis/fluvial.io/v1alpha1/hubs/keys/authority", "{fleet}/hubs/keys/{key}", Open::Righted, 400),
     ("GET", "/metrics", "/metrics", Open::Righted, 200),
     ("DELETE", "{dataset}/copies", "{dataset}/copies", Open::Righted, 404),
+    ("POST", "{dataset}/copies?to=other", "{dataset}/copies", Open::Righted, 404),
     ("GET", "{dataset}/tree", "{dataset}/tree", Open::Righted, 404),
     ("GET", "{dataset}/diff?from=x", "{dataset}/diff", Open::Righted, 404),
     ("GET", "{dataset}/clusters?machine=x", "{dataset}/clusters", Open::Righted, 200),
