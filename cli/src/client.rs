@@ -3,12 +3,14 @@
 //! Invariants: a write is retried only if the hub reports that nothing was changed; every request has a timeout; errors
 //! never include the request body.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use http::header::{ACCEPT, CONTENT_TYPE};
-use http::{Method, Request, Response, StatusCode};
+use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::core::Status;
@@ -19,6 +21,8 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tower::BoxError;
 use tower::util::MapErrLayer;
+
+use crate::output;
 
 /// The response timeout: the hub's longest allowed query plus network time.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -269,7 +273,7 @@ pub(crate) async fn get(client: &Client, path: &str, accept: &'static str) -> Re
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
-/// Sends JSON of a media type, and reads JSON.
+/// Sends JSON of a media type, prints the hub's warnings, and reads JSON.
 ///
 /// # Errors
 /// See [`Failure`].
@@ -280,8 +284,24 @@ pub(crate) async fn write(
     content: Option<(&'static str, &Value)>,
 ) -> Result<Value, Failure> {
     let content = content.map(|(media, body)| (media, body.to_string().into_bytes()));
-    let text = bytes(client, Call { method, path, content, accept: JSON }).await?;
+    let answer = open(client, Call { method, path, content, accept: JSON }).await?;
+    print_warnings(answer.headers());
+    let text = collect(path, answer).await?;
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
+}
+
+/// Prints each warning once, even if a command sends an object several times, as in a dry run before the write.
+fn print_warnings(headers: &HeaderMap) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    for header in headers.get_all(WARNING) {
+        let header = String::from_utf8_lossy(header.as_bytes());
+        // The text is quoted and escaped like a JSON string.
+        let text = header.strip_prefix("299 - ").and_then(|quoted| serde_json::from_str::<String>(quoted).ok());
+        let text = text.as_deref().unwrap_or(&header);
+        if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned()) {
+            eprintln!("warning: {}", output::plain(text));
+        }
+    }
 }
 
 /// Posts a JSON body and returns the response text.

@@ -199,6 +199,9 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         // The known version remains valid.
         return;
     }
+    if all_failed {
+        reported.extend(misspelt_options(&dataset.spec));
+    }
     let reason = if all_failed { "SourceUnreadable" } else { "Waiting" };
     let message = if reported.is_empty() {
         "waiting for a Ready cluster that can read the mounts".to_owned()
@@ -206,6 +209,13 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
         reported.join("; ")
     };
     condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, reason, &message);
+}
+
+/// Likely causes of a failed scan. Users of a member cluster never see the warnings of the hub's API.
+fn misspelt_options(spec: &DatasetSpec) -> BTreeSet<String> {
+    let plain = spec.mounts.iter().flat_map(|mount| mount.options.keys()).chain(spec.shared_options.keys());
+    let secret = spec.mounts.iter().flat_map(|mount| &mount.encrypt_options).chain(&spec.shared_encrypt_options);
+    plain.chain(secret.map(|option| &option.name)).map(String::as_str).filter_map(crate::dialect::misspelling).collect()
 }
 
 /// Sources that were empty or missing are polled until they have files and two scans agree: the first scan that finds any is

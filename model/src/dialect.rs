@@ -4,7 +4,11 @@
 //! Covers Alluxio, Jindo, Hadoop's S3A, JuiceFS, Curvine and Fluid's ThinRuntime example. The native name takes
 //! precedence over an alias.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use crate::names::printable;
 
 /// An option and its aliases.
 struct Name {
@@ -76,6 +80,48 @@ const NAMES: [Name; 8] = [
 
 /// Prefixes of engine-specific options.
 const ENGINES: [&str; 3] = ["alluxio.", "fs.", "aws."];
+
+/// How many edits away from an alias a name is taken for a misspelling of it.
+const MAX_TYPOS: usize = 2;
+/// Warnings for one object: clients limit the number of headers.
+const MAX_WARNINGS: usize = 10;
+
+fn aliases() -> impl Iterator<Item = &'static str> {
+    NAMES.into_iter().flat_map(|name| name.others.iter().copied())
+}
+
+/// Whether `key` is a dotted name that no backend reads. It cannot be refused, because an external engine may know it.
+fn is_ignored(key: &str) -> bool {
+    key.contains('.') && !aliases().any(|alias| alias == key)
+}
+
+/// A hint, if `key` is ignored and nearly an alias.
+#[must_use]
+pub fn misspelling(key: &str) -> Option<String> {
+    if !is_ignored(key) {
+        return None;
+    }
+    let similar = aliases().filter(|alias| alias.len().abs_diff(key.len()) <= MAX_TYPOS);
+    let (typos, alias) = similar.map(|alias| (strsim::osa_distance(key, alias), alias)).min()?;
+    (typos <= MAX_TYPOS).then(|| format!("option `{}` is not known: did you mean `{alias}`?", printable(key)))
+}
+
+/// Warnings for the ignored options in the spec of a Dataset, Storage or BackupRepository.
+#[must_use]
+pub fn warnings(spec: &Value) -> Vec<String> {
+    let mut keys = BTreeSet::new();
+    for location in spec["mounts"].as_array().into_iter().flatten().chain([spec]) {
+        for (plain, secret) in [("options", "encryptOptions"), ("sharedOptions", "sharedEncryptOptions")] {
+            keys.extend(location[plain].as_object().into_iter().flatten().map(|(key, _)| key.as_str()));
+            keys.extend(location[secret].as_array().into_iter().flatten().filter_map(|option| option["name"].as_str()));
+        }
+    }
+    let warning = |key: &str| {
+        misspelling(key)
+            .unwrap_or_else(|| format!("option `{}` has no effect unless an external engine reads it", printable(key)))
+    };
+    keys.into_iter().filter(|key| is_ignored(key)).take(MAX_WARNINGS).map(warning).collect()
+}
 
 /// Whether `key` is an alias of a secret option.
 #[must_use]
@@ -166,6 +212,20 @@ mod tests {
             let given = BTreeMap::from([(name.to_owned(), text.to_owned())]);
             assert_eq!(options("s3", &given)["endpoint"], expected);
         }
+    }
+
+    #[test]
+    fn ignored_dotted_options_are_named_in_warnings() {
+        let spec = serde_json::json!({
+            "mounts": [{ "options": { "fs.s3a.endpiont": "e", "fs.s3.region": "r", "region": "r", "x.y": "z" } }],
+            "sharedEncryptOptions": [{ "name": "aws.secretkey" }, { "name": "aws.accessKeyId" }],
+        });
+        let expected = [
+            "option `aws.secretkey` is not known: did you mean `aws.secretKey`?",
+            "option `fs.s3a.endpiont` is not known: did you mean `fs.s3a.endpoint`?",
+            "option `x.y` has no effect unless an external engine reads it",
+        ];
+        assert_eq!(warnings(&spec), expected);
     }
 
     #[test]

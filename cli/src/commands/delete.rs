@@ -5,7 +5,7 @@ pub(crate) mod copies;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use http::Method;
 use kube::Client;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use self::copies::{CopyOptions, Target};
 use crate::args::{Namespace, duration};
-use crate::client::{self, Call, Failure, JSON, RESPONSE_TIMEOUT};
+use crate::client::{self, JSON};
 use crate::kinds::Kinds;
 use crate::output;
 
@@ -62,16 +62,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 /// # Errors
 /// With what the hub says.
 pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>> {
-    let response = client::open(client, Call { method: Method::DELETE, path, content: None, accept: JSON }).await?;
-    for header in response.headers().get_all(http::header::WARNING) {
-        let header = String::from_utf8_lossy(header.as_bytes());
-        // The text is quoted and escaped like a JSON string.
-        let text = header.strip_prefix("299 - ").and_then(|quoted| serde_json::from_str::<String>(quoted).ok());
-        eprintln!("warning: {}", output::plain(text.as_deref().unwrap_or(&header)));
-    }
-    let body = tokio::time::timeout(RESPONSE_TIMEOUT, response.into_body().collect_bytes()).await;
-    let body = body.map_err(|_| Failure::Silent)?.context("reading the hub's answer")?;
-    let answer: Value = serde_json::from_slice(&body).context("reading the hub's answer")?;
+    let answer = client::write(client, Method::DELETE, path, None).await?;
     let done = answer.get("kind").and_then(Value::as_str) == Some("Status");
     Ok((!done).then_some(answer))
 }

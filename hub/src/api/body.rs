@@ -10,9 +10,11 @@ use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
+use fluvial_model::dialect;
 use fluvial_model::field::FieldErrors;
 use fluvial_model::field::Path;
-use fluvial_model::resource::{DecodeError, Kind};
+use fluvial_model::kinds::{BackupRepository, Dataset, Storage};
+use fluvial_model::resource::{DecodeError, Kind, Resource as _};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -210,7 +212,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     unknown.sort_unstable();
     unknown.dedup();
     let warnings: Vec<String> = unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect();
-    let warnings = match validation {
+    let mut warnings = match validation {
         FieldValidation::Strict if !warnings.is_empty() => {
             return Err(bad(format!(
                 "{} in version \"{}\" cannot be handled as a {}: strict decoding error: {}",
@@ -226,6 +228,9 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     let mut object = decoded.object;
     if info.secret {
         fold_secret(name, kind, &mut object)?;
+    }
+    if [Dataset::INFO.kind, Storage::INFO.kind, BackupRepository::INFO.kind].contains(&info.kind) {
+        warnings.extend(dialect::warnings(&object["spec"]));
     }
     Ok(Incoming { object, warnings })
 }
