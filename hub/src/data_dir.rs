@@ -219,7 +219,7 @@ impl DataDirectory {
             return Err(DataDirError::Taken { path: self.directory.clone() });
         }
         let failed = |source| DataDirError::Create { path: self.directory.clone(), source };
-        fs::create_dir_all(&self.directory).map_err(failed)
+        files::create_private_dir(&self.directory).map_err(failed)
     }
 
     /// Reads the hub's record.

@@ -87,7 +87,8 @@ impl DataDir {
     /// [`Error::Directory`].
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, Error> {
         let dir = dir.into();
-        std::fs::create_dir_all(&dir).map_err(|source| Error::Directory { dir: dir.display().to_string(), source })?;
+        files::create_private_dir(&dir)
+            .map_err(|source| Error::Directory { dir: dir.display().to_string(), source })?;
         Ok(Self(dir))
     }
 

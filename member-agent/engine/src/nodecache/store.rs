@@ -5,6 +5,7 @@
 //! which is removed at startup.
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -141,6 +142,8 @@ impl Store {
         for (number, tier) in tiers.iter().enumerate() {
             let unfinished = tier.dir.join(UNFINISHED);
             fs::create_dir_all(&unfinished).map_err(failed("make directory", &unfinished))?;
+            make_private(&unfinished);
+            make_private(&tier.dir.join(OBJECTS));
             let partial_files =
                 suspended.iter().filter(|suspended| suspended.tier == number).map(|found| found.file.file.clone());
             remove_others(&unfinished, &partial_files.collect())?;
@@ -399,6 +402,15 @@ fn entries(dir: &Path) -> Result<Vec<fs::DirEntry>, EngineError> {
         Ok(entries) => entries.collect::<Result<Vec<_>, _>>().map_err(failed("list", dir)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(failed("list", dir)(error)),
+    }
+}
+
+/// Keeps other users out of a directory: a cached file has neither its source's mode nor that of the directories above it.
+/// A tier that is full or read-only must not stop the agent.
+fn make_private(directory: &Path) {
+    let restrict = |()| fs::set_permissions(directory, fs::Permissions::from_mode(0o700));
+    if let Err(error) = fs::create_dir_all(directory).and_then(restrict) {
+        tracing::warn!(%error, directory = %directory.display(), "cannot make the cache directory private");
     }
 }
 

@@ -1,7 +1,7 @@
 //! The contract suite, and tests specific to the node cache: tiers and crash recovery.
 
 use std::fs;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -90,6 +90,9 @@ async fn crash_leftovers_are_removed_and_corrupt_files_refetched() {
     let tier = bed.engine_directory().join("SSD");
     let kept = files_below(&tier.join("objects"));
     assert_eq!(kept.len(), 2);
+    for private in ["objects", "unfinished"] {
+        assert_eq!(tier.join(private).metadata().unwrap().mode() & 0o777, 0o700, "{private}");
+    }
     fs::create_dir_all(tier.join("objects/ff")).unwrap();
     fs::write(tier.join("objects/ff/stranger"), b"left over").unwrap();
     fs::write(tier.join("unfinished/7"), b"half").unwrap();

@@ -1,5 +1,6 @@
 //! Space in a tier: reservations, eviction on demand and background eviction.
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -232,7 +233,7 @@ impl Reservation {
         let file = object_path(&tier.dir, id);
         let directory = file.parent().unwrap_or(&tier.dir);
         let write = || {
-            fs::create_dir_all(directory)?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
             fs::rename(self.path(), &file)
         };
         if let Err(error) = write() {
