@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use clap_complete::Shell;
 
-use super::operation;
+use super::{hub, operation};
 use crate::kinds::Kinds;
 use crate::{client, nouns, objects, output};
 
@@ -73,7 +73,7 @@ pub(crate) struct Names {
 /// What an unfinished command line expects next.
 #[derive(Default)]
 struct Expected<'a> {
-    /// A kind; or `op` for operations of all kinds, `kind` for the kinds themselves.
+    /// A kind; or `op` for operations of all kinds, `kind` for the kinds themselves, `hub` for hubs.
     noun: &'a str,
     namespace: Option<&'a str>,
     kubeconfig: Option<PathBuf>,
@@ -117,6 +117,7 @@ fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<E
             id
         }
         ("to", ["migrate" | "restore"]) => "storage",
+        ("id", ["hub", "remove"]) => "hub",
         ("what", ["unmount"]) => "mounts",
         ("place", ["dataset", _]) => "dataset",
         _ if option.is_some() || path.contains(&"create") => return None,
@@ -141,6 +142,10 @@ pub(crate) async fn names(
         let namespace = expected.namespace.unwrap_or_else(|| client.default_namespace());
         let resources = match expected.noun {
             "kind" => return Ok(kinds.plurals()),
+            "hub" => {
+                let hubs = hub::members(&client).await?;
+                return Ok(hubs.iter().filter_map(|hub| hub["name"].as_str()).map(str::to_owned).collect());
+            }
             "op" => operation::KINDS.iter().map(|info| info.plural).collect(),
             noun => vec![noun],
         };
@@ -177,6 +182,7 @@ mod tests {
             ("storage create", None),
             ("op logs --namespace=team", Some("op")),
             ("dataset share d --with", Some("users")),
+            ("hub delete", Some("hub")),
             ("dataset", None),
         ] {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();

@@ -74,8 +74,11 @@ pub(crate) struct Rescan {
     #[command(flatten)]
     namespace: Namespace,
     /// Do not wait for the scan.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
+    /// The default; accepted because other commands need it.
+    #[arg(long, hide = true)]
+    wait: bool,
     /// How long to wait.
     #[arg(long, default_value = "10m", value_parser = duration)]
     timeout: Duration,
@@ -155,7 +158,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 
 /// Requests a scan, and waits for it unless `--no-wait` is given.
 async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
-    let Rescan { name, namespace, no_wait, timeout } = arguments;
+    let Rescan { name, namespace, no_wait, timeout, .. } = arguments;
     let namespace = namespace.of(client);
     let request = jiff::Timestamp::now().to_string();
     let patch = json!({ "metadata": { "annotations": { rescan::REQUESTED: request } } });

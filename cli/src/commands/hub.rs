@@ -96,7 +96,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Snapshot(snapshot::Command),
     /// Remove a hub permanently and revoke its certificates.
-    #[command(alias = "leave")]
+    #[command(alias = "leave", visible_alias = "delete")]
     Remove {
         /// Its id or name, as `members` shows them.
         id: String,
@@ -176,7 +176,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
-async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
+pub(super) async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
     let mut list = client::get(client, HUBS, JSON).await?;
     match list.get_mut("items").map(Value::take) {
         Some(Value::Array(items)) => Ok(items),

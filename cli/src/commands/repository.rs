@@ -103,8 +103,11 @@ pub(crate) struct Create {
     #[arg(long, value_name = "DURATION", default_value = "")]
     keep_within: String,
     /// Do not wait until it can be used.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
+    /// The default; accepted because other commands need it.
+    #[arg(long, hide = true)]
+    wait: bool,
     /// How long to wait.
     #[arg(long, default_value = "2m", value_parser = duration)]
     timeout: Duration,

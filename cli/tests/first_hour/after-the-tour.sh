@@ -80,6 +80,7 @@ cmp one.txt source/train/numbers.txt
 refuses 'has no "nothing"' fluvial dataset cp numbers:nothing copy
 mkdir -m 700 private && echo secret > private/file
 fluvial dataset create private --mount ./private --wait
+fluvial dataset rescan private --wait
 fluvial dataset cp private private-copy
 prints 700 stat -c %a private-copy
 

@@ -72,7 +72,9 @@ pub(crate) fn location_uri(location: &str) -> Result<String> {
         return Ok(format!("file://{location}"));
     }
     let folder = Path::new(location).canonicalize();
-    let folder = folder.with_context(|| format!("\"{location}\" is not a URI, and no folder here has that name"))?;
+    let folder = folder.with_context(|| {
+        format!("\"{location}\" is not a URI, and no folder here has that name: create it, or give an absolute path")
+    })?;
     let folder = folder.to_str().context("the folder's path is not UTF-8")?;
     Ok(format!("file://{folder}"))
 }
