@@ -4,7 +4,7 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::access::ActionTarget;
-use fluvial_model::copies::{self, Filter};
+use fluvial_model::copies::{self, Filter, Refusal};
 use fluvial_model::kinds::{Cluster, ClusterState, DATA_GROUP, Dataset};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
@@ -81,8 +81,11 @@ pub(super) async fn transfer(
     let mut from = from.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
     let to = state.objects.get::<Dataset>(&namespace, recipient, Consistency::Linearizable).await?;
     let mut to = to.ok_or_else(|| ApiError::NotFound(subject(recipient)))?;
-    copies::transfer(&mut from.object, &mut to.object)
-        .map_err(|refusal| ApiError::Conflict { subject: subject(&name), message: refusal.to_string() })?;
+    copies::transfer(&mut from.object, &mut to.object).map_err(|refusal| match refusal {
+        // A dataset's status names a migration for a moment after it has ended.
+        Refusal::InUse(_) => ApiError::Unavailable { message: refusal.to_string(), retry_after_seconds: 1 },
+        _ => ApiError::Conflict { subject: subject(&name), message: refusal.to_string() },
+    })?;
     if !options.dry_run()? {
         let act = AuditAction::of_fleet("transfer", "datasets/copies", &name);
         let objects = state.objects.recorded(&Origin::of(&extensions), act, 200, &state.issuer.clock);
