@@ -11,79 +11,9 @@
 
 pub mod accept;
 mod connection;
+mod handler;
 pub mod reverse;
 mod unauthenticated;
 
-use std::future::Future;
-use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-
-use axum::body::Body;
-use axum::http::{Request, Response};
-use hyper::body::Incoming;
-use tokio::io::DuplexStream;
-use tokio::sync::watch;
-
 pub use self::accept::{RunningServer, serve};
-use crate::identity::{TrustDomain, Verified};
-use crate::reload::Reloadable;
-use crate::revocation::DenyList;
-
-/// The remote end of a connection; available in every request's extensions.
-#[derive(Debug, Clone)]
-pub struct Peer {
-    /// The remote address.
-    pub address: SocketAddr,
-    /// The peer's verified certificate, if it presented one.
-    pub verified: Option<Arc<Verified>>,
-    /// Set in place of `verified` if the certificate is genuine but had expired at the handshake. Such a connection has the
-    /// limits of an unauthenticated one, and is good for a renewal only.
-    pub expired: Option<Arc<Verified>>,
-    /// Set by the request handler once a request has authenticated by token. The connection may then stay open without
-    /// a certificate.
-    pub known: Arc<AtomicBool>,
-}
-
-/// The credentials and deny list used to authenticate connections.
-#[derive(Debug, Clone)]
-pub struct Guard {
-    /// The server's TLS credentials.
-    pub credentials: Arc<Reloadable>,
-    /// The trust domain whose certificates are accepted.
-    pub trust_domain: TrustDomain,
-    /// The revoked certificates and identities.
-    pub denied: Arc<DenyList>,
-    /// Changes whenever `denied` does; 0 until it was read for the first time.
-    pub denied_changed: watch::Receiver<u64>,
-}
-
-/// Per-connection resource limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    /// Maximum concurrent requests.
-    pub streams: u32,
-    /// The flow-control window per stream, in bytes.
-    pub stream_window: u32,
-    /// The flow-control window per connection, in bytes.
-    pub connection_window: u32,
-}
-
-/// The future of a response.
-pub type Answer = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
-
-/// The request handler: authorizes requests, denying by default, and passes them to the services.
-pub trait RequestHandler: Send + Sync + 'static {
-    /// The limits for this peer's connection.
-    fn limits(&self, peer: &Peer) -> Limits;
-
-    /// Answers one request.
-    fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer;
-
-    /// Accepts a [`reverse`] connection for the given purpose, and returns the stream to connect it to. `None` if no
-    /// such connection is expected.
-    fn reversed(&self, _peer: &Peer, _purpose: &str) -> Option<DuplexStream> {
-        None
-    }
-}
+pub use self::handler::{Answer, Guard, Limits, Peer, RequestHandler};

@@ -7,10 +7,11 @@
 //! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
 //! a `Status`.
 //!
-//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`Rights`] to the
+//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`Rights`](crate::rights::Rights) to the
 //! request).
 
 pub mod body;
+mod checks;
 pub mod continuation;
 mod copies;
 pub mod defaults;
@@ -35,6 +36,7 @@ mod scale;
 pub mod selection;
 mod shared_mounts;
 pub mod special;
+mod state;
 pub mod stored;
 pub mod table;
 pub mod watch;
@@ -43,8 +45,6 @@ pub mod write;
 
 #[cfg(test)]
 pub(crate) mod tests;
-
-use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -55,54 +55,18 @@ use fluvial_model::kinds::FLUVIAL_GROUP;
 use fluvial_model::names::printable;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{Extensions, Method, StatusCode};
+use http::{Method, StatusCode};
 
-use self::namespaces::Namespaces;
-use self::options::Options;
-use self::watches::Watches;
-use crate::access::{Caller, Denied, Verb, authorize};
-use crate::audit::{AuditAction, Origin};
-use crate::catalog::{QueryEngine, RowFilter};
-use crate::clock::SharedClock;
-use crate::objects::Objects;
-use crate::path::{self, Part, Target};
-use crate::rights::Rights;
-use crate::status::{ApiError, Subject, json_response};
-
+use self::checks::wrong_method;
+pub(crate) use self::checks::{allowed, caller};
 pub use self::defaults::{DEFAULT_NAMESPACE, ensure_defaults, ensure_roles};
 pub use self::garbage::{Collected, collect_garbage};
-
-/// State shared by all handlers.
-#[derive(Clone)]
-pub struct ApiState {
-    pub objects: Objects,
-    pub clock: SharedClock,
-    pub catalog: Arc<QueryEngine>,
-    pub watches: Watches,
-    pub namespaces: Namespaces,
-}
-
-impl ApiState {
-    /// A per-request copy whose writes are audited as `verb` on `target`.
-    fn recorded(&self, extensions: &Extensions, verb: Verb, target: &Target) -> Self {
-        let origin = Origin::of(extensions);
-        let part = match target.part {
-            Part::Whole => "",
-            Part::Status => "/status",
-            Part::Scale => "/scale",
-        };
-        let act = AuditAction {
-            verb: verb.as_str().to_owned(),
-            api_group: target.kind.info.group.to_owned(),
-            resource: format!("{}{part}", target.kind.info.plural),
-            namespace: target.namespace_text().to_owned(),
-            name: target.name.clone().unwrap_or_default(),
-        };
-        let code = if verb == Verb::Create { StatusCode::CREATED } else { StatusCode::OK };
-        let objects = self.objects.recorded(&origin, act, u32::from(code.as_u16()), &self.clock);
-        Self { objects, ..self.clone() }
-    }
-}
+use self::options::Options;
+pub use self::state::ApiState;
+use crate::access::{Caller, Verb};
+use crate::catalog::RowFilter;
+use crate::path::{self, Part, Target};
+use crate::status::{ApiError, Subject, json_response};
 
 /// The API router. Other routers may be merged into it; unmatched paths fall back to [`not_found`].
 pub fn router(state: ApiState) -> Router {
@@ -153,41 +117,9 @@ async fn version() -> Response {
     json_response(StatusCode::OK, &discovery::version())
 }
 
-/// The request's caller and current access rules; anonymous and empty if the server attached none.
-pub(crate) fn caller(extensions: &Extensions) -> (Caller, Rights) {
-    (extensions.get().cloned().unwrap_or_default(), extensions.get().cloned().unwrap_or_default())
-}
-
-/// Authorizes the caller for `verb` on `on`. `subject` names the object in the error.
-///
-/// # Errors
-/// 401 if unauthenticated, 403 if no rule allows the request.
-pub(crate) fn allowed(
-    extensions: &Extensions,
-    verb: Verb,
-    on: ActionTarget<'_>,
-    subject: Option<Subject>,
-) -> Result<(), ApiError> {
-    let stranger = Caller::default();
-    let caller = extensions.get().unwrap_or(&stranger);
-    let rights: Rights = extensions.get().cloned().unwrap_or_default();
-    authorize(&rights, caller, verb, on).map_err(|denied| match denied {
-        Denied::Anonymous => ApiError::Unauthorized,
-        denied @ (Denied::NotAUser { .. } | Denied::Refused(_)) => {
-            let of = subject.as_ref().map(Subject::described).unwrap_or_default();
-            ApiError::Forbidden { message: format!("{of}forbidden: {denied}"), subject }
-        }
-    })
-}
-
 /// The RBAC resource for catalog queries. Callers see only the rows that they may list.
 const QUERY_RESOURCE: ActionTarget<'_> =
     ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
-
-fn wrong_method(method: &Method, resource: &str) -> ApiError {
-    let message = format!("the server does not allow {method} on {}", printable(resource));
-    ApiError::MethodNotAllowed { message }
-}
 
 async fn query(State(state): State<ApiState>, request: Request) -> Response {
     let answer = async {

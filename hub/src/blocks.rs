@@ -282,7 +282,7 @@ impl Inner {
             if !self.note(&self.path(&next)) {
                 return false;
             }
-            waiting.extend(keep::below(&data).into_iter().filter(|child| seen.insert(*child)));
+            waiting.extend(below(&data).into_iter().filter(|child| seen.insert(*child)));
         }
         self.whole().blocks.extend(seen);
         true
@@ -299,7 +299,7 @@ impl Inner {
         let mut waiting = roots;
         while let Some(hash) = waiting.pop() {
             if let Some(data) = get(&hash) {
-                waiting.extend(keep::below(&data).into_iter().filter(|child| needed.insert(*child)));
+                waiting.extend(below(&data).into_iter().filter(|child| needed.insert(*child)));
             }
         }
         let mut removed = 0;
@@ -358,6 +358,14 @@ impl Inner {
         fs::remove_file(&path).map_err(|source| BlockError::Read { hash, source })?;
         Ok(None)
     }
+}
+
+/// A block's children.
+pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
+    fluvial_model::manifest::decode(data).map(|node| node.below()).unwrap_or_else(|error| {
+        tracing::warn!(%error, "what is below a block of a manifest cannot be read");
+        Vec::new()
+    })
 }
 
 #[cfg(test)]

@@ -12,44 +12,35 @@
 //! Other event types are handled in [`events`].
 
 pub(crate) mod events;
+mod receiver;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::post;
 use fluvial_model::causes::chain;
 use fluvial_model::dataset_controller::rescan;
-use fluvial_model::kinds::sourcehook::MIN_TOKEN_BYTES;
-use fluvial_model::kinds::{Dataset, SourceHook};
+use fluvial_model::kinds::Dataset;
 use fluvial_model::names::printable;
-use fluvial_model::notification::{ChangedObject, changed_objects, concerns, subscription_url};
+use fluvial_model::notification::{changed_objects, concerns, subscription_url};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
-use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
-use crate::api::body::BODY_TIMEOUT;
-use crate::api::options::Options;
+pub use self::receiver::MAX_BODY;
+use self::receiver::{Hooks, MAX_ATTEMPTS, Notice, read};
 use crate::clock::SharedClock;
 use crate::objects::{ObjectError, Objects, Stored};
 use crate::status::{ApiError, json_response};
-
-/// Maximum notification size: the largest that Amazon's services send.
-pub const MAX_BODY: usize = 256 * 1024;
 /// Capacity of the notification queue.
 const WAITING: usize = 64;
-/// Timeout for storing a notification.
-const PATIENCE: Duration = Duration::from_secs(10);
 /// Page size for listing datasets.
 const PAGE: usize = 500;
-/// Maximum attempts for a write that conflicts.
-const MAX_ATTEMPTS: usize = 16;
 
 /// The route of notifications.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/notifications";
@@ -60,21 +51,6 @@ pub fn is_hook(path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').collect();
     matches!(parts[..], ["", "apis", "fluvial.io", "v1alpha1", "namespaces", namespace, "sourcehooks", name, "notifications" | "events"]
         if !namespace.is_empty() && !name.is_empty())
-}
-
-/// A notification that is to be stored.
-struct Notice {
-    namespace: String,
-    changed: Vec<ChangedObject>,
-    /// Receives the names of the affected datasets.
-    stored: oneshot::Sender<Result<Vec<String>, ApiError>>,
-}
-
-#[derive(Clone)]
-struct Hooks {
-    objects: Objects,
-    clock: SharedClock,
-    notices: mpsc::Sender<Notice>,
 }
 
 /// Returns the webhook router, with `rest` as its fallback, and the task that stores notifications.
@@ -118,80 +94,6 @@ async fn notified(
     };
     hooks.note(hook, &received).await;
     Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": datasets })))
-}
-
-async fn read(body: Body) -> Result<Bytes, ApiError> {
-    let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY)).await;
-    let read = read.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })?;
-    read.map_err(|_| ApiError::TooLarge { limit: MAX_BODY })
-}
-
-impl Hooks {
-    /// The hook, if the caller has its token.
-    async fn known_caller(
-        &self,
-        namespace: &str,
-        name: &str,
-        headers: &HeaderMap,
-        uri: &http::Uri,
-    ) -> Result<Stored<SourceHook>, ApiError> {
-        let given = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let given = given.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
-        let unknown = || ApiError::BadToken;
-        // Ceph and Amazon SNS can be given only a URL.
-        let query = Options::parse(uri.query()).unwrap_or_default();
-        let given = given.or_else(|| query.text("token")).ok_or_else(unknown)?;
-        let hook: Option<Stored<SourceHook>> = self.objects.get(namespace, name, Consistency::Stale).await?;
-        let hook = hook.ok_or_else(unknown)?;
-        let reference = &hook.object.spec.token_secret_ref;
-        let token = self.objects.secret_value(namespace, &reference.name, &reference.key).await?;
-        let token = token.ok_or_else(unknown)?;
-        if token.len() < MIN_TOKEN_BYTES {
-            tracing::warn!(
-                namespace,
-                hook = name,
-                "the hook's token is shorter than {MIN_TOKEN_BYTES} bytes: nobody may use it"
-            );
-            return Err(unknown());
-        }
-        // BLAKE3 hashes compare in constant time.
-        if blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes()) { Ok(hook) } else { Err(unknown()) }
-    }
-
-    async fn store(&self, namespace: String, changed: Vec<ChangedObject>) -> Result<Vec<String>, ApiError> {
-        let busy = || ApiError::Unavailable {
-            message: "many notifications wait already: try again".to_owned(),
-            retry_after_seconds: 1,
-        };
-        let (stored, answer) = oneshot::channel();
-        self.notices.try_send(Notice { namespace, changed, stored }).map_err(|_| busy())?;
-        match tokio::time::timeout(PATIENCE, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(ApiError::Unavailable {
-                message: "this hub is shutting down: try again".to_owned(),
-                retry_after_seconds: 1,
-            }),
-            Err(_) => {
-                let message = format!(
-                    "timed out after {PATIENCE:?}; it is unknown whether the notification was stored: send it again"
-                );
-                Err(ApiError::Timeout { message })
-            }
-        }
-    }
-
-    /// Records the call in the hook's status. A conflict is ignored, since the next call will be recorded.
-    async fn note(&self, hook: Stored<SourceHook>, message: &str) {
-        let Some(status) = hook.object.called(self.clock.now(), message) else { return };
-        let object = SourceHook { status: Some(status), ..hook.object };
-        let written = match self.objects.encode(&object) {
-            Ok(value) => self.objects.txn(Txn::replace(object.key(), hook.revision, value)).await.map(drop),
-            Err(error) => Err(error),
-        };
-        if let Err(error) = written {
-            tracing::debug!(error = %chain(&error), "failed to note a call of a hook");
-        }
-    }
 }
 
 /// Stores queued notifications in batches until the channel closes.

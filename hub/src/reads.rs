@@ -4,29 +4,23 @@
 //! Deliberately absent: file contents, and any record of the keys.
 
 mod key;
+mod lookup;
 mod service;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
-use fluvial_model::desired::Endpoint;
-use fluvial_model::kinds::{CacheLocation, Cluster, Dataset, Storage};
+use fluvial_model::kinds::{CacheLocation, Cluster, Dataset};
 use fluvial_model::manifest::Root;
 use fluvial_model::reads::{self, Candidate, Client};
 use fluvial_model::resource::Resource as _;
-use fluvial_model::route::Source;
 use fluvial_raft::{Consistency, ListRequest};
 
 pub(crate) use self::key::AccessKey;
+pub(crate) use self::lookup::secrets;
+use self::lookup::sources;
 pub(crate) use self::service::ReadCalls;
 use crate::objects::Objects;
 use crate::status::ApiError;
-
-/// The sources that hold a version.
-async fn sources(objects: &Objects, dataset: &Dataset, root: Root) -> Result<Vec<Source>, ApiError> {
-    let storages = objects.list::<Storage>(Consistency::Stale).await?;
-    let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
-    Ok(reads::sources(dataset, &storages, root))
-}
 
 /// The agents that can serve a version, best first.
 pub(crate) async fn candidates(
@@ -49,16 +43,4 @@ pub(crate) async fn candidates(
     let clusters = objects.list::<Cluster>(Consistency::Stale).await?;
     let clusters: Vec<_> = clusters.into_iter().map(|stored| stored.object).collect();
     Ok(reads::candidates(&sources(objects, dataset, root).await?, &clusters, &caches, client))
-}
-
-/// The values of the hub's Secrets that the endpoints refer to.
-pub(crate) async fn secrets(objects: &Objects, endpoints: &[Endpoint]) -> Result<HashMap<String, String>, ApiError> {
-    let mut values = HashMap::new();
-    for reference in endpoints.iter().flat_map(Endpoint::hub_secrets) {
-        let value = objects.secret_value(&reference.namespace, &reference.name, &reference.key).await?;
-        if let Some(value) = value {
-            values.insert(Endpoint::secret_id(reference), value);
-        }
-    }
-    Ok(values)
 }

@@ -9,6 +9,7 @@
 
 mod contact;
 mod kubeconfig;
+mod log_limits;
 mod members;
 pub mod restart;
 mod setup;
@@ -31,7 +32,6 @@ use fluvial_proto::v1::hub_service_server::HubServiceServer;
 use fluvial_proto::v1::join_service_server::JoinServiceServer;
 use fluvial_proto::v1::node_service_server::NodeServiceServer;
 use fluvial_proto::v1::read_service_server::ReadServiceServer;
-use fluvial_raft::config::{HISTORY, KEEP_LOG, SNAPSHOT_AFTER};
 use fluvial_raft::{Leadership, Store, Timings, peer_service};
 use fluvial_seams::Listener;
 use futures::FutureExt as _;
@@ -49,6 +49,7 @@ pub use kubeconfig::{admin_kubeconfig, by_certificate, kubeconfig};
 pub use setup::{InitOptions, InitReport, init};
 pub use store::HubStore;
 
+pub use self::log_limits::LogLimits;
 use crate::api::ApiState;
 use crate::api::namespaces::Namespaces;
 use crate::api::watches::Watches;
@@ -105,23 +106,6 @@ pub struct HubConfig {
     pub etcd: Option<EtcdOptions>,
     /// Overrides the etcd password file.
     pub etcd_password: Option<SecretString>,
-}
-
-/// Thresholds for snapshotting the catalog and compacting the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogLimits {
-    /// Log entries after which a snapshot is due; a large catalog waits longer.
-    pub snapshot_after: u64,
-    /// Log entries kept before the snapshot, for followers that were briefly offline.
-    pub keep: u64,
-    /// Revisions of history kept for watchers.
-    pub history: u64,
-}
-
-impl Default for LogLimits {
-    fn default() -> Self {
-        Self { snapshot_after: SNAPSHOT_AFTER, keep: KEEP_LOG, history: HISTORY }
-    }
 }
 
 impl HubConfig {

@@ -9,6 +9,7 @@
 pub mod access;
 mod expired;
 mod handler;
+mod services;
 
 use std::io;
 use std::sync::Arc;
@@ -18,22 +19,13 @@ use fluvial_seams::Listener;
 
 pub use fluvial_certs::listen::{Guard, Peer, RunningServer};
 
+pub use self::services::Services;
 use crate::audit::Notes;
 use crate::clock::SharedClock;
-use crate::metrics::RequestMetrics;
 use crate::rights::Rights;
 
 /// Connection limit: one each for 10,000 agents, plus 20% for users and hubs.
 const MAX_CONNECTIONS: usize = 12_000;
-
-/// The gRPC and REST routers.
-#[derive(Debug, Clone)]
-pub struct Services {
-    pub grpc: axum::Router,
-    pub rest: axum::Router,
-    /// Counts the requests to both.
-    pub requests: RequestMetrics,
-}
 
 /// Serves `services` on `listener`, to those who have `rights`; what is refused, and when, is told to `notes`. Expired
 /// certificates can be renewed for `grace_period`.

@@ -12,28 +12,30 @@
 //! Deliberately absent: planning (the planner) and liveness decisions (`model::liveness`).
 
 mod claim;
+mod context;
 mod drive;
 mod feed;
+mod grpc_status;
 pub mod hubs;
 mod rates;
 mod registry;
 mod reports;
 mod secrets;
+mod store_epoch;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
-use fluvial_certs::{DenyList, Identity};
 use fluvial_model::kinds::Cluster;
 use fluvial_model::offer::Offer;
 use fluvial_model::offer::operation::OperationOffer;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
-use fluvial_raft::{Consistency, StoreError};
+use fluvial_raft::Consistency;
 use serde::de::DeserializeOwned;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -44,17 +46,15 @@ pub use rates::Rates;
 pub use registry::{AskError, Registry};
 pub use secrets::SecretChanges;
 
+use self::context::Outgoing;
+pub use self::context::SessionContext;
+use self::grpc_status::object_status;
+pub use self::store_epoch::{EPOCH_KEY, epoch};
 use crate::audit::{AuditAction, Origin};
-use crate::blocks::{BlockError, Blocks, block_hash};
-use crate::enrol::Issuer;
-use crate::liveness::Liveness;
-use crate::objects::{ObjectError, Objects};
+use crate::blocks::{BlockError, block_hash};
+use crate::objects::Objects;
 use crate::offers::Offers;
-use crate::peers::Peers;
 use crate::status::ApiError;
-
-/// Store key of the epoch, as decimal text. A restore changes it.
-pub const EPOCH_KEY: &str = "/system/epoch";
 /// Messages buffered per agent; the rest are queued as ids. An assignment can be a megabyte, and an agent that does not
 /// read keeps the buffer full.
 const OUTBOUND: usize = 4;
@@ -62,34 +62,12 @@ const OUTBOUND: usize = 4;
 const MAX_NAMES: usize = 1000;
 /// The next block of a push must come within this time.
 const NEXT_BLOCK: Duration = Duration::from_secs(30);
-
-/// A message to an agent, boxed because a channel preallocates 32 slots.
-type Outgoing = Box<Result<v1::HubMessage, Status>>;
 /// The stream of messages to an agent.
 type Messages = tokio_stream::adapters::Map<ReceiverStream<Outgoing>, fn(Outgoing) -> Result<v1::HubMessage, Status>>;
 
 #[allow(clippy::boxed_local, reason = "it is in a box because it was in a channel")]
 fn unboxed(outgoing: Outgoing) -> Result<v1::HubMessage, Status> {
     *outgoing
-}
-
-/// What all sessions of a hub share.
-#[derive(Clone)]
-pub struct SessionContext {
-    pub objects: Objects,
-    pub liveness: Arc<Liveness>,
-    pub registry: Arc<Registry>,
-    pub secrets: SecretChanges,
-    pub rates: Rates,
-    pub blocks: Blocks,
-    pub peers: Arc<Peers>,
-    pub issuer: Issuer,
-    /// The certificate deny list, also sent to agents.
-    pub denied: Arc<DenyList>,
-    /// Changes whenever `denied` does.
-    pub denied_changed: watch::Receiver<u64>,
-    /// Whether this hub was restored and has not caught up: see [`crate::recovery`].
-    pub recovering: watch::Receiver<bool>,
 }
 
 /// The service that agents call.
@@ -134,17 +112,6 @@ impl Sessions {
     }
 }
 
-/// Reads the store's epoch.
-///
-/// # Errors
-/// If the store is unavailable or not bootstrapped.
-pub async fn epoch(objects: &Objects) -> Result<u64, StoreError> {
-    let found = objects.store.get(EPOCH_KEY, Consistency::Linearizable).await?;
-    let text = found.ok_or_else(|| StoreError::unavailable("the store is not set up yet"))?;
-    let number = std::str::from_utf8(&text.value).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| StoreError::Corrupt { what: format!("{EPOCH_KEY} holds an invalid number") })
-}
-
 /// The cluster whose agent calls.
 pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
     let peer = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_ref());
@@ -157,20 +124,6 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Result<String, Status> {
 /// Who calls, for the audit trail.
 fn origin<T>(request: &Request<T>) -> Origin {
     request.extensions().get::<Origin>().cloned().unwrap_or_default()
-}
-
-fn store_status(error: &StoreError) -> Status {
-    match error {
-        StoreError::Unavailable { .. } | StoreError::UnknownOutcome { .. } | StoreError::Compacted { .. } => {
-            Status::unavailable(error.to_string())
-        }
-        _ => Status::internal(error.to_string()),
-    }
-}
-
-fn object_status(error: &ObjectError) -> Status {
-    tracing::warn!(error = error as &dyn std::error::Error, "a session's read or write failed");
-    Status::unavailable("the store did not answer: try again")
 }
 
 /// Decodes an agent's registration.

@@ -35,80 +35,20 @@ mod file;
 mod hubs;
 mod keys;
 mod log;
+mod lookup;
 mod machine;
 mod metrics;
 mod rights;
 mod snapshot;
+mod state;
 mod storage;
 mod tokens;
 mod tree;
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, post};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::manifest::{RelativePath, Root};
-use fluvial_model::names::printable;
-use fluvial_model::resource::Resource as _;
-use fluvial_raft::Consistency;
-use tokio::sync::Semaphore;
 
-pub use self::metrics::MetricSources;
-use crate::blocks::Blocks;
-use crate::enrol::Issuer;
-use crate::objects::Objects;
-use crate::peers::Peers;
-use crate::sessions::Registry;
-use crate::snapshot::save::Saver;
-use crate::status::{ApiError, Subject};
-
-/// Trees that are read at a time: each holds a thread of the blocking pool (512), and disks gain nothing from more.
-const MAX_TREES: usize = 16;
-/// How long a tree read waits for a permit.
-const TREE_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// State shared by these handlers.
-#[derive(Clone)]
-pub struct ViewsState {
-    pub objects: Objects,
-    pub issuer: Issuer,
-    pub blocks: Blocks,
-    pub registry: Arc<Registry>,
-    pub peers: Arc<Peers>,
-    /// Where this hub is reached, `host:port`.
-    pub advertise: String,
-    pub saver: Arc<Saver>,
-    metrics: Arc<MetricSources>,
-    permits: Arc<Semaphore>,
-}
-
-impl ViewsState {
-    #[must_use]
-    pub fn new(
-        issuer: Issuer,
-        blocks: Blocks,
-        registry: Arc<Registry>,
-        peers: Arc<Peers>,
-        advertise: String,
-        saver: Arc<Saver>,
-        metrics: Arc<MetricSources>,
-    ) -> Self {
-        let objects = issuer.objects.clone();
-        Self {
-            objects,
-            issuer,
-            blocks,
-            registry,
-            peers,
-            advertise,
-            saver,
-            metrics,
-            permits: Arc::new(Semaphore::new(MAX_TREES)),
-        }
-    }
-}
+pub use self::state::{MetricSources, ViewsState};
 
 /// The router for these endpoints, with `rest` as its fallback.
 pub fn router(state: ViewsState, rest: Router) -> Router {
@@ -140,35 +80,4 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(log::read)),
     ]
-}
-
-fn subject(name: &str) -> Subject {
-    Subject::new(&Dataset::INFO, name)
-}
-
-async fn dataset(objects: &Objects, namespace: &str, name: &str) -> Result<Dataset, ApiError> {
-    let found = objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
-    found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(subject(name)))
-}
-
-/// The version that was asked for, or the dataset's current one.
-fn version(dataset: &Dataset, asked: Option<&str>) -> Result<Root, ApiError> {
-    let current = || dataset.status.as_ref().and_then(|status| status.root.as_deref());
-    match asked.filter(|text| !text.is_empty()).or_else(current) {
-        Some(text) => {
-            text.parse().map_err(|error| ApiError::BadRequest(format!("root \"{}\": {error}", printable(text))))
-        }
-        None => Err(ApiError::Unavailable {
-            message: format!("dataset \"{}\" was not scanned yet: its content is not known", dataset.metadata.name),
-            retry_after_seconds: 1,
-        }),
-    }
-}
-
-/// A path of a dataset; slashes at its ends do not matter, and empty is the dataset itself.
-fn path(text: Option<&str>) -> Result<RelativePath, ApiError> {
-    match text.unwrap_or_default().trim_matches('/') {
-        "" => Ok(RelativePath::root()),
-        text => RelativePath::parse(text).map_err(|error| ApiError::BadRequest(format!("path: {error}"))),
-    }
 }

@@ -10,17 +10,16 @@
 mod controller;
 mod node;
 mod registration;
+mod request;
+mod socket;
 
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use fluvial_proto::csi;
 use fluvial_proto::csi::controller_server::ControllerServer;
 use fluvial_proto::csi::identity_server::{Identity, IdentityServer};
 use fluvial_proto::csi::node_server::NodeServer;
 use fluvial_proto::csi::plugin_capability::{Service, service};
-use fluvial_proto::csi::volume_capability::AccessType;
-use fluvial_proto::csi::{self, VolumeCapability};
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
@@ -29,15 +28,13 @@ use tonic::transport::server::Router;
 use tonic::{Request, Response, Status};
 
 use self::registration::Registration;
+pub(crate) use self::request::dataset;
+use self::socket::listen;
+pub use self::socket::{DRIVER, Error};
 use crate::volumes::Volumes;
-
-/// The name that PersistentVolumes, StorageClasses and the CSIDriver object know the driver by.
-pub const DRIVER: &str = "csi.fluvial.io";
 /// Directory for writable mounts, next to the driver socket. The kubelet leaves it alone, and mounts in it are visible
 /// to pods.
 const WRITABLE: &str = "writable";
-/// Maximum length of a Unix socket path.
-const MOST_SOCKET_BYTES: usize = 107;
 
 /// The driver's socket paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,15 +54,6 @@ impl Sockets {
         let registration = kubelet.map(|folder| folder.join("plugins_registry").join(format!("{DRIVER}-reg.sock")));
         Some(Self { endpoint: endpoint.or(usual)?, registration })
     }
-}
-
-/// A driver socket could not be bound.
-#[derive(Debug, thiserror::Error)]
-#[error("listen at {socket}")]
-pub struct Error {
-    socket: String,
-    #[source]
-    source: io::Error,
 }
 
 /// The driver, with its sockets.
@@ -108,28 +96,6 @@ impl Driver {
     }
 }
 
-/// Binds a socket, replacing any stale one from a previous agent.
-fn listen(socket: &Path) -> Result<UnixListener, Error> {
-    let make = || {
-        if socket.as_os_str().len() > MOST_SOCKET_BYTES {
-            let message = format!("the path is too long for a socket: at most {MOST_SOCKET_BYTES} bytes");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
-        }
-        if let Some(folder) = socket.parent() {
-            std::fs::create_dir_all(folder)?;
-        }
-        match std::fs::remove_file(socket) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let listener = UnixListener::bind(socket)?;
-        // Write access to the socket grants the right to mount.
-        std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
-        Ok(listener)
-    };
-    make().map_err(|source| Error { socket: socket.display().to_string(), source })
-}
-
 /// The CSI Identity service.
 struct IdentityService;
 
@@ -155,34 +121,6 @@ impl Identity for IdentityService {
     async fn probe(&self, _: Request<csi::ProbeRequest>) -> Result<Response<csi::ProbeResponse>, Status> {
         Ok(Response::new(csi::ProbeResponse {}))
     }
-}
-
-/// Rejects an empty required field.
-fn required<'a>(field: &str, value: &'a str) -> Result<&'a str, Status> {
-    if value.is_empty() { Err(Status::invalid_argument(format!("{field} is missing"))) } else { Ok(value) }
-}
-
-/// The dataset that a volume is; nothing if its id is none of ours. What follows a `#` tells volumes of one dataset apart.
-pub(crate) fn dataset(volume: &str) -> Option<(&str, &str)> {
-    let volume = volume.split_once('#').map_or(volume, |(dataset, _)| dataset);
-    volume.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains('/'))
-}
-
-/// Rejects unsupported volume capabilities.
-fn check(capabilities: &[VolumeCapability]) -> Result<(), Status> {
-    if capabilities.is_empty() {
-        return Err(Status::invalid_argument("volume_capability is missing"));
-    }
-    for capability in capabilities {
-        match &capability.access_type {
-            Some(AccessType::Mount(_)) => {}
-            Some(AccessType::Block(_)) => {
-                return Err(Status::invalid_argument("a dataset is a tree of files: set volumeMode to Filesystem"));
-            }
-            None => return Err(Status::invalid_argument("volume_capability.access_type is missing")),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

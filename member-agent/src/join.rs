@@ -4,57 +4,23 @@
 //! the hub's retry window. The token is sent only to a hub whose CA key matches the token's pin. Invariant: a data
 //! directory never changes cluster.
 
+mod exchange;
 mod pod;
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
+use fluvial_certs::JoinToken;
 use fluvial_certs::tls::{ALPN_H2, pinned_client_config};
-use fluvial_certs::{JoinToken, SpkiPin};
-use fluvial_proto::v1::join_service_client::JoinServiceClient;
-use fluvial_proto::v1::{JoinRequest, JoinResponse};
+use fluvial_proto::v1::JoinRequest;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use secrecy::{ExposeSecret, SecretString};
-use tonic::Code;
-use tonic::transport::Channel;
 
 pub use self::pod::{Joins, PodConfig, join_again, join_as_pod};
 
+pub use self::exchange::{Error, Joined};
+use self::exchange::{JoiningAgent, ask, settle};
 use crate::connect;
-use crate::identity::{self, AgentFile, DataDir};
-
-/// How long the hub may take to answer: one replicated write and one signature.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Why joining failed.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("join: read token")]
-    Token(#[source] fluvial_certs::token::Error),
-    #[error("join: data directory {dir} belongs to cluster \"{cluster}\", not to \"{asked}\": use another directory")]
-    OtherCluster { dir: String, cluster: String, asked: String },
-    #[error("join: data directory {dir} belongs to {known}, not to {asked}: use another directory")]
-    OtherNode { dir: String, known: String, asked: String },
-    #[error("join: prepare identity")]
-    Identity(#[source] identity::Error),
-    #[error("join: prepare tls")]
-    Tls(#[source] fluvial_certs::tls::Error),
-    #[error("join: read what the cluster gives this pod: {file}")]
-    Given {
-        file: String,
-        #[source]
-        source: std::io::Error,
-    },
-    #[error("join: reach hub")]
-    Connect(#[source] connect::Error),
-    #[error("join: the hub refuses: {message}")]
-    Refused { message: String },
-    #[error("join: the hub does not answer; the same command may be repeated with the same token")]
-    NoAnswer(#[source] Box<tonic::Status>),
-    #[error("join: the hub's response cannot be used: {why}")]
-    Answer { why: String },
-}
 
 /// Parameters of a join.
 #[derive(Debug)]
@@ -69,65 +35,6 @@ pub struct JoinConfig {
     pub cluster: Option<String>,
     /// The node name to join as, or `None` for the cluster agent.
     pub node: Option<String>,
-}
-
-/// The result of a join.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
-    /// The cluster.
-    pub cluster: String,
-    /// The trust domain.
-    pub trust_domain: String,
-    /// Addresses of the hubs.
-    pub hubs: Vec<String>,
-}
-
-/// An agent that is about to join, with its data directory.
-struct JoiningAgent {
-    dir: DataDir,
-    known: Option<AgentFile>,
-    /// The expected cluster; `None` accepts any.
-    cluster: Option<String>,
-    node: Option<String>,
-}
-
-impl JoiningAgent {
-    /// Opens the directory, failing if it belongs to another cluster or node.
-    fn new(data_dir: &Path, cluster: Option<String>, node: Option<String>) -> Result<Self, Error> {
-        let dir = DataDir::open(data_dir).map_err(Error::Identity)?;
-        let known = dir.agent().map_err(Error::Identity)?;
-        let cluster = cluster.or_else(|| known.as_ref().map(|known| known.cluster.clone()));
-        let newcomer = Self { dir, known, cluster, node };
-        if let Some(asked) = &newcomer.cluster {
-            newcomer.is_of(asked)?;
-        }
-        if let Some(known) = &newcomer.known
-            && known.node != newcomer.node
-        {
-            let who = |node: &Option<String>| {
-                node.as_ref().map_or("the cluster's agent".to_owned(), |n| format!("node \"{n}\""))
-            };
-            let (dir, asked) = (data_dir.display().to_string(), who(&newcomer.node));
-            return Err(Error::OtherNode { dir, known: who(&known.node), asked });
-        }
-        Ok(newcomer)
-    }
-
-    /// Refuses a directory that belongs to another cluster.
-    fn is_of(&self, cluster: &str) -> Result<(), Error> {
-        match &self.known {
-            Some(known) if known.cluster != cluster => Err(Error::OtherCluster {
-                dir: self.dir.path().display().to_string(),
-                cluster: known.cluster.clone(),
-                asked: cluster.to_owned(),
-            }),
-            _ => Ok(()),
-        }
-    }
-
-    fn csr(&self) -> Result<String, Error> {
-        self.dir.key().and_then(|key| key.csr().map_err(identity::Error::Key)).map_err(Error::Identity)
-    }
 }
 
 /// Joins, or joins again (after the certificate has expired, or because a reply was lost).
@@ -157,53 +64,4 @@ pub fn join(config: JoinConfig) -> BoxFuture<'static, Result<Joined, Error>> {
         settle(newcomer, Some(token.pin()), None, answer)
     }
     .boxed()
-}
-
-/// Sends the join request.
-async fn ask(channel: Channel, request: JoinRequest) -> Result<JoinResponse, Error> {
-    let mut client = JoinServiceClient::new(channel);
-    match tokio::time::timeout(REPLY_TIMEOUT, Box::pin(client.join(request))).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) if unknown_outcome(status.code()) => Err(Error::NoAnswer(Box::new(status))),
-        Ok(Err(status)) => Err(Error::Refused { message: status.message().to_owned() }),
-        Err(_) => {
-            let status = tonic::Status::deadline_exceeded(format!("no answer within {REPLY_TIMEOUT:?}"));
-            Err(Error::NoAnswer(Box::new(status)))
-        }
-    }
-}
-
-/// Validates and persists the join response. Its roots must include a CA with the key `pin`. `member` is the cluster
-/// agent's address, if known.
-fn settle(
-    newcomer: JoiningAgent,
-    pin: Option<SpkiPin>,
-    member: Option<String>,
-    answer: JoinResponse,
-) -> Result<Joined, Error> {
-    newcomer.is_of(&answer.cluster)?;
-    let JoiningAgent { dir, known, cluster, node } = newcomer;
-    let wrong = |why: &str| Error::Answer { why: why.to_owned() };
-    if cluster.is_some_and(|asked| asked != answer.cluster) {
-        return Err(wrong("it is for another cluster, not the one asked for"));
-    }
-    let roots = fluvial_certs::bundle::parse_roots(&answer.ca).map_err(|_| wrong("its roots cannot be read"))?;
-    if pin.is_some_and(|pin| pin.find_in(&roots).is_none()) {
-        return Err(wrong("the pinned authority is not among its roots"));
-    }
-    let member = member.or_else(|| known.as_ref().and_then(|known| known.member.clone()));
-    let instance = known.map_or_else(|| uuid::Uuid::new_v4().to_string(), |known| known.instance);
-    let JoinResponse { cluster, trust_domain, hubs, dataset, namespace, certificate, ca, .. } = answer;
-    let reads = if dataset.is_empty() { Ok(None) } else { serde_json::from_slice(&dataset).map(Some) };
-    let reads = reads.map_err(|_| wrong("its dataset cannot be read"))?;
-    let claims_of = Some(namespace).filter(|namespace| !namespace.is_empty());
-    let agent = AgentFile { cluster, trust_domain, hubs, instance, node, member, reads, claims_of };
-    dir.set_certificate(&agent, &certificate, &ca).map_err(Error::Identity)?;
-    dir.set_agent(&agent).map_err(Error::Identity)?;
-    Ok(Joined { cluster: agent.cluster, trust_domain: agent.trust_domain, hubs: agent.hubs })
-}
-
-/// Whether the request may have succeeded despite this status code.
-fn unknown_outcome(code: Code) -> bool {
-    matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown | Code::Aborted)
 }

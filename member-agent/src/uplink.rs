@@ -9,33 +9,23 @@
 
 mod ask;
 pub mod backoff;
+mod context;
 mod home;
+mod outcome;
 mod rejoin;
 mod renew;
 mod session;
 
 pub use self::ask::Logs;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use fluvial_certs::Reloadable;
-use fluvial_model::report::AgentReport;
-use fluvial_model::share::Node;
-use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tonic::Code;
-use tonic::transport::Channel;
 
+pub use self::context::{Uplink, UplinkState};
+use self::outcome::{Ended, RenewalError, SessionError};
 use crate::connect;
-use crate::denied::Denials;
-use crate::dial::Dialler;
-use crate::identity::{AgentFile, DataDir};
-use crate::join::PodConfig;
-use crate::ledger::{self, Ledger};
-use crate::rates::Rates;
-use crate::reads::Files;
 
 /// Retry interval while another agent holds this cluster's session.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(30);
@@ -45,86 +35,6 @@ const PATIENT_AFTER: u32 = 4;
 const REVOKED_PAUSE: Duration = Duration::from_secs(60);
 /// A session that lasts this long resets the backoff.
 const GOOD_SESSION: Duration = Duration::from_secs(15);
-
-/// The state of the hub connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum UplinkState {
-    /// No session, trying.
-    Connecting,
-    /// A hub has welcomed this agent.
-    Connected {
-        /// Its address.
-        hub: String,
-    },
-    /// Another installation acts for this cluster.
-    Conflict {
-        /// The hub's error message.
-        message: String,
-    },
-    /// The hubs do not accept this agent's certificate any more.
-    Revoked {
-        /// The hub's error message.
-        message: String,
-    },
-    /// The agent has ended.
-    Stopped,
-}
-
-/// Why a session ended.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SessionError {
-    #[error("reach hub")]
-    Connect(#[source] connect::Error),
-    #[error("hold session: the hub refuses or is gone")]
-    Refused(#[source] Box<tonic::Status>),
-    #[error("hold session: no message from the hub for {0:?}")]
-    Silent(Duration),
-    #[error("hold session: the hub takes no messages")]
-    Stuck,
-    #[error("hold session: closed by the hub")]
-    Closed,
-    #[error("hold session: {0}")]
-    Protocol(&'static str),
-    #[error("find the cluster's agent: it listens nowhere: run it with --listen and --advertise")]
-    Homeless,
-    #[error("hold session: use ledger")]
-    Ledger(#[source] ledger::Error),
-    #[error("replace the expired certificate")]
-    Renewal(#[source] renew::Error),
-}
-
-/// How a session ended without a fault.
-pub(crate) enum Ended {
-    /// The agent is shutting down.
-    Stop,
-    /// The hub asked the agent to switch hubs after this delay.
-    Move(Duration),
-    /// There is a new certificate to connect with.
-    Renewed,
-}
-
-/// Everything that sessions share.
-pub struct Uplink {
-    pub dir: DataDir,
-    pub agent: AgentFile,
-    /// The join configuration of a reader or PVC exporter pod, which renews its certificate by rejoining.
-    pub pod: Option<PodConfig>,
-    pub ledger: Ledger,
-    pub credentials: Arc<Reloadable>,
-    pub denied: Denials,
-    pub dialler: Dialler,
-    /// On a node: the cache peer list from the cluster agent.
-    pub sharing: watch::Sender<Vec<Node>>,
-    pub rates: Rates,
-    pub channel: watch::Sender<Option<Channel>>,
-    pub state: watch::Sender<UplinkState>,
-    pub profile: watch::Receiver<AgentReport>,
-    /// Job logs, for hub queries.
-    pub logs: Logs,
-    /// Files, for hub queries. Simulated agents have none.
-    pub files: Option<Arc<Files>>,
-    pub cancel: CancellationToken,
-}
 
 impl Uplink {
     /// Holds sessions until the agent ends.
@@ -183,7 +93,7 @@ impl Uplink {
             Some(_) => None,
         };
         renew::renew(self, channel).await.map_err(|error| match error {
-            renew::Error::Hub(status) => SessionError::Refused(status),
+            RenewalError::Hub(status) => SessionError::Refused(status),
             other => SessionError::Renewal(other),
         })
     }

@@ -9,71 +9,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-use crate::desired::{CacheWork, DatasetKey, Endpoint, ExternalCache, RemoveWork, ScanWork, Work, WorkerNodes};
-use crate::engines::{Access, NATIVE, Runtime};
+pub use self::context::{Inputs, Plan, WorkById};
+use self::context::{Limits, condition, key, report};
+use crate::desired::{CacheWork, Endpoint, ExternalCache, RemoveWork, ScanWork, Work};
+use crate::engines::{Access, NATIVE};
 use crate::kinds::cachelocation::CacheLocationSpec;
 use crate::kinds::dataset::annotations;
 use crate::kinds::{
-    CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetMount, DatasetMountStatus, DatasetPhase,
-    DatasetSpec, DatasetStatus, Home, HomeState, Placement, Storage,
+    CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetPhase, DatasetStatus, Home, HomeState,
 };
-use crate::meta::{Condition, ConditionStatus, set_condition};
-use crate::placement::Decision;
-use crate::report::{CachePhase, CacheReport, Report, ScanReport, StoredReport};
+use crate::meta::ConditionStatus;
+use crate::report::{CachePhase, CacheReport, Report, ScanReport};
 use crate::uri::Uri;
 use crate::{offer, route};
 
+mod context;
 mod mountable;
 mod mounts;
 pub mod rescan;
 mod runtimes;
 pub mod writes;
-
-/// The inputs for reconciling a dataset.
-#[derive(Debug, Clone, Copy)]
-pub struct Inputs<'a> {
-    pub dataset: &'a Dataset,
-    pub storages: &'a BTreeMap<String, Storage>,
-    pub clusters: &'a BTreeMap<String, Cluster>,
-    /// The Placements that choose the dataset, each with its decision.
-    pub placements: &'a [(&'a Placement, &'a Decision)],
-    /// Reports on this dataset's assignments, by cluster and assignment id.
-    pub reports: &'a BTreeMap<(String, String), &'a StoredReport>,
-    /// Names of unfinished migrations of the dataset.
-    pub migrations: &'a [String],
-    /// The mounts of the dataset.
-    pub mounts: &'a [&'a DatasetMount],
-    /// The runtimes of the same name on the hub, in order of precedence.
-    pub runtimes: &'a [&'a Runtime],
-    pub now: Timestamp,
-}
-
-/// The desired state after this reconcile.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Plan {
-    pub status: DatasetStatus,
-    /// Scan, cache and removal work, by cluster.
-    pub assignments: BTreeSet<(String, WorkById)>,
-    pub cache_locations: Vec<CacheLocation>,
-    /// The status of each mount, by name.
-    pub mounts: BTreeMap<String, DatasetMountStatus>,
-}
-
-/// Work ordered by its id, so that sets of it compare.
-#[derive(Debug, Clone, PartialEq)]
-pub struct WorkById(pub Work);
-
-impl Eq for WorkById {}
-impl PartialOrd for WorkById {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for WorkById {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        self.0.id().cmp(&other.0.id())
-    }
-}
 
 /// Decides what the dataset needs.
 #[must_use]
@@ -95,18 +50,6 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     mounts::plan(inputs, &mut next);
     summary(inputs, &mut next.status, &next.cache_locations);
     next
-}
-
-fn key(dataset: &Dataset) -> DatasetKey {
-    DatasetKey {
-        namespace: dataset.metadata.namespace.clone(),
-        name: dataset.metadata.name.clone(),
-        uid: dataset.metadata.uid.clone(),
-    }
-}
-
-fn report<'a>(inputs: &Inputs<'a>, cluster: &str, work: &Work) -> Option<&'a Report> {
-    inputs.reports.get(&(cluster.to_owned(), work.id())).map(|stored| &stored.report)
 }
 
 /// Lists the sources if that has not been done for this generation of the spec, is asked for, or is due.
@@ -303,28 +246,6 @@ struct DesiredCache {
     limits: Limits,
 }
 
-/// The node selection and per-node quota from a dataset's runtime.
-#[derive(Default)]
-struct Limits {
-    replicas: Option<u32>,
-    worker_nodes: Option<WorkerNodes>,
-    quota_bytes: Option<u64>,
-}
-
-impl Limits {
-    fn of(dataset: &DatasetSpec) -> Self {
-        let replicas = dataset.runtimes.iter().find_map(|runtime| runtime.replicas);
-        let required = dataset.node_affinity.as_ref().and_then(|nodes| nodes.required.clone());
-        // If every node caches what its pods read, the pods' own tolerations decide the nodes.
-        let chosen = replicas.is_some() || required.is_some();
-        let exclusive = replicas.is_some() && dataset.placement == "Exclusive";
-        let worker_nodes =
-            chosen.then(|| WorkerNodes { required, tolerations: dataset.tolerations.clone(), exclusive });
-        let quota_bytes = dataset.runtimes.iter().find_map(|runtime| runtime.quota_bytes);
-        Self { replicas: replicas.map(|replicas| u32::try_from(replicas).unwrap_or(0)), worker_nodes, quota_bytes }
-    }
-}
-
 /// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
 fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
     let engines = next.status.engines.clone();
@@ -396,7 +317,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     replicas,
                     worker_nodes,
                     quota_bytes,
-                    load_first: annotations::load_first(&dataset).filter(|_| external.is_none()),
+                    load_first: annotations::load_first(&dataset.metadata).filter(|_| external.is_none()),
                     external,
                     homes,
                     read_only_paths,
@@ -496,27 +417,6 @@ pub fn human_bytes(bytes: u64) -> String {
         unit = next;
     }
     format!("{value:.2}{unit}")
-}
-
-fn condition(
-    inputs: &Inputs<'_>,
-    status: &mut DatasetStatus,
-    kind: &str,
-    is: ConditionStatus,
-    reason: &str,
-    message: &str,
-) {
-    set_condition(
-        &mut status.conditions,
-        Condition {
-            kind: kind.to_owned(),
-            status: is,
-            observed_generation: inputs.dataset.metadata.generation,
-            reason: reason.to_owned(),
-            message: message.to_owned(),
-            last_transition_time: inputs.now,
-        },
-    );
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ pub use self::storage::{Storage, StorageSpec, StorageStatus};
 pub use self::trigger::{ConcurrencyPolicy, EventKind, EventRule, Trigger};
 pub use self::user::{User, UserSpec, UserToken, UserTokenSpec};
 pub use self::window::{Day, Window};
-pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP};
+pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP, VERSION};
 
 use crate::catalog::Row;
 use crate::resource::Kind;
@@ -136,9 +136,6 @@ pub fn kind_of_key(key: &str) -> Option<&'static Kind> {
 pub fn find(group: &str, plural: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|k| k.info.group == group && k.info.plural == plural)
 }
-
-/// The one version of both groups.
-pub const VERSION: &str = "v1alpha1";
 
 /// The rows that the object stored at `key` shows in the catalog. Unknown keys and values that are not objects project
 /// to nothing.

@@ -4,43 +4,18 @@
 //! Deliberately absent: a global registry. Several hubs and agents may share a process, and most values are read at the scrape.
 
 pub mod families;
+mod family;
 
 use std::fmt::{Display, Write as _};
 
 use jiff::Timestamp;
 
+pub use self::family::{Family, Kind};
+
 /// The media type of a scrape.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Upper bounds of the buckets of durations, in seconds: from a local read to several elections.
 const BUCKETS: [f64; 10] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 2.5, 10.0];
-
-/// A Prometheus metric type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Counter,
-    Gauge,
-    Histogram,
-}
-
-impl Kind {
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Counter => "counter",
-            Self::Gauge => "gauge",
-            Self::Histogram => "histogram",
-        }
-    }
-}
-
-/// A metric with all its label values.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Family {
-    pub name: &'static str,
-    pub kind: Kind,
-    pub labels: &'static [&'static str],
-    pub help: &'static str,
-}
 
 /// Observed durations, in cumulative buckets.
 #[derive(Debug, Clone, Default)]

@@ -8,6 +8,8 @@ use std::fmt::Write as _;
 pub const FLUVIAL_GROUP: &str = "fluvial.io";
 /// The group of the kinds shared with Fluid.
 pub const DATA_GROUP: &str = "data.fluid.io";
+/// The one version of both groups.
+pub const VERSION: &str = "v1alpha1";
 
 /// The longest label (RFC 1035 section 2.3.4), bytes.
 pub const MAX_LABEL: usize = 63;

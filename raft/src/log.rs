@@ -11,6 +11,8 @@
 //!
 //! Deliberately absent: interpreting commands.
 
+mod error;
+mod job;
 mod meta;
 
 use std::collections::VecDeque;
@@ -29,12 +31,14 @@ use prost::Message as _;
 use rusqlite::{Connection, params};
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::error::LogError;
+use self::error::{FORMAT, opening, read_error};
+use self::job::Job;
 use self::meta::{COMMITTED, EXTENT, Extent, PURGED, VOTE, read_meta, write_meta, write_value};
 use crate::blocking::{known_bug, seen};
 use crate::commit_counter::CommitCounter;
 use crate::database;
 use crate::health::Health;
-use crate::marker::REPLACE;
 use crate::types::{
     Entry, LogId, TypeConfig, Vote, entry_bytes, entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_out,
 };
@@ -51,74 +55,6 @@ const CACHE_BYTES: usize = 8 << 20;
 const BUSY: std::time::Duration = std::time::Duration::from_secs(5);
 /// Maximum bytes per read for a follower. With one extra 2 MiB entry it still fits the message size limit.
 const READ_BYTES: usize = 1 << 20;
-
-/// The schema version, stored as SQLite's `user_version`. Older logs have 0 and the same schema.
-const FORMAT: i64 = 1;
-
-/// The log cannot be opened, or must not be trusted.
-#[derive(Debug, thiserror::Error)]
-pub enum LogError {
-    #[error("cannot open the log {path:?}")]
-    Open {
-        path: std::path::PathBuf,
-        #[source]
-        source: rusqlite::Error,
-    },
-    #[error(
-        "the log {path:?} has format {found}, and this version of Fluvial reads formats up to {FORMAT}: use the version that wrote it, or a newer one"
-    )]
-    Newer { path: std::path::PathBuf, found: i64 },
-    #[error("cannot start the log's writer thread")]
-    Thread(#[source] io::Error),
-    #[error("cannot read the log")]
-    Read(#[source] rusqlite::Error),
-    #[error("log record {index} is damaged: {reason}; {REPLACE}")]
-    Damaged { index: u64, reason: String },
-    #[error("the log's record of {name} is damaged; {REPLACE}")]
-    DamagedMeta { name: &'static str },
-    #[error("the log's file is damaged: {report}; {REPLACE}")]
-    DamagedFile { report: String },
-    #[error("the log has lost part of what was synced: it has {found} commits, and {synced} were made; {REPLACE}")]
-    Lost { found: u64, synced: u64 },
-    #[error("the log ends before record {found}, and it was written before record {written}; {REPLACE}")]
-    End { found: u64, written: u64 },
-    #[error("cannot use {path:?}")]
-    CommitCounter {
-        path: std::path::PathBuf,
-        #[source]
-        source: io::Error,
-    },
-}
-
-/// Distinguishes SQLite's corruption errors from transient ones.
-fn read_error(error: rusqlite::Error) -> LogError {
-    use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
-    match error.sqlite_error_code() {
-        Some(DatabaseCorrupt | NotADatabase) => LogError::DamagedFile { report: error.to_string() },
-        _ => LogError::Read(error),
-    }
-}
-
-/// Classifies an error that occurred while opening the log.
-fn opening(path: &Path, error: rusqlite::Error) -> LogError {
-    match read_error(error) {
-        LogError::Read(source) => LogError::Open { path: path.to_owned(), source },
-        damaged => damaged,
-    }
-}
-
-impl From<LogError> for io::Error {
-    fn from(error: LogError) -> Self {
-        Self::other(error)
-    }
-}
-
-enum Job {
-    Append { entries: Vec<Entry>, done: IOFlushed<TypeConfig> },
-    Vote { vote: Vote, done: oneshot::Sender<io::Result<()>> },
-    Truncate { from: u64, done: oneshot::Sender<io::Result<()>> },
-    Purge { upto: LogId, done: oneshot::Sender<io::Result<()>> },
-}
 
 /// The log's in-memory state.
 #[derive(Default)]

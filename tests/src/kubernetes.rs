@@ -7,6 +7,7 @@
 //! API server can call webhooks in pods. Deliberately absent: registries; load images with [`Node::import`].
 
 mod certificates;
+mod command;
 mod crowd;
 mod image;
 mod installation;
@@ -17,8 +18,7 @@ pub mod privileges;
 pub mod reader;
 
 use std::ops::Deref;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -30,9 +30,9 @@ use self::node::Plan;
 use crate::bed::bed_bin;
 use crate::federation::{Api, DEADLINE, Process};
 use crate::network::Network;
-use crate::output::stdout_of;
 use crate::wait::wait_for;
 
+use self::command::{last_lines, succeed};
 pub use self::image::{BUSYBOX, Image};
 pub use self::installation::Installation;
 pub use self::member::{Member, deployed};
@@ -55,8 +55,6 @@ const NODE_SILENCE: &str = "1h";
 const AT_A_TIME: u32 = 16;
 /// Extra timeout per fake node.
 const TIMEOUT_PER_NODE: Duration = Duration::from_millis(20);
-/// How much of a log is shown when something fails.
-const LINES_SHOWN: usize = 15;
 
 /// A cluster, removed on drop. Drop its nodes first.
 pub struct Cluster {
@@ -78,13 +76,6 @@ impl Deref for Cluster {
     fn deref(&self) -> &Api {
         &self.api
     }
-}
-
-fn last_lines(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_else(|error| error.to_string());
-    let lines: Vec<_> = text.lines().collect();
-    let shown = &lines[lines.len().saturating_sub(LINES_SHOWN)..];
-    format!("--- {}\n{}", log.display(), shown.join("\n"))
 }
 
 /// The first three octets of a machine's pod subnet.
@@ -343,12 +334,4 @@ impl Cluster {
 fn is_ready(node: &Value) -> bool {
     let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
-}
-
-/// Runs a system command that must succeed, and returns its stdout.
-#[track_caller]
-fn succeed(command: &mut Command) -> String {
-    let output =
-        command.output().unwrap_or_else(|error| panic!("{command:?}: {error}; run `tests/bed/install kubernetes`"));
-    stdout_of(output).unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }

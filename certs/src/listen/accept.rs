@@ -16,8 +16,8 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::connection::{Connection, ShutdownSignals};
+use super::handler::{Guard, Peer, RequestHandler};
 use super::unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
-use super::{Guard, Peer, RequestHandler};
 use crate::identity::Identity;
 
 /// Maximum concurrent handshakes. Each costs about 1 ms of CPU, so all finish well before the next heartbeat. Blocking

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
+use super::handler::{Guard, Limits, Peer, RequestHandler};
 use super::unauthenticated::UnauthenticatedSlot;
-use super::{Guard, Limits, Peer, RequestHandler};
 use crate::identity::Verified;
 
 /// The HTTP/2 keep-alive interval. With the timeout, a dead connection is closed after 50 s.

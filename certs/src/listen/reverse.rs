@@ -22,7 +22,7 @@ use tracing::debug;
 
 use super::accept::identify;
 use super::connection::{Connection, ShutdownSignals, must_end};
-use super::{Answer, Guard, Limits, Peer, RequestHandler};
+use super::handler::{Answer, Guard, Limits, Peer, RequestHandler};
 use crate::tls::ALPN_REVERSE;
 
 /// The timeout for the dialler to send the purpose.

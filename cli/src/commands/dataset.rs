@@ -1,6 +1,7 @@
 //! `fluvial dataset`: create and inspect datasets.
 
 mod change;
+mod common;
 mod copy;
 mod mounts;
 mod s3;
@@ -15,26 +16,20 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_model::dataset_controller::rescan;
 use fluvial_model::engines::FREE_REQUESTED;
-use fluvial_model::kinds::{Dataset, DatasetSpec, DatasetStatus, Mount};
-use fluvial_model::meta::ConditionStatus;
+use fluvial_model::kinds::{Dataset, DatasetSpec, Mount};
 use fluvial_model::resource::Resource as _;
 use http::Method;
 use kube::Client;
-use serde_json::{Value, json};
-use tokio::time::Instant;
+use serde_json::json;
 
+use self::common::{options_secret, wait_for_scan};
+pub(crate) use self::common::{path, scanned, totals};
 pub(crate) use self::mounts::location_uri;
-use super::options::{self, Options, OptionsSecret, SplitOptions};
+use super::options::{self, Options, SplitOptions};
 use crate::args::{Namespace, duration, pair};
-use crate::client::{self, JSON, MERGE_PATCH};
+use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
-use crate::wait::{WaitReason, interruptible};
 use crate::{objects, output};
-
-/// The poll interval while waiting for a dataset.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long sources may stay unreadable before the command fails. The agent retries meanwhile.
-const UNREADABLE_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -222,104 +217,10 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     Dataset::from_value(&made).context("reading the hub's response")
 }
 
-/// The Secret that holds the secret options of a dataset.
-fn options_secret(namespace: &str, name: &str, values: BTreeMap<String, secrecy::SecretString>) -> OptionsSecret {
-    OptionsSecret::new(namespace, format!("{name}-options"), format!("dataset.{name}"), values)
-}
-
-/// [`scanned`], until Ctrl-C.
-async fn wait_for_scan(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    within: Duration,
-    request: &str,
-) -> Result<DatasetStatus> {
-    let scan = Box::pin(scanned(client, namespace, name, within, request));
-    interruptible(&format!("dataset {name} -n {namespace}"), scan).await
-}
-
-/// Waits until a dataset is scanned; for the given `request`, unless that is empty. Tolerates brief hub outages.
-///
-/// # Errors
-/// If the sources are unreadable, or on timeout, in which case the scan continues.
-pub(crate) async fn scanned(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    within: Duration,
-    request: &str,
-) -> Result<DatasetStatus> {
-    let path = path(namespace, name)?;
-    let deadline = Instant::now() + within;
-    let (mut unreadable_since, mut waiting) = (None, WaitReason::new());
-    let mut last = "its sources are being listed".to_owned();
-    loop {
-        match client::get(client, &path, JSON).await {
-            Ok(object) => {
-                let dataset = Dataset::from_value(&object).context("reading the hub's response")?;
-                let status = dataset.status.unwrap_or_default();
-                let condition = status.conditions.iter().find(|condition| condition.kind == "Scanned");
-                let reason = condition.map_or("", |condition| condition.reason.as_str());
-                let current = status.observed_generation == dataset.metadata.generation;
-                if current && status.root.is_some() && (request.is_empty() || status.rescan_handled == request) {
-                    return Ok(status);
-                }
-                if let Some(condition) = condition.filter(|condition| condition.status == ConditionStatus::False) {
-                    last.clone_from(&condition.message);
-                }
-                let never = ["Unsupported", "NoMounts"].contains(&reason);
-                let since = (reason == "SourceUnreadable").then(Instant::now);
-                unreadable_since = since.and(unreadable_since).or(since);
-                if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
-                    bail!("dataset \"{name}\": {last}");
-                }
-            }
-            Err(failure) if failure.may_pass() => last = failure.to_string(),
-            Err(failure) => return Err(failure.into()),
-        }
-        if Instant::now() >= deadline {
-            bail!(
-                "dataset \"{name}\" was not scanned within {within:?}: {last}; the scan continues: look at its \
-                 status with `fluvial describe dataset {name} -n {namespace}`"
-            );
-        }
-        waiting.update(&last);
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// A one-line summary of a dataset's size.
-pub(crate) fn totals(name: &str, status: &DatasetStatus) -> String {
-    let by = status.source_cluster.as_deref().map(|cluster| format!(", listed by {cluster}")).unwrap_or_default();
-    format!(
-        "{name}: {}, {}, {} ({}){by}",
-        output::count(status.files, "file", "files"),
-        output::count(status.directories, "directory", "directories"),
-        output::bytes(status.total_bytes),
-        output::count(status.total_bytes, "byte", "bytes"),
-    )
-}
-
-/// The API path of a dataset.
-///
-/// # Errors
-/// If no dataset can have that name.
-pub(crate) fn path(namespace: &str, name: &str) -> Result<String> {
-    in_path("namespace", namespace)?;
-    Ok(objects::path(&Dataset::INFO, namespace, Some(in_path("dataset", name)?)))
-}
-
-/// The manifest root of the current version of a dataset.
-async fn root(client: &Client, namespace: &str, name: &str) -> Result<String> {
-    let object = client::get(client, &path(namespace, name)?, JSON).await?;
-    let root = object.pointer("/status/root").and_then(Value::as_str).map(str::to_owned);
-    root.with_context(|| format!("dataset \"{name}\" was not scanned yet: its content is not known"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use fluvial_model::kinds::DatasetStatus;
 
     #[test]
     fn totals_are_one_line() {

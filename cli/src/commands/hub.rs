@@ -1,5 +1,6 @@
 //! `fluvial hub`: init, join, run, list and remove hubs; key rotation and snapshots.
 
+mod api;
 pub(crate) mod keys;
 pub(crate) mod snapshot;
 
@@ -17,15 +18,12 @@ use secrecy::SecretString;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use self::api::{HUBS, POLL_INTERVAL};
 use super::hub_store::{StoreArgs, password};
 use super::shutdown_signal;
 use crate::args::{duration, join_token};
 use crate::client::{self, Failure, JSON, write_private};
 use crate::output;
-
-const HUBS: &str = "/apis/fluvial.io/v1alpha1/hubs";
-/// The poll interval while waiting for a hub's removal or a key rotation.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

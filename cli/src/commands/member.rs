@@ -4,6 +4,7 @@ mod image;
 mod install;
 mod manifest;
 pub(super) mod metrics;
+mod parse;
 mod s3;
 mod sbom;
 
@@ -13,10 +14,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use fluvial_member_agent::platform::host::{TierConfig, Watermarks};
+use fluvial_member_agent::platform::host::TierConfig;
 use fluvial_member_agent::{Agent, AgentConfig, JoinConfig, MemoryLimit, UplinkState};
 use secrecy::SecretString;
 
+use self::parse::bytes;
+pub(super) use self::parse::{label, tier};
 use super::{kubernetes, shutdown_signal};
 use crate::args::duration;
 use crate::engines::EngineOptions;
@@ -133,45 +136,6 @@ pub(super) fn socket(text: &str) -> Result<PathBuf, String> {
     }
 }
 
-pub(super) fn tier(text: &str) -> Result<TierConfig, String> {
-    let wrong = |why: &str| {
-        format!(
-            "\"{text}\" is no tier: {why}; write MEDIUM=DIR, MEDIUM=DIR:BYTES or MEDIUM=DIR:BYTES:HIGH-LOW, such as \
-             SSD=/cache:20Gi:95-90"
-        )
-    };
-    let (medium, rest) = text.split_once('=').ok_or_else(|| wrong("missing '='"))?;
-    if !["MEM", "SSD", "HDD"].contains(&medium) {
-        return Err(wrong("the medium must be MEM, SSD or HDD"));
-    }
-    let (rest, watermarks) =
-        match rest.rsplit_once(':').and_then(|(before, last)| Some((before, last.split_once('-')?))) {
-            Some((before, (high, low))) if before.contains(':') => {
-                let number = |text: &str| text.parse::<u8>().ok().filter(|number| (1..=100).contains(number));
-                let watermarks = number(high).zip(number(low)).filter(|(high, low)| low <= high);
-                let wrong = || wrong("its marks (watermarks) must be two numbers from 1 to 100, the higher one first");
-                (before, watermarks.map(|(high, low)| Watermarks { high, low }).ok_or_else(wrong)?)
-            }
-            _ => (rest, Watermarks::default()),
-        };
-    let (dir, quota_bytes) = match rest.rsplit_once(':') {
-        Some((dir, size)) => (dir, Some(bytes(size).ok_or_else(|| wrong("the size is not a valid number of bytes"))?)),
-        None => (rest, None),
-    };
-    if dir.is_empty() {
-        return Err(wrong("no folder specified"));
-    }
-    Ok(TierConfig { medium: medium.to_owned(), dir: dir.into(), quota_bytes, watermarks })
-}
-
-/// Parses a positive size such as `1048576`, `512Mi` or `20Gi` into bytes.
-fn bytes(text: &str) -> Option<u64> {
-    let units = [("Ki", 10), ("Mi", 20), ("Gi", 30), ("Ti", 40)];
-    let unit = units.iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift)));
-    let (number, shift) = unit.unwrap_or((text, 0));
-    number.parse::<u64>().ok().filter(|n| *n > 0)?.checked_mul(1 << shift)
-}
-
 fn amount(text: &str) -> Result<u64, String> {
     bytes(text).ok_or_else(|| format!("\"{text}\" is not a valid number of bytes: write 1048576, 512Mi or 20Gi"))
 }
@@ -183,13 +147,6 @@ pub(super) fn memory(text: &str) -> Result<MemoryLimit, String> {
 
 fn user(text: &str) -> Result<(u32, u32), String> {
     fluvial_member_agent::processes::user(text).map_err(|error| error.to_string())
-}
-
-pub(super) fn label(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(format!("invalid label \"{text}\": write KEY=VALUE")),
-    }
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
@@ -293,6 +250,7 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use fluvial_member_agent::platform::host::Watermarks;
 
     #[test]
     fn a_socket_is_a_path_with_or_without_its_scheme() {

@@ -11,7 +11,8 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ApiState, stored};
+use super::state::ApiState;
+use super::stored;
 use crate::audit::{AuditAction, Origin};
 use crate::catalog::{Format, RowFilter};
 use crate::status::ApiError;

@@ -12,8 +12,9 @@ use super::delete::{DeleteOutcome, How, Preconditions, delete_object};
 use super::negotiate::content_type;
 use super::options::Options;
 use super::read::{answer, collect};
+use super::state::ApiState;
 use super::write::warn;
-use super::{ApiState, copies, garbage, protobuf, stored};
+use super::{copies, garbage, protobuf, stored};
 use crate::path::Target;
 use crate::status::{ApiError, Subject, deleted, json_response};
 

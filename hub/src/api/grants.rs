@@ -14,7 +14,7 @@ use fluvial_model::resource::{KindInfo, Resource};
 use http::Extensions;
 use serde_json::{Value, json};
 
-use super::caller;
+use super::checks::caller;
 use super::stored;
 use crate::access::{Caller, Verb, authorize};
 use crate::path::Target;

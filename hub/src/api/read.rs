@@ -8,12 +8,12 @@ use fluvial_raft::{Consistency, ListRequest, StoreError};
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
-use super::ApiState;
 use super::continuation::Continuation;
 use super::explicit_defaults::restored;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
 use super::selection::Selection;
+use super::state::ApiState;
 use super::stored;
 use super::table::{self, Include};
 use crate::objects::PAGE;

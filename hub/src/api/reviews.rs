@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::body::{self, BodyFormat};
+use super::checks::{allowed, caller, wrong_method};
 use super::negotiate::content_type;
-use super::{allowed, caller, protobuf, wrong_method};
+use super::protobuf;
 use crate::access::Verb;
 use crate::rights::Rights;
 use crate::status::{ApiError, json_response};

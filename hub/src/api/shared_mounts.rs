@@ -11,7 +11,8 @@ use fluvial_raft::Consistency;
 use http::request::Parts;
 use serde_json::{Value, json};
 
-use super::{body, caller, negotiate};
+use super::checks::caller;
+use super::{body, negotiate};
 use crate::access::{Verb, authorize};
 use crate::objects::Objects;
 use crate::path::{Part, Target};

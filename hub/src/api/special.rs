@@ -8,9 +8,9 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 
-use super::ApiState;
 use super::body::{self, BodyFormat};
 use super::negotiate::content_type;
+use super::state::ApiState;
 use crate::catalog::{Format, QueryError, RowFilter};
 use crate::status::{ApiError, json_response};
 

@@ -21,14 +21,15 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::checks::{allowed, caller};
 use super::explicit_defaults::restored;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
 use super::selection::Selection;
+use super::state::ApiState;
 use super::stored;
 use super::table::{self, Include};
 use super::watches::WatchSlot;
-use super::{ApiState, allowed, caller};
 use crate::access::Bearer;
 use crate::access::Verb;
 use crate::path::Target;

@@ -23,13 +23,15 @@ use rand::RngExt as _;
 use serde_json::{Map, Value, json};
 
 use super::body::{self, BodyFormat, Incoming};
+use super::checks::allowed;
 use super::negotiate::content_type;
 use super::options::Options;
 use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
+use super::state::ApiState;
 use super::stored::{self, Held};
-use super::{ApiState, allowed, explicit_defaults, grants, protobuf, scale};
+use super::{explicit_defaults, grants, protobuf, scale};
 use crate::access::Verb;
 use crate::admission::{self, AdmissionError, Admitted};
 use crate::clock::fresh_uid;

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use fluvial_model::kinds::Dataset;
-use fluvial_model::manifest::{BlockHash, Root, decode};
+use fluvial_model::manifest::{BlockHash, Root};
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
 use thiserror::Error;
@@ -94,14 +94,6 @@ async fn collect_blocks(blocks: &Blocks, objects: &Objects, keep: Duration) -> R
     })
     .await?;
     Ok(blocks.remove_all_but(roots.into_iter().collect(), keep).await?)
-}
-
-/// A block's children.
-pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
-    decode(data).map(|node| node.below()).unwrap_or_else(|error| {
-        tracing::warn!(%error, "what is below a block of a manifest cannot be read");
-        Vec::new()
-    })
 }
 
 #[cfg(test)]

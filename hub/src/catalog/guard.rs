@@ -13,8 +13,8 @@ use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, OpenFlags, Statement};
 
+use super::query::{Limits, QueryError};
 use super::row_filter::{FilterViews, RESERVED, TABLE_FUNCTIONS, VisibleRows};
-use super::{Limits, QueryError};
 
 /// SQLite VM steps between deadline checks: tens of microseconds.
 const STEPS: i32 = 1_000;

@@ -10,7 +10,7 @@ use rusqlite::Statement;
 use rusqlite::types::ValueRef;
 use serde_json::{Value, json};
 
-use super::{Format, QueryError};
+use super::query::{Format, QueryError};
 
 /// A result column.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use fluvial_raft::Consistency;
 use http::{HeaderMap, StatusCode};
 use serde_json::json;
 
-use super::{Hooks, MAX_ATTEMPTS, read};
+use super::receiver::{Hooks, MAX_ATTEMPTS, read};
 use crate::status::{ApiError, json_response};
 
 /// The route.

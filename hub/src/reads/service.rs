@@ -19,7 +19,8 @@ use fluvial_raft::{Consistency, ListRequest};
 use serde_json::json;
 use tonic::{Request, Response, Status};
 
-use super::{AccessKey, secrets, sources};
+use super::AccessKey;
+use super::lookup::{secrets, sources};
 use crate::access::{Caller, Denied, Verb, authorize};
 use crate::clock::SharedClock;
 use crate::objects::{Objects, PAGE};

@@ -19,7 +19,7 @@ use fluvial_raft::{
 use secrecy::SecretString;
 use tokio::sync::watch;
 
-use super::LogLimits;
+use super::log_limits::LogLimits;
 use crate::catalog::CatalogSource;
 use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
 use crate::error::RunError;

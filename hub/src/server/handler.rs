@@ -15,7 +15,8 @@ use secrecy::{ExposeSecret as _, SecretString};
 use tower::ServiceExt as _;
 
 use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_token};
-use super::{Services, expired};
+use super::expired;
+use super::services::Services;
 use crate::access::Caller;
 use crate::access::{Bearer, Proof};
 use crate::api::impersonation::acts_as;

@@ -14,7 +14,9 @@ use fluvial_proto::v1;
 use fluvial_raft::{Consistency, StoreError};
 use tonic::Status;
 
-use super::{AskError, SessionContext, object_status};
+use super::AskError;
+use super::context::SessionContext;
+use super::grpc_status::object_status;
 use crate::objects::ObjectError;
 
 /// After this much silence another installation may take over: three heartbeats.

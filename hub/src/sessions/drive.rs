@@ -17,11 +17,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
+use super::claim;
+use super::context::{Outgoing, SessionContext};
 use super::feed::{Feed, Queue};
+use super::grpc_status::{object_status, store_status};
 use super::rates::RateSender;
 use super::registry::SessionEntry;
 use super::reports::{Inbox, Writer};
-use super::{Outgoing, SessionContext, claim, epoch, object_status, store_status};
+use super::store_epoch::epoch;
 use crate::recovery;
 
 /// Timeout for the agent's first message, `Hello`.

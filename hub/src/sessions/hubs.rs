@@ -16,7 +16,9 @@ use secrecy::ExposeSecret as _;
 use tonic::{Request, Response, Status};
 
 use super::claim::TAKEOVER;
-use super::{AskError, SessionContext, block_status, origin, store_status};
+use super::context::SessionContext;
+use super::grpc_status::store_status;
+use super::{AskError, block_status, origin};
 use crate::blocks::block_hash;
 use crate::hub_registry::admitted_hubs;
 use crate::keys::act;

@@ -20,7 +20,7 @@ use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::EPOCH_KEY;
+use super::store_epoch::EPOCH_KEY;
 use crate::clock::{Clock, SharedClock};
 use crate::objects::{ObjectError, Objects};
 

@@ -23,7 +23,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{Outgoing, SessionContext, claim};
+use super::claim;
+use super::context::{Outgoing, SessionContext};
 
 /// How often progress alone is written.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);

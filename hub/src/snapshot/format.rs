@@ -32,11 +32,10 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::SnapshotError;
+use super::error::SnapshotError;
 use super::key::{Derivation, KEY_BYTES};
+use super::version::FORMAT;
 
-/// The newest format that this version reads, and the one that it writes.
-pub const FORMAT: u16 = 1;
 const MAGIC: &[u8; 16] = b"fluvial-snapshot";
 /// The longest header or footer: some hundred bytes are needed.
 const MAX_TEXT: u32 = 64 * 1024;

@@ -7,7 +7,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::SnapshotError;
+use super::error::SnapshotError;
 
 /// Key length in bytes.
 pub const KEY_BYTES: usize = 32;

@@ -40,7 +40,7 @@ use secrecy::SecretString;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use super::SnapshotError;
+use super::error::SnapshotError;
 use super::format::{Contents, Reader, inspect};
 use crate::address::advertised;
 use crate::blocks::Blocks;

@@ -27,8 +27,7 @@ use zeroize::Zeroizing;
 
 use super::format::{Footer, Source, Writer, header};
 use super::key::{Derivation, KEY_BYTES};
-use crate::blocks::Blocks;
-use crate::blocks::keep::below;
+use crate::blocks::{Blocks, below};
 use crate::clock::SharedClock;
 use crate::data_dir::DataDirError;
 use crate::keys::Keys;

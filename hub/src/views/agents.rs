@@ -7,7 +7,7 @@ use fluvial_proto::v1::{Ask, AskReply};
 use thiserror::Error;
 use tonic::{Code, Status};
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::sessions::AskError;
 
 /// Timeout through another hub: that hub's own timeout plus network time.

@@ -11,7 +11,8 @@ use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::Consistency;
 use serde_json::json;
 
-use super::{ViewsState, subject};
+use super::lookup::subject;
+use super::state::ViewsState;
 use crate::access::Verb;
 use crate::api::allowed;
 use crate::api::options::Options;

@@ -20,7 +20,7 @@ use secrecy::ExposeSecret as _;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::api::caller;
 use crate::api::grants::authorize_impersonation;
 use crate::audit::{AuditAction, Origin};

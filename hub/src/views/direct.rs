@@ -14,7 +14,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::agents::ask;
-use super::{ViewsState, dataset, version};
+use super::lookup::{dataset, version};
+use super::state::ViewsState;
 use crate::audit::{AuditAction, Origin};
 use crate::reads::{AccessKey, candidates};
 use crate::status::ApiError;

@@ -21,7 +21,9 @@ use serde_json::json;
 use thiserror::Error;
 
 use super::agents::{AgentRequestError, ask};
-use super::{ViewsState, dataset, path, tree, version};
+use super::lookup::{dataset, path, version};
+use super::state::ViewsState;
+use super::tree;
 use crate::reads::{candidates, secrets};
 use crate::status::ApiError;
 

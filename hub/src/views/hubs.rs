@@ -10,7 +10,7 @@ use fluvial_model::store::{Txn, TxnOutcome};
 use fluvial_raft::Consistency;
 use serde_json::json;
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::api::options::Options;
 use crate::audit::{AuditAction, Origin};
 use crate::hub_registry::{AdmittedHub, admitted_hubs, hub_key};

@@ -10,7 +10,7 @@ use http::Extensions;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::audit::Origin;
 use crate::keys::{KeyError, act, lead, stored};
 use crate::status::ApiError;

@@ -14,8 +14,8 @@ use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
 use serde::Deserialize;
 
-use super::ViewsState;
 use super::agents::{AgentRequestError, ask};
+use super::state::ViewsState;
 use crate::status::{ApiError, Subject};
 
 /// Bytes per request: the agents' maximum. For pods, each request rereads the log from its start.

@@ -7,7 +7,7 @@ use fluvial_raft::Consistency;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::status::ApiError;
 
 #[derive(Deserialize)]

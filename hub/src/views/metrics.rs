@@ -2,18 +2,13 @@
 //!
 //! Invariant: a scrape needs no quorum, so it is answered when it is needed most.
 
-use std::sync::Arc;
-
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use fluvial_certs::Reloadable;
 use fluvial_model::metrics::{CONTENT_TYPE, Family, Scrape, families};
-use jiff::Timestamp;
 use serde_json::Value;
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::catalog::{Format, QueryEngine, QueryError, RowFilter};
-use crate::metrics::RequestMetrics;
 
 /// Each query has a column for every label of its family, and the value as `n`.
 const FLEET: &[(Family, &str)] = &[
@@ -28,15 +23,6 @@ const FLEET: &[(Family, &str)] = &[
     (families::CLUSTER_CAPACITY, "select name as member, capacity_bytes as n from clusters"),
     (families::STORAGE_USED, "select name as storage, used_bytes as n from storages"),
 ];
-
-/// What a scrape reads beside the state that all views share.
-pub struct MetricSources {
-    pub started: Timestamp,
-    pub credentials: Arc<Reloadable>,
-    pub requests: RequestMetrics,
-    /// Not the API's engine: scrapes and users' queries do not wait for each other.
-    pub catalog: QueryEngine,
-}
 
 pub(super) async fn scrape(State(state): State<ViewsState>) -> Response {
     let sources = &state.metrics;

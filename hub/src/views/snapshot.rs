@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 use zeroize::Zeroizing;
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::recovery;
 use crate::snapshot::key::{Derivation, KEY_BYTES};
 use crate::snapshot::save::SaveError;

@@ -11,8 +11,8 @@ use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
 use serde_json::{Value, json};
 
-use super::ViewsState;
 use super::agents::{AgentRequestError, ask};
+use super::state::ViewsState;
 use crate::reads::secrets;
 use crate::status::{ApiError, Subject};
 

@@ -10,7 +10,7 @@ use http::Extensions;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
-use super::ViewsState;
+use super::state::ViewsState;
 use crate::access::Verb;
 use crate::api::allowed;
 use crate::api::body;

@@ -17,7 +17,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{TREE_PERMIT_TIMEOUT, ViewsState, dataset, path, version};
+use super::lookup::{dataset, path, version};
+use super::state::{TREE_PERMIT_TIMEOUT, ViewsState};
 use crate::status::ApiError;
 
 /// Default and maximum entries per response.

@@ -19,11 +19,11 @@ use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::Service;
 use crate::agent::{Agent, DatasetState, Named};
 use crate::dataset::{Binding, MANAGER};
 use crate::error::Error;
 use crate::follow::Informer;
+use crate::service::Service;
 
 /// Datasets reconciled concurrently.
 pub(crate) const AT_ONCE: u16 = 16;

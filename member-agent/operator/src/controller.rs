@@ -35,7 +35,8 @@ use crate::engine_choice::Choice;
 use crate::error::Error;
 use crate::follow::{Informer, Touched, reference};
 use crate::runtime::{self, Runtime};
-use crate::{Service, shared};
+use crate::service::Service;
+use crate::shared;
 
 /// How long the informer cache may take to show a status write.
 const MOMENT: Duration = Duration::from_secs(2);

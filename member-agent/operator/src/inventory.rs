@@ -21,7 +21,8 @@ use crate::context::{Context, apply_params, claimed_by, delete};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::follow::{debounce, reference};
-use crate::{Service, offered};
+use crate::offered;
+use crate::service::Service;
 
 /// The cluster's Datasets, and the hub names of its operations.
 type Offered = (Vec<Named>, Vec<Named>);

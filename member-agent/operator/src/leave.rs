@@ -18,7 +18,8 @@ use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::follow::resource;
 use crate::owners::set_owner;
-use crate::{Service, claims, webhook};
+use crate::service::Service;
+use crate::{claims, webhook};
 
 /// What is left after a cleanup pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

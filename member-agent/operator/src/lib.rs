@@ -34,6 +34,7 @@ mod operations;
 mod owners;
 mod processes;
 pub mod runtime;
+mod service;
 pub mod shared;
 pub mod webhook;
 
@@ -64,6 +65,7 @@ pub use self::context::apply_params;
 pub use self::error::Error as ObjectError;
 pub use self::follow::resource;
 pub use self::leave::{Remains, leave};
+pub use self::service::Service;
 
 /// Capacity of the queue of Datasets to reconcile after agent updates.
 const WAITING: usize = 1000;
@@ -79,16 +81,6 @@ pub enum Error {
         "the API server does not know Datasets: apply the definitions, `fluvial member crds | kubectl apply --server-side -f -`"
     )]
     NoDatasets,
-}
-
-/// Who serves the Datasets of a cluster to its pods.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Service {
-    /// The agent.
-    #[default]
-    Ours,
-    /// An existing Fluid installation. Its Datasets are registered with the hub but not modified.
-    Fluids,
 }
 
 /// Runs the operator for a cluster whose pods use the CSI driver `driver`. CRDs installed later, such as during its own

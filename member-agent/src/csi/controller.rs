@@ -11,7 +11,7 @@ use fluvial_proto::csi::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{check, dataset, required};
+use super::request::{check, dataset, required};
 use crate::volumes::Volumes;
 
 /// The parameter of a StorageClass, `NAMESPACE/NAME`.

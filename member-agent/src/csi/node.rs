@@ -18,7 +18,7 @@ use fluvial_proto::csi::{
 use nix::sys::statvfs::{Statvfs, statvfs};
 use tonic::{Request, Response, Status};
 
-use super::{check, dataset, required};
+use super::request::{check, dataset, required};
 use crate::mounts;
 use crate::volumes::{Error, Volumes};
 

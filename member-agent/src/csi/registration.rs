@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
-use super::{DRIVER, Error, listen};
+use super::socket::{DRIVER, Error, listen};
 
 /// The kubelet's plugin type for storage drivers.
 const KIND: &str = "CSIPlugin";

@@ -11,7 +11,7 @@ use fluvial_proto::v1::{JoinRequest, JoinResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::{Error, Joined, JoiningAgent, ask, settle};
+use super::exchange::{Error, Joined, JoiningAgent, ask, settle};
 use crate::connect;
 
 /// Retry delay: the cluster agent may start later than its nodes.

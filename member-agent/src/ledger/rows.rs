@@ -8,7 +8,7 @@ use rusqlite::{Connection, params};
 use serde::Serialize;
 
 use super::state::{Change, LedgerState};
-use super::{Assignment, Error, Position};
+use super::types::{Assignment, Error, Position};
 
 const SCHEMA: &str = "
 CREATE TABLE IF NOT EXISTS state(name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;

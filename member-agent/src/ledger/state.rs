@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fluvial_model::report::StoredReport;
 
-use super::{Assignment, Position};
+use super::types::{Assignment, Position};
 
 /// A single ledger mutation.
 #[derive(Debug, Clone)]

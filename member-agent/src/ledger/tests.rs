@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use fluvial_model::desired::Work;
 use fluvial_model::desired::{DatasetKey, ScanWork};
 use fluvial_model::report::{RemoveReport, ScanReport};
 use proptest::prelude::*;

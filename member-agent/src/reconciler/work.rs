@@ -8,6 +8,7 @@
 mod adopted;
 mod backup;
 mod cache;
+mod context;
 mod engine;
 mod engine_cache;
 mod engine_mount;
@@ -17,11 +18,9 @@ mod process;
 mod reads;
 mod relay;
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
 
-use fluvial_engine::Engine;
 use fluvial_model::desired::{PausedWork, RestoreWork, ScanWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::report::{
@@ -29,112 +28,28 @@ use fluvial_model::report::{
     RemoveReport, Report, RepositoryReport, RestoreReport, ScanReport, ServeReport, StoredReport, Version,
 };
 use fluvial_transfer::listing::OpenMount;
-use fluvial_transfer::{Access, BlockStore, Journal, TransferError};
-use tokio::sync::Semaphore;
-use tokio::time::MissedTickBehavior;
+use fluvial_transfer::{Access, TransferError};
 use tokio_util::sync::CancellationToken;
 
 use super::folders;
 use super::report::{self, WorkError};
-use crate::blocks::{self, HubLink};
-use crate::dial::Dialler;
+use crate::blocks;
 use crate::engines::Engines;
-use crate::ledger::{Assignment, Ledger, Secrets};
-use crate::listener::AgentHandler;
+use crate::ledger::{Assignment, Secrets};
 use crate::locate::{self, is_on_machines};
-use crate::memory::{COPIES, MemoryLimit};
-use crate::mounts::{self, Mounts};
-use crate::nodes::Nodes;
-use crate::platform::kubernetes::Kubernetes;
-use crate::processes::Processes;
-use crate::rates::Rates;
-use crate::relay::Relays;
-use crate::share::Sharing;
-use crate::volumes::Volumes;
-use crate::workers::Workers;
+use crate::mounts;
 
+pub(super) use self::context::ticker;
+pub use self::context::{TaskEnvironment, WorkContext};
 pub(crate) use self::reads::CachedAt;
-
-/// Scans at a time: each is a listing with its database and a few connections.
-const SCANS: usize = 4;
-/// Cache fills at a time; the engine bounds their memory together.
-const LOADS: usize = 4;
 /// Initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 /// Maximum retry backoff.
 const RETRY_LONGEST: Duration = Duration::from_secs(30);
 /// Attempts of a migration or backup that may end with a changing source before it fails.
 const CHANGED_ATTEMPTS: u32 = 3;
-/// Minimum interval between progress reports.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-
-/// The tasks' environment: other agents, resource limits and the platform.
-#[derive(Clone)]
-pub struct TaskEnvironment {
-    /// Connects to other agents.
-    pub dialler: Dialler,
-    /// Sources served to other agents.
-    pub relays: Relays,
-    /// Handles other agents' requests and expected reverse connections.
-    pub handler: AgentHandler,
-    /// The cluster's other machines. Empty on a node agent.
-    pub nodes: Nodes,
-    /// This machine's node name; `leads` is set on the cluster agent.
-    pub node: String,
-    pub leads: bool,
-    /// Whether this machine caches, or leaves that to the others.
-    pub caches: bool,
-    /// Which nodes cache each dataset; `share` reads from them.
-    pub workers: Arc<Workers>,
-    pub share: Arc<Sharing>,
-    /// The root that host directories are restricted to, if any.
-    pub folder: Option<PathBuf>,
-    /// Rate allocations on Links to other clusters.
-    pub rates: Rates,
-    /// The agent's memory limit.
-    pub memory: MemoryLimit,
-    /// External cache engines on this machine.
-    pub engines: Engines,
-    /// Jobs on this machine.
-    pub processes: Processes,
-    /// The cluster's API server, which has secrets of its own.
-    pub kubernetes: Option<Kubernetes>,
-}
-
-/// The context shared by all tasks.
-pub struct WorkContext {
-    pub(super) ledger: Ledger,
-    pub(super) blocks: BlockStore,
-    journal: Journal,
-    pub(super) engine: Arc<dyn Engine>,
-    link: HubLink,
-    mounts: Mounts,
-    volumes: Volumes,
-    pub(super) env: TaskEnvironment,
-    scans: Semaphore,
-    copies: Semaphore,
-    loads: Semaphore,
-    /// The reference count tracks how many caches are being monitored.
-    followed: Arc<()>,
-}
 
 impl WorkContext {
-    /// With the agent's stores.
-    #[must_use]
-    pub fn new(
-        ledger: Ledger,
-        blocks: BlockStore,
-        journal: Journal,
-        engine: Arc<dyn Engine>,
-        link: HubLink,
-        (mounts, volumes): (Mounts, Volumes),
-        env: TaskEnvironment,
-    ) -> Self {
-        let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
-        let followed = Arc::default();
-        Self { ledger, blocks, journal, engine, link, mounts, volumes, env, scans, copies, loads, followed }
-    }
-
     /// Does an assignment at this generation, until it is done, cannot be done, or is cancelled.
     pub(super) async fn work(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
         let mut pause = RETRY_FIRST;
@@ -480,12 +395,6 @@ fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
         Report::Migrate(copy) | Report::Restore(RestoreReport { copy, .. }) => Some(copy),
         _ => None,
     }
-}
-
-pub(super) fn ticker() -> tokio::time::Interval {
-    let mut tick = tokio::time::interval(PROGRESS_EVERY);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    tick
 }
 
 /// Sleeps with exponential backoff. Returns false if cancelled.

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use super::from_wire;
+use super::wire::from_wire;
 
 /// Timeout for one response: a stat, or a 1 MiB chunk from a slow disk over a slow link.
 const ANSWER: Duration = Duration::from_secs(30);

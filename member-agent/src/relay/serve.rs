@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
-use super::to_wire;
+use super::wire::to_wire;
 use crate::engines::{EngineBackend, Engines};
 use crate::locate::is_below;
 use crate::memory::{CHUNK, MemoryLimit};

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::Sharing;
+use super::client::Sharing;
 
 /// How long a reader waits for some node.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -10,7 +10,8 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::node_service_client::NodeServiceClient;
 use tonic::{Code, Status};
 
-use super::{SessionError, Uplink};
+use super::context::Uplink;
+use super::outcome::SessionError;
 use crate::connect;
 use crate::join::join_again;
 

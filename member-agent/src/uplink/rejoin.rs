@@ -1,6 +1,6 @@
 //! The commands by which an agent that the hubs no longer accept joins again.
 
-use super::Uplink;
+use super::context::Uplink;
 
 /// What the operator of this agent has to run.
 pub(super) fn instructions(uplink: &Uplink) -> String {

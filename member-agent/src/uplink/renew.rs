@@ -8,30 +8,19 @@ use fluvial_proto::v1::agent_service_client::AgentServiceClient;
 use jiff::Timestamp;
 use tonic::transport::Channel;
 
-use super::{Uplink, home};
+use super::context::Uplink;
+use super::home;
+use super::outcome::RenewalError;
 use crate::identity;
 
 /// How long the hub may take.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why renewal failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
-    #[error("renew certificate: use identity files")]
-    Identity(#[source] identity::Error),
-    #[error("renew certificate: the hub does not answer or refuses")]
-    Hub(#[source] Box<tonic::Status>),
-    #[error("renew certificate: activate the new certificate")]
-    Tls(#[source] fluvial_certs::tls::Error),
-    #[error("renew certificate: the agent is shutting down")]
-    Ending,
-}
-
 /// Returns the time until renewal is due, and the retry interval: a twentieth of the remaining validity, to allow many
 /// attempts, clamped to 2–600 s.
-pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<(Duration, Duration), Error> {
+pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<(Duration, Duration), RenewalError> {
     let current = uplink.credentials.current();
-    let leaf = identity::verified(&current.bundle, &uplink.agent.trust_domain).map_err(Error::Identity)?;
+    let leaf = identity::verified(&current.bundle, &uplink.agent.trust_domain).map_err(RenewalError::Identity)?;
     let now = Timestamp::now();
     let left = Duration::try_from(leaf.not_after.duration_since(now)).unwrap_or_default();
     let again = (left / 20).clamp(Duration::from_secs(2), Duration::from_secs(600));
@@ -50,7 +39,7 @@ pub(super) fn has_expired(uplink: &Uplink) -> bool {
 /// Fetches, persists and activates a new certificate.
 ///
 /// The cluster agent passes its hub `channel`; a node connects to the hubs separately.
-pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(), Error> {
+pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(), RenewalError> {
     let dir = uplink.dir.clone();
     let csr = {
         let dir = dir.clone();
@@ -65,17 +54,17 @@ pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(
         }
         None => Box::pin(home::renew(uplink, csr)).await,
     };
-    let answer = answer.map_err(|status| Error::Hub(Box::new(status)))?;
+    let answer = answer.map_err(|status| RenewalError::Hub(Box::new(status)))?;
 
     let agent = uplink.agent.clone();
     let bundle = blocking(move || dir.set_certificate(&agent, &answer.certificate, &answer.ca)).await?;
-    let generation = uplink.credentials.replace(bundle).map_err(Error::Tls)?;
+    let generation = uplink.credentials.replace(bundle).map_err(RenewalError::Tls)?;
     tracing::info!(generation, "certificate renewed");
     Ok(())
 }
 
 async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, identity::Error> + Send + 'static,
-) -> Result<T, Error> {
-    fluvial_seams::blocking(call).await.map_err(|_| Error::Ending)?.map_err(Error::Identity)
+) -> Result<T, RenewalError> {
+    fluvial_seams::blocking(call).await.map_err(|_| RenewalError::Ending)?.map_err(RenewalError::Identity)
 }

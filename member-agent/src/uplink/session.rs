@@ -24,7 +24,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::{Ended, SessionError, Uplink, UplinkState, ask, renew};
+use super::context::{Uplink, UplinkState};
+use super::outcome::{Ended, SessionError};
+use super::{ask, renew};
 use crate::connect;
 use crate::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: if `ungranted` returns `None`, the owned rules allow every action that the requested rules allow.
 
-use super::{ANY, PolicyRule, has, path_matches};
+use super::rule::{ANY, PolicyRule, has, path_matches};
 
 /// Maximum number of single permissions in a role: verbs × groups × resources × names, summed over its rules. A role
 /// with a hundred verbs, groups and resources would need a million comparisons against each of its author's rules.

@@ -1,5 +1,6 @@
 //! Tests that tampering with the audit log is detected.
 
+use jiff::Timestamp;
 use proptest::prelude::*;
 
 use super::*;

@@ -1,41 +1,6 @@
 //! Integrity verification of the audit log.
 
-use std::fmt;
-use std::str::FromStr;
-
-use super::{CHECKPOINT, GENESIS, Hash, Record};
-use crate::manifest::Digest;
-
-/// The sequence number and hash of the last record in an audit log. Formatted as `SEQUENCE:HASH`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Head {
-    pub sequence: u64,
-    pub hash: Hash,
-}
-
-impl Head {
-    /// Before the first record.
-    pub const START: Self = Self { sequence: 0, hash: GENESIS };
-}
-
-impl fmt::Display for Head {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.sequence, Digest::from_bytes(self.hash))
-    }
-}
-
-impl FromStr for Head {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
-            format!("\"{}\" is not a valid head of an audit log: expected SEQUENCE:HASH", crate::names::printable(text))
-        };
-        let (sequence, hash) = text.trim().split_once(':').ok_or_else(wrong)?;
-        let hash: Digest = hash.parse().map_err(|_| wrong())?;
-        Ok(Self { sequence: sequence.parse().map_err(|_| wrong())?, hash: *hash.as_bytes() })
-    }
-}
+use super::record::{CHECKPOINT, GENESIS, Head, Record};
 
 /// An integrity violation in the audit log, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -142,7 +107,7 @@ impl Verifier {
 }
 
 impl Record {
-    fn entry_alone(&self) -> super::Entry {
-        super::Entry { count: 0, ..self.entry.clone() }
+    fn entry_alone(&self) -> super::record::Entry {
+        super::record::Entry { count: 0, ..self.entry.clone() }
     }
 }

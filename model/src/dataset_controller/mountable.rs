@@ -1,6 +1,6 @@
 //! ③ Which of a dataset's mounts can be assigned to their clusters.
 
-use super::Inputs;
+use super::context::Inputs;
 use crate::kinds::{Cluster, ClusterState, DatasetMount};
 
 /// The platform whose members mount by themselves; on Kubernetes pods ask for volumes.

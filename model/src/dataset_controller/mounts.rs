@@ -1,8 +1,9 @@
 //! ③⑧ Assignments and status for the mounts of a dataset.
 
+use super::context::{Inputs, Plan, WorkById, key, report};
 use super::mountable::{can_mount, live};
+use super::runtimes;
 use super::writes::{self, Refusal};
-use super::{Inputs, Plan, WorkById, key, report, runtimes};
 use crate::desired::{MountWork, Work};
 use crate::engines::Access;
 use crate::kinds::{DatasetMount, DatasetMountPhase, DatasetMountStatus};

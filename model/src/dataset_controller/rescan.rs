@@ -33,7 +33,10 @@ pub fn due(dataset: &Dataset) -> Option<Timestamp> {
         return AT_ONCE;
     }
     let after = |rest: SignedDuration| status.scanned_time.and_then(|time| time.checked_add(rest).ok());
-    [every(dataset).and_then(after), poll_interval(status).and_then(after), noticed(status)].into_iter().flatten().min()
+    [every(&dataset.metadata).and_then(after), poll_interval(status).and_then(after), noticed(status)]
+        .into_iter()
+        .flatten()
+        .min()
 }
 
 /// When the dataset got the condition [`AWAITING_FILES`], if it has it.

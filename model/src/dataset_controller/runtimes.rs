@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use super::context::{Inputs, Limits, Plan, WorkById, condition, key, report};
 use super::writes::{self, WriteAccess};
-use super::{Inputs, Limits, Plan, WorkById, condition, key, report};
 use crate::desired::Work;
 use crate::engines::{self, Access, Definition, EngineMount, EngineWork, Runtime, Sources};
 use crate::kinds::{ClusterState, Dataset, DatasetStatus};

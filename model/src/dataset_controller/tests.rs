@@ -1,6 +1,7 @@
 //! Tests of the dataset controller, from the first scan to the removal of homes.
 
 use super::*;
+use crate::desired::WorkerNodes;
 use crate::kinds::dataset::CacheableNodes;
 use crate::kinds::embedded::{NodeSelector, Toleration};
 use crate::kinds::placement::{ClusterChoice, DatasetChoice};
@@ -9,6 +10,9 @@ use crate::kinds::{
     BoundRuntime, ClusterSpec, ClusterStatus, DatasetMountPhase, DatasetMountSpec, Mount, PlacementSpec,
     SecretKeySelector, StorageSpec,
 };
+use crate::kinds::{DatasetMount, DatasetSpec, Placement, Storage};
+use crate::placement::Decision;
+use crate::report::StoredReport;
 use crate::report::{MountReport, Problem, RemoveReport, Totals, Version};
 use crate::resource::Resource as _;
 

@@ -3,8 +3,9 @@
 //! A writable mount writes to the dataset's sources (`spec.mounts`). A home in a Storage is a verified copy of one
 //! version and is never written.
 
+use super::context::Inputs;
 use super::mountable::live;
-use super::{Inputs, rescan};
+use super::rescan;
 use crate::desired::Endpoint;
 use crate::engines::EngineWork;
 use crate::kinds::{Cluster, DatasetMount, DatasetMountPhase, DatasetStatus};

@@ -346,8 +346,8 @@ impl Resource for Dataset {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        annotations::validate_rescan(self, errors);
-        annotations::validate_load_first(self, errors);
+        annotations::validate_rescan(&self.metadata, errors);
+        annotations::validate_load_first(&self.metadata, errors);
         let spec = Path::root("spec");
         let mounts = spec.key("mounts");
         if self.spec.mounts.len() > MAX_MOUNTS {

@@ -14,9 +14,9 @@
 //! ```
 //! Numbers are LEB128 in their shortest form; nothing follows the last entry. One value has one encoding.
 
+use super::entry::{DIRECTORY_MODE, Entry, File, Totals};
 use super::hash::{BlockHash, Digest};
 use super::path::{PathError, check_name};
-use super::{DIRECTORY_MODE, Entry, File, Totals};
 
 /// The version that is written.
 pub const VERSION: u8 = 1;

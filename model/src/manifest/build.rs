@@ -8,9 +8,9 @@ use super::block::{
     BlockRef, CLOSE_BLOCK_BYTES, IndexEntry, Item, MAX_MODE, MAX_TARGET_BYTES, put_child, put_entry, seal_index,
     seal_page,
 };
+use super::entry::{DIRECTORY_MODE, Entry, File, Totals};
 use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
-use super::{DIRECTORY_MODE, Entry, File, Totals};
 
 /// A block ends after one name in 2^9 on average: pages of about 40 KiB.
 const BOUNDARY_BITS: u32 = 9;

@@ -6,10 +6,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::block::{Item, PageEntry};
+use super::entry::{Entry, Totals};
 use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
 use super::read::{Cursor, Pending, ReadError};
-use super::{Entry, Totals};
 
 /// One path that differs.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -56,7 +56,7 @@ where
 {
     Ok(Item::Directory {
         block: BlockRef { hash: root.block(), totals: nodes(&root.block())?.totals() },
-        mode: super::DIRECTORY_MODE,
+        mode: super::entry::DIRECTORY_MODE,
     })
 }
 
@@ -189,8 +189,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::super::block::decode;
-    use super::super::{Entry, File, TreeBuilder, walk};
+    use super::super::{TreeBuilder, walk};
     use super::*;
+    use crate::manifest::entry::{Entry, File};
 
     type Blocks = HashMap<BlockHash, Vec<u8>>;
 

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use super::block::{BlockRef, DecodeError, IndexEntry, Item, Node, PageEntry, decode};
+use super::entry::{Entry, Totals};
 use super::hash::{BlockHash, Root};
 use super::path::{MAX_DEPTH, PathError, RelativePath};
-use super::{Entry, Totals};
 
 /// Why a tree could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -205,7 +205,7 @@ pub fn lookup<G: Fn(&BlockHash) -> Option<Bytes>>(
 ) -> Result<Option<Item>, ReadError> {
     let mut item = Item::Directory {
         block: BlockRef { hash: root.block(), totals: totals(root, get)? },
-        mode: super::DIRECTORY_MODE,
+        mode: super::entry::DIRECTORY_MODE,
     };
     for name in path.components() {
         let Item::Directory { block, .. } = item else { return Ok(None) };

@@ -1,6 +1,6 @@
 //! Every metric that hubs and agents export. `docs/metrics.md` is generated from this file.
 
-use super::{Family, Kind};
+use super::family::{Family, Kind};
 
 /// Declares a constant for each family, and one that lists them.
 macro_rules! families {

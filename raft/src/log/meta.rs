@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use rusqlite::{Connection, OptionalExtension as _, params};
 
-use super::{Job, LogError, read_error};
+use super::error::{LogError, read_error};
+use super::job::Job;
 
 fn meta_checksum(name: &str, value: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(name.as_bytes()), value)

@@ -8,7 +8,7 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use super::succeed;
+use super::command::succeed;
 use crate::bed::bed_bin;
 
 /// The busybox image on every node. By default it sleeps until SIGTERM, so it doubles as the pause image.

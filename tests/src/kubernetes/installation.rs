@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-use super::{Cluster, Node, succeed};
+use super::command::succeed;
+use super::{Cluster, Node};
 use crate::bed::fluvial_bin;
 use crate::federation::Federation;
 use crate::output::stdout_of;

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use super::command::{last_lines, succeed};
 use super::image::{BUSYBOX, Image};
 use super::machine::Machine;
-use super::{last_lines, succeed};
 use crate::bed::bed_bin;
 
 /// Where the control groups are.

@@ -13,8 +13,9 @@ use http::Method;
 use kube::Client;
 use serde_json::json;
 
+use super::common::{options_secret, path, totals, wait_for_scan};
+use super::mounts;
 use super::share::Shares;
-use super::{mounts, options_secret, path, totals, wait_for_scan};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::options::{self, Options};

@@ -53,9 +53,9 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let source = source.trim_matches('/');
     let root = match arguments.root {
         Some(root) => root,
-        None => super::root(client, namespace, name).await?,
+        None => super::common::root(client, namespace, name).await?,
     };
-    let download = Download { client, dataset: super::path(namespace, name)?, root, force: arguments.force };
+    let download = Download { client, dataset: super::common::path(namespace, name)?, root, force: arguments.force };
     let entry = if source.is_empty() { download.top(name).await? } else { download.find(source).await? };
     let mut target = arguments.destination;
     if target.is_dir() {

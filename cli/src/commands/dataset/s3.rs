@@ -66,7 +66,7 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
     let (machine, ttl) = (platform::host::machine(), ttl.as_secs().to_string());
     let query =
         [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
-    let path = client::with_query(&format!("{}/access", super::path(namespace, &name)?), query);
+    let path = client::with_query(&format!("{}/access", super::common::path(namespace, &name)?), query);
     let answer = client::write(client, Method::POST, &path, None).await?;
     let Access { region, expires_at, items } = serde_json::from_value(answer).context("reading the hub's response")?;
     let Some(endpoint) = items.first() else {

@@ -9,7 +9,7 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::{path, root};
+use super::common::{path, root};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::output::{self, Listing};

@@ -10,7 +10,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{HUBS, POLL_INTERVAL};
+use super::api::{HUBS, POLL_INTERVAL};
 use crate::args::duration;
 use crate::client::{self, JSON};
 use crate::output;

@@ -22,7 +22,7 @@ use kube::Client;
 use secrecy::SecretString;
 use serde_json::{Value, json};
 
-use super::HUBS;
+use super::api::HUBS;
 use crate::args::duration;
 use crate::client::{self, Call, Failure, JSON, write_private};
 use crate::commands::options::secret_value;

@@ -56,7 +56,7 @@ pub(crate) struct Options {
     s3_url: Option<String>,
     /// Kubernetes only: let runtimes start juicefs, alluxio or vineyard from this image. ENGINE.master names another
     /// image for the master, such as Vineyard's etcd.
-    #[arg(long, value_name = "ENGINE=IMAGE", value_parser = super::label)]
+    #[arg(long, value_name = "ENGINE=IMAGE", value_parser = super::parse::label)]
     engine_image: Vec<(String, String)>,
     /// Kubernetes only: let runtimes start the cluster's ThinRuntimeProfiles and CacheRuntimeClasses.
     #[arg(long)]
@@ -85,7 +85,7 @@ impl Options {
     /// If an option is invalid.
     pub(super) fn render(&self) -> Result<String> {
         if let Some(cache) = &self.cache {
-            super::tier(cache).map_err(anyhow::Error::msg)?;
+            super::parse::tier(cache).map_err(anyhow::Error::msg)?;
         }
         for (option, folder) in [("--kubelet", &self.kubelet), ("--folder", &self.folder), ("--local", &self.local)] {
             if !folder.starts_with('/') {

@@ -1,6 +1,7 @@
 //! A hub's API over a store of its own, in this process.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,8 +15,11 @@ use tower::ServiceExt as _;
 use zeroize::Zeroizing;
 
 use super::super::*;
+use crate::api::watches::Watches;
 use crate::catalog::Limits;
+use crate::catalog::QueryEngine;
 use crate::clock::SystemClock;
+use crate::objects::Objects;
 use crate::rights::Rights;
 use crate::run::HubStore;
 use crate::vault::{KEY_BYTES, Vault};

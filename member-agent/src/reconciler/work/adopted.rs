@@ -5,8 +5,9 @@ use std::time::Duration;
 use fluvial_model::desired::{CacheWork, LoadWork};
 use fluvial_model::report::{CacheReport, LoadPhase, Report};
 
+use super::WorkError;
 use super::cache::FOLLOW_EVERY;
-use super::{WorkContext, WorkError};
+use super::context::WorkContext;
 use crate::platform::kubernetes::Kubernetes;
 
 /// Poll interval for a load's status.

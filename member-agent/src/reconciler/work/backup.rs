@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{WorkContext, ticker};
+use super::context::{WorkContext, ticker};
 use crate::ledger::Secrets;
 use crate::reconciler::report::{self, WorkError};
 use crate::{blocks, locate};

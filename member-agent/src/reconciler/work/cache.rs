@@ -12,7 +12,7 @@ use fluvial_transfer::listing::OpenMount;
 use tokio::time::Instant;
 
 use super::super::report::{self, WorkError};
-use super::{WorkContext, ticker};
+use super::context::{WorkContext, ticker};
 use crate::ledger::Secrets;
 use crate::share::NodesBackend;
 use crate::{blocks, locate};

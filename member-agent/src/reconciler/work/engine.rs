@@ -11,7 +11,8 @@ use fluvial_operator::engines::{Backoff, EnginePods};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{WorkContext, WorkError};
+use super::WorkError;
+use super::context::WorkContext;
 use crate::engines::Supervisor;
 use crate::ledger::Secrets;
 

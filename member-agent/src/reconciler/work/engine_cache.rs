@@ -11,8 +11,9 @@ use fluvial_model::manifest::RelativePath;
 use fluvial_model::report::{CachePhase, CacheReport, Problem, Report};
 use tokio::sync::watch;
 
+use super::WorkError;
+use super::context::WorkContext;
 use super::engine::not_ready;
-use super::{WorkContext, WorkError};
 use crate::engines::State;
 use crate::engines::prefetch::{Pass, Prefetch};
 

@@ -11,8 +11,9 @@ use fluvial_model::report::{MountReport, Report};
 use fluvial_mount::serve::MountContent;
 
 use super::super::report;
+use super::WorkError;
+use super::context::WorkContext;
 use super::engine::not_ready;
-use super::{WorkContext, WorkError};
 use crate::mounts::{self, DesiredMount};
 
 impl WorkContext {

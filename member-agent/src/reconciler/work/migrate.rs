@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::super::report::{self, WorkError};
-use super::{WorkContext, ticker};
+use super::context::{WorkContext, ticker};
 use crate::ledger::Secrets;
 use crate::{blocks, locate};
 

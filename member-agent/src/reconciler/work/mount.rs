@@ -8,7 +8,7 @@ use fluvial_mount::device;
 use fluvial_mount::serve::MountContent;
 
 use super::super::report::{self, WorkError};
-use super::WorkContext;
+use super::context::WorkContext;
 use crate::ledger::Secrets;
 use crate::mounts::{self, DesiredMount};
 use crate::{blocks, locate};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fluvial_model::desired::ProcessWork;
 use fluvial_model::report::{Problem, ProcessPhase, ProcessReport, Report};
 
-use super::WorkContext;
+use super::context::WorkContext;
 use crate::reconciler::report::WorkError;
 
 /// Poll interval for host jobs.

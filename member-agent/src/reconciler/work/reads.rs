@@ -10,7 +10,7 @@ use fluvial_transfer::listing::OpenMount;
 
 use super::super::folders;
 use super::super::report::WorkError;
-use super::WorkContext;
+use super::context::WorkContext;
 use crate::ledger::Secrets;
 use crate::locate;
 use crate::share::Sharing;

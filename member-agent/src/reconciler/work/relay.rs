@@ -11,7 +11,7 @@ use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Location, SourceMount};
 
 use super::super::report::WorkError;
-use super::WorkContext;
+use super::context::WorkContext;
 use crate::engines::EngineBackend;
 use crate::ledger::Secrets;
 use crate::relay::{ExportedBackend, RelayBackend};

@@ -13,9 +13,10 @@ use fluvial_model::manifest::{Entry, File, RelativePath};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
+use super::StorageBackend;
 use super::s3::S3Backend;
 use super::skipped::Skipped;
-use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, Written};
+use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
 use crate::TransferError;
 use crate::location::Access;
 

@@ -26,11 +26,12 @@ use opendal::{ErrorKind, Lister, Metadata, Operator, Writer};
 use tokio::sync::mpsc;
 
 use self::capabilities::{StoreCapabilities, Version};
+use super::StorageBackend;
 use super::dal::{Dal, mtime_of};
 use super::http::{FIRST_PAUSE, LONGEST_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
 use super::s3::{parse_seconds, show_seconds};
 use super::skipped::{SkipLog, Skipped};
-use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, check_link, if_present};
+use super::types::{Detail, Found, PartLimits, Tag, TargetState, check_link, if_present};
 use crate::TransferError;
 use crate::location::Access;
 

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
 use tokio::sync::mpsc;
 
-use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState};
+use super::StorageBackend;
+use super::types::{Detail, Found, PartLimits, Tag, TargetState};
 use crate::TransferError;
 use crate::location::Access;
 

@@ -18,7 +18,6 @@ mod options;
 mod response;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -28,9 +27,10 @@ use tokio::sync::{OnceCell, mpsc};
 
 use self::checksum::{Header, Receipts, Sum};
 use self::client::{Client, Reply};
+use super::StorageBackend;
 use super::local::blocking;
 use super::skipped::{SkipLog, Skipped};
-use super::{Detail, Found, PartLimits, StorageBackend, Tag, TargetState, Written, check_link, if_present};
+use super::types::{Detail, Found, PartLimits, Tag, TargetState, Written, check_link, if_present};
 use crate::TransferError;
 use crate::location::{Access, Location};
 
@@ -565,9 +565,6 @@ impl StorageBackend for S3Backend {
         Ok(())
     }
 }
-
-/// The validity period of a request signature.
-const SIGNATURE_LIFE: Duration = Duration::from_secs(900);
 
 #[cfg(test)]
 mod tests {

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::dal::{Dal, mtime_of};
 use super::http::{REQUEST_LIMIT, body_limit, retried};
 use super::readonly::Source;
-use super::{Detail, Found, Tag};
+use super::types::{Detail, Found, Tag};
 use crate::TransferError;
 use crate::location::Location;
 

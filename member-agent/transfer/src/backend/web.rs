@@ -21,7 +21,7 @@ use url::Url;
 
 use super::http::{REQUEST_LIMIT, client, innermost, retried, timed_out};
 use super::readonly::Source;
-use super::{Detail, Found, Tag, if_present};
+use super::types::{Detail, Found, Tag, if_present};
 use crate::TransferError;
 use crate::location::Location;
 

@@ -11,7 +11,7 @@ use fluvial_model::manifest::{Digest, Entry, File, Item, RelativePath, Root, loo
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-use super::Verify;
+use super::job::Verify;
 use super::progress::Meter;
 use super::record::Recorder;
 use super::verify::without_digest;

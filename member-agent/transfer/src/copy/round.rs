@@ -8,11 +8,12 @@ use fluvial_model::manifest::{Entry, RelativePath, Root};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::directories;
 use super::file::{MEMORY_UNIT, Previous, Shared, copy_entry, settle};
+use super::job::{CopyContext, CopyJob, CopyReport};
 use super::progress::{Meter, Phase};
 use super::record::{Recorder, recorder};
 use super::verify::{self, NAMED_PATHS};
-use super::{CopyContext, CopyJob, CopyReport, directories};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
 use crate::journal::{DoneFile, Journal, Stage};

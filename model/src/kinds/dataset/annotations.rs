@@ -2,9 +2,9 @@
 
 use jiff::SignedDuration;
 
-use super::Dataset;
 use crate::field::{FieldErrors, Path};
 use crate::kinds::LoadTier;
+use crate::meta::ObjectMeta;
 
 /// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
 pub const EVERY: &str = "fluvial.io/rescan-every";
@@ -14,9 +14,9 @@ pub const MIN_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 pub const MAX_INTERVAL: SignedDuration = SignedDuration::from_hours(366 * 24);
 
 /// Checks the annotations of a dataset.
-pub(crate) fn validate_rescan(dataset: &Dataset, errors: &mut FieldErrors) {
-    let Some(text) = dataset.metadata.annotations.get(EVERY) else { return };
-    if every(dataset).is_none() {
+pub(crate) fn validate_rescan(metadata: &ObjectMeta, errors: &mut FieldErrors) {
+    let Some(text) = metadata.annotations.get(EVERY) else { return };
+    if every(metadata).is_none() {
         let at = Path::root("metadata").key("annotations").key(EVERY);
         errors.invalid(&at, text, "must be a duration from 5s to 366 days, such as 10m or 1h 30m");
     }
@@ -24,8 +24,8 @@ pub(crate) fn validate_rescan(dataset: &Dataset, errors: &mut FieldErrors) {
 
 /// The interval for periodic scans, if set and valid.
 #[must_use]
-pub fn every(dataset: &Dataset) -> Option<SignedDuration> {
-    let every: SignedDuration = dataset.metadata.annotations.get(EVERY)?.trim().parse().ok()?;
+pub fn every(metadata: &ObjectMeta) -> Option<SignedDuration> {
+    let every: SignedDuration = metadata.annotations.get(EVERY)?.trim().parse().ok()?;
     (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
 }
 
@@ -34,8 +34,8 @@ pub const LOAD_FIRST: &str = "fluvial.io/load-first";
 
 /// The tier that the dataset must be loaded into before its pods start, if any.
 #[must_use]
-pub fn load_first(dataset: &Dataset) -> Option<LoadTier> {
-    match dataset.metadata.labels.get(LOAD_FIRST)?.as_str() {
+pub fn load_first(metadata: &ObjectMeta) -> Option<LoadTier> {
+    match metadata.labels.get(LOAD_FIRST)?.as_str() {
         "disk" => Some(LoadTier::Disk),
         "page-cache" => Some(LoadTier::PageCache),
         _ => None,
@@ -43,8 +43,8 @@ pub fn load_first(dataset: &Dataset) -> Option<LoadTier> {
 }
 
 /// Rejects an unknown label value.
-pub(crate) fn validate_load_first(dataset: &Dataset, errors: &mut FieldErrors) {
-    if let Some(value) = dataset.metadata.labels.get(LOAD_FIRST).filter(|_| load_first(dataset).is_none()) {
+pub(crate) fn validate_load_first(metadata: &ObjectMeta, errors: &mut FieldErrors) {
+    if let Some(value) = metadata.labels.get(LOAD_FIRST).filter(|_| load_first(metadata).is_none()) {
         errors.invalid(&Path::root("metadata").key("labels").key(LOAD_FIRST), value, "must be disk or page-cache");
     }
 }

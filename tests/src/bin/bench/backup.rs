@@ -19,10 +19,10 @@ use tokio::process::Command;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use crate::Size;
 use crate::copy_once::{self, location};
 use crate::figures::{Case, Report, Unit};
 use crate::measured::{self, Usage};
+use crate::size::Size;
 
 const AREA: &str = "backup";
 const BUCKET: &str = "bench";

@@ -17,7 +17,8 @@ use tokio::task::block_in_place;
 
 use crate::figures::{Case, DESIGN, Report, Unit, milliseconds, percentile};
 use crate::footprint::{cpu_seconds, resident_kib};
-use crate::{Size, programs};
+use crate::programs;
+use crate::size::Size;
 
 const AREA: &str = "bind";
 const MEMBER: &str = "k";

@@ -15,7 +15,8 @@ use crate::figures::{Case, DESIGN, Report, Unit, milliseconds, percentile};
 use crate::fill::name;
 use crate::footprint::resident_kib;
 use crate::hubs::Hubs;
-use crate::{Size, programs};
+use crate::programs;
+use crate::size::Size;
 use fluvial_tests::postgres::Postgres;
 
 const AREA: &str = "catalog";

@@ -7,10 +7,10 @@ use fluvial_tests::engines::{self, object, tier};
 use fluvial_tests::minio::Minio;
 use serde_json::{Value, json};
 
-use crate::Size;
 use crate::figures::{Case, Report, Unit};
 use crate::mount::{BUCKET, Cold, JUICEFS_BUCKET, Plan, fio, make, read_cold, upload};
 use crate::mounted::{Server, World};
+use crate::size::Size;
 
 const CASES: [(&str, Unit, &str); 6] = [
     ("first-read", Unit::MibPerSecond, "one large file, empty cache"),

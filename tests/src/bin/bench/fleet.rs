@@ -16,7 +16,8 @@ use crate::crowds::MemberProcesses;
 use crate::figures::{Case, DESIGN, Report, Unit, milliseconds, percentile};
 use crate::footprint::{cores, resident_kib};
 use crate::hubs::Hubs;
-use crate::{Size, programs};
+use crate::programs;
+use crate::size::Size;
 
 const AREA: &str = "fleet";
 const JSON: &str = "application/json";

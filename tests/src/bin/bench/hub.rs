@@ -6,12 +6,12 @@ use anyhow::{Result, ensure};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
-use crate::Size;
 use crate::etcd::Etcd;
 use crate::figures::{Case, Report, Unit, milliseconds, percentile};
 use crate::hubs::Hubs;
 use crate::load::{self, Kind, Round};
 use crate::side::{Api, Side};
+use crate::size::Size;
 use crate::{outage, programs, watchers};
 
 const AREA: &str = "hub";

@@ -33,13 +33,16 @@ mod place;
 mod programs;
 mod rclone;
 mod side;
+mod size;
 mod transfer;
 mod watchers;
 
 use anyhow::{Context as _, Result};
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Parser, Subcommand};
 
 use figures::Report;
+
+use self::size::Size;
 
 #[derive(Debug, Parser)]
 #[command(name = "bench", about = "Measures one area of Fluvial against its peers")]
@@ -49,13 +52,6 @@ struct Arguments {
     /// Benchmark size; `small` takes minutes.
     #[arg(long, env = "BENCH_SIZE", value_enum, default_value_t = Size::Small, global = true)]
     size: Size,
-}
-
-/// Benchmark size.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Size {
-    Small,
-    Full,
 }
 
 #[derive(Debug, Subcommand)]

@@ -11,8 +11,9 @@ use fluvial_tests::tree;
 use tokio::task::block_in_place;
 
 use crate::figures::{Case, Report, Unit};
+use crate::programs;
 use crate::rclone::{Rclone, Setting};
-use crate::{Size, programs};
+use crate::size::Size;
 
 const AREA: &str = "model";
 const BUCKET: &str = "models";

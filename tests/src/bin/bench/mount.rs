@@ -16,7 +16,8 @@ use fluvial_tests::tree;
 
 use crate::figures::{Case, DESIGN, Report, Unit, median};
 use crate::mounted::{Kind, Server, World};
-use crate::{Size, programs};
+use crate::programs;
+use crate::size::Size;
 
 const AREA: &str = "mount";
 pub(crate) const BUCKET: &str = "bench";

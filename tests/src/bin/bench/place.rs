@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use crate::figures::{Case, Report, Unit};
-use crate::{Size, programs};
+use crate::programs;
+use crate::size::Size;
 
 const AREA: &str = "place";
 const PODS: usize = 1000;

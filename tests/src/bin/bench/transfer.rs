@@ -17,7 +17,8 @@ use crate::figures::{Case, Report, Unit};
 use crate::measured::{self, Usage};
 use crate::movers::{CopyTool, CopyTools, End};
 use crate::rclone::Setting;
-use crate::{Size, copy_once, programs};
+use crate::size::Size;
+use crate::{copy_once, programs};
 
 const AREA: &str = "transfer";
 const BUCKET: &str = "bench";

@@ -11,9 +11,9 @@ use std::path::Path;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
-use super::{Inner, mtime_of, tag_of};
+use super::files::{Inner, mtime_of, tag_of};
 use crate::TransferError;
-use crate::backend::{Found, check_link};
+use crate::backend::types::{Found, check_link};
 
 /// Sends every entry of the place; ends early when nobody receives any more.
 pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<(), TransferError> {

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fluvial_model::manifest::File;
 
-use super::{read_range, tag_of};
-use crate::backend::Tag;
+use super::files::{read_range, tag_of};
+use crate::backend::types::Tag;
 
 /// Runs of zeros of this size are not written: one block of the common file systems.
 const ZERO_RUN: usize = 4096;

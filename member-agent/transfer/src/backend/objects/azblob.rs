@@ -7,8 +7,8 @@ use super::Objects;
 use super::capabilities::{StoreCapabilities, Version};
 use super::open::{Opened, endpoint_of, known_options, split};
 use crate::TransferError;
-use crate::backend::PartLimits;
 use crate::backend::dal::Dal;
+use crate::backend::types::PartLimits;
 use crate::location::Location;
 
 /// The options that are known.

@@ -2,7 +2,7 @@
 
 use opendal::Metadata;
 
-use crate::backend::PartLimits;
+use crate::backend::types::PartLimits;
 
 /// A store's capabilities and conventions.
 pub(super) struct StoreCapabilities {

@@ -14,8 +14,8 @@ use rusty_s3::{Bucket, Credentials, UrlStyle};
 use url::Url;
 
 use super::checksum::{self, Header, Part, Sum};
+use super::options;
 use super::response::{advice, element, expected_region, in_s3_namespace};
-use super::{SIGNATURE_LIFE, options};
 use crate::TransferError;
 use crate::backend::calls::Calls;
 use crate::backend::http::{
@@ -44,6 +44,8 @@ pub(super) struct Client {
 
 /// Maximum buffer preallocation, since the announced length is untrusted.
 const MOST_RESERVED: u64 = 64 << 20;
+/// The validity period of a request signature.
+const SIGNATURE_LIFE: Duration = Duration::from_secs(900);
 /// Bytes that may sit in socket buffers, where their progress cannot be observed.
 const MOST_BUFFERED: u64 = 2 << 20;
 /// The longest XML: a page of 1,000 keys of 1,024 bytes, each byte escaped, takes about 4 MiB.

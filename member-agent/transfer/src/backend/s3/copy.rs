@@ -10,7 +10,7 @@ use fluvial_model::manifest::{Entry, File, RelativePath};
 
 use super::{S3Backend, etag_of, file_of, is_link, sum_of, tag_of};
 use crate::TransferError;
-use crate::backend::{Tag, Written};
+use crate::backend::types::{Tag, Written};
 
 /// The largest object that one request copies (Amazon S3 API reference, CopyObject).
 pub const MAX_SERVER_SIDE_COPY_BYTES: u64 = 5 << 30;

@@ -12,7 +12,8 @@ use tokio::sync::mpsc;
 
 use super::{DEFAULT_MODE, HEADS_AT_ONCE, PROBE, S3Backend, tag};
 use crate::TransferError;
-use crate::backend::{Detail, Found, StorageBackend as _, Tag, if_present};
+use crate::backend::StorageBackend as _;
+use crate::backend::types::{Detail, Found, Tag, if_present};
 
 impl S3Backend {
     /// As a source: if nothing is below the prefix and an object has its name, the tree is that one file.

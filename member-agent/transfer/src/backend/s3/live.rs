@@ -5,7 +5,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{DEFAULT_MODE, HEADS_AT_ONCE, LINK_LIMIT, S3Backend, metadata, tag};
 use crate::TransferError;
-use crate::backend::{Found, StorageBackend, Tag};
+use crate::backend::StorageBackend;
+use crate::backend::types::{Found, Tag};
 
 pub use super::copy::MAX_SERVER_SIDE_COPY_BYTES;
 

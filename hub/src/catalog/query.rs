@@ -1,0 +1,81 @@
+//! ② The limits, output formats and errors of a query.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::Deserialize;
+use thiserror::Error;
+
+/// Resource limits for queries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// How long a statement may run.
+    pub time: Duration,
+    pub rows: usize,
+    /// Maximum result size in bytes.
+    pub bytes: usize,
+    /// Bytes of one value, and of one row that is sorted.
+    pub value_bytes: i32,
+    /// How many statements run at once.
+    pub connections: usize,
+    /// How long a statement waits for a connection.
+    pub wait: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            time: Duration::from_secs(5),
+            rows: 100_000,
+            bytes: 64 * 1024 * 1024,
+            value_bytes: 1024 * 1024,
+            // Three answers of 64 MiB, and what the arrow format holds beside them, stay well under half a gigabyte.
+            connections: 3,
+            wait: Duration::from_secs(2),
+        }
+    }
+}
+
+/// The encoding of a query result.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Format {
+    /// An array with an object for each row.
+    #[default]
+    Json,
+    Csv,
+    /// An Arrow IPC stream.
+    Arrow,
+    /// `{"columns": [{"name", "type"}], "rows": [[…]]}`, for drawing.
+    Table,
+}
+
+/// Why a query failed.
+#[derive(Debug, Error)]
+pub enum QueryError {
+    /// What the statement does is not allowed.
+    #[error("the statement is refused: {what}; only SELECT on the catalog's tables is allowed")]
+    Refused { what: String },
+    /// The statement exceeds a resource limit.
+    #[error("the statement exceeds a limit: {limit}")]
+    Limit { limit: String },
+    /// A syntax error or an unknown name.
+    #[error("the statement is wrong: {message}")]
+    Sql { message: String },
+    #[error("{running} statements are running already; waited {waited:?} for one to end")]
+    Busy { running: usize, waited: Duration },
+    #[error("opening the catalog {path:?} for reading")]
+    Open {
+        path: PathBuf,
+        #[source]
+        source: rusqlite::Error,
+    },
+    #[error("writing the result as {format}")]
+    Encode {
+        format: &'static str,
+        #[source]
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    #[error("the statement's task ended before returning a result")]
+    Ended,
+}

@@ -1,0 +1,117 @@
+//! ① What the hook handlers share: reading the body, checking the token and queueing the notification.
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use fluvial_model::causes::chain;
+use fluvial_model::kinds::SourceHook;
+use fluvial_model::kinds::sourcehook::MIN_TOKEN_BYTES;
+use fluvial_model::notification::ChangedObject;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::Txn;
+use fluvial_raft::Consistency;
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::api::body::BODY_TIMEOUT;
+use crate::api::options::Options;
+use crate::clock::SharedClock;
+use crate::objects::{Objects, Stored};
+use crate::status::ApiError;
+
+/// Maximum notification size: the largest that Amazon's services send.
+pub const MAX_BODY: usize = 256 * 1024;
+/// Timeout for storing a notification.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum attempts for a write that conflicts.
+pub(super) const MAX_ATTEMPTS: usize = 16;
+
+/// A notification that is to be stored.
+pub(super) struct Notice {
+    pub(super) namespace: String,
+    pub(super) changed: Vec<ChangedObject>,
+    /// Receives the names of the affected datasets.
+    pub(super) stored: oneshot::Sender<Result<Vec<String>, ApiError>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Hooks {
+    pub(super) objects: Objects,
+    pub(super) clock: SharedClock,
+    pub(super) notices: mpsc::Sender<Notice>,
+}
+
+pub(super) async fn read(body: Body) -> Result<Bytes, ApiError> {
+    let read = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY)).await;
+    let read = read.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })?;
+    read.map_err(|_| ApiError::TooLarge { limit: MAX_BODY })
+}
+
+impl Hooks {
+    /// The hook, if the caller has its token.
+    pub(super) async fn known_caller(
+        &self,
+        namespace: &str,
+        name: &str,
+        headers: &HeaderMap,
+        uri: &http::Uri,
+    ) -> Result<Stored<SourceHook>, ApiError> {
+        let given = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let given = given.and_then(|text| text.strip_prefix("Bearer ")).map(str::trim);
+        let unknown = || ApiError::BadToken;
+        // Ceph and Amazon SNS can be given only a URL.
+        let query = Options::parse(uri.query()).unwrap_or_default();
+        let given = given.or_else(|| query.text("token")).ok_or_else(unknown)?;
+        let hook: Option<Stored<SourceHook>> = self.objects.get(namespace, name, Consistency::Stale).await?;
+        let hook = hook.ok_or_else(unknown)?;
+        let reference = &hook.object.spec.token_secret_ref;
+        let token = self.objects.secret_value(namespace, &reference.name, &reference.key).await?;
+        let token = token.ok_or_else(unknown)?;
+        if token.len() < MIN_TOKEN_BYTES {
+            tracing::warn!(
+                namespace,
+                hook = name,
+                "the hook's token is shorter than {MIN_TOKEN_BYTES} bytes: nobody may use it"
+            );
+            return Err(unknown());
+        }
+        // BLAKE3 hashes compare in constant time.
+        if blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes()) { Ok(hook) } else { Err(unknown()) }
+    }
+
+    pub(super) async fn store(&self, namespace: String, changed: Vec<ChangedObject>) -> Result<Vec<String>, ApiError> {
+        let busy = || ApiError::Unavailable {
+            message: "many notifications wait already: try again".to_owned(),
+            retry_after_seconds: 1,
+        };
+        let (stored, answer) = oneshot::channel();
+        self.notices.try_send(Notice { namespace, changed, stored }).map_err(|_| busy())?;
+        match tokio::time::timeout(PATIENCE, answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => Err(ApiError::Unavailable {
+                message: "this hub is shutting down: try again".to_owned(),
+                retry_after_seconds: 1,
+            }),
+            Err(_) => {
+                let message = format!(
+                    "timed out after {PATIENCE:?}; it is unknown whether the notification was stored: send it again"
+                );
+                Err(ApiError::Timeout { message })
+            }
+        }
+    }
+
+    /// Records the call in the hook's status. A conflict is ignored, since the next call will be recorded.
+    pub(super) async fn note(&self, hook: Stored<SourceHook>, message: &str) {
+        let Some(status) = hook.object.called(self.clock.now(), message) else { return };
+        let object = SourceHook { status: Some(status), ..hook.object };
+        let written = match self.objects.encode(&object) {
+            Ok(value) => self.objects.txn(Txn::replace(object.key(), hook.revision, value)).await.map(drop),
+            Err(error) => Err(error),
+        };
+        if let Err(error) = written {
+            tracing::debug!(error = %chain(&error), "failed to note a call of a hook");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! ① The state that the handlers share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_certs::Reloadable;
+use jiff::Timestamp;
+use tokio::sync::Semaphore;
+
+use crate::blocks::Blocks;
+use crate::catalog::QueryEngine;
+use crate::enrol::Issuer;
+use crate::metrics::RequestMetrics;
+use crate::objects::Objects;
+use crate::peers::Peers;
+use crate::sessions::Registry;
+use crate::snapshot::save::Saver;
+
+/// Trees that are read at a time: each holds a thread of the blocking pool (512), and disks gain nothing from more.
+const MAX_TREES: usize = 16;
+/// How long a tree read waits for a permit.
+pub(super) const TREE_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// State shared by these handlers.
+#[derive(Clone)]
+pub struct ViewsState {
+    pub objects: Objects,
+    pub issuer: Issuer,
+    pub blocks: Blocks,
+    pub registry: Arc<Registry>,
+    pub peers: Arc<Peers>,
+    /// Where this hub is reached, `host:port`.
+    pub advertise: String,
+    pub saver: Arc<Saver>,
+    pub(super) metrics: Arc<MetricSources>,
+    pub(super) permits: Arc<Semaphore>,
+}
+
+impl ViewsState {
+    #[must_use]
+    pub fn new(
+        issuer: Issuer,
+        blocks: Blocks,
+        registry: Arc<Registry>,
+        peers: Arc<Peers>,
+        advertise: String,
+        saver: Arc<Saver>,
+        metrics: Arc<MetricSources>,
+    ) -> Self {
+        let objects = issuer.objects.clone();
+        Self {
+            objects,
+            issuer,
+            blocks,
+            registry,
+            peers,
+            advertise,
+            saver,
+            metrics,
+            permits: Arc::new(Semaphore::new(MAX_TREES)),
+        }
+    }
+}
+
+/// What a scrape reads beside the state that all views share.
+pub struct MetricSources {
+    pub started: Timestamp,
+    pub credentials: Arc<Reloadable>,
+    pub requests: RequestMetrics,
+    /// Not the API's engine: scrapes and users' queries do not wait for each other.
+    pub catalog: QueryEngine,
+}

@@ -1,0 +1,107 @@
+//! The stores, limits and environment that all tasks share.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_engine::Engine;
+use fluvial_transfer::{BlockStore, Journal};
+use tokio::sync::Semaphore;
+use tokio::time::MissedTickBehavior;
+
+use crate::blocks::HubLink;
+use crate::dial::Dialler;
+use crate::engines::Engines;
+use crate::ledger::Ledger;
+use crate::listener::AgentHandler;
+use crate::memory::{COPIES, MemoryLimit};
+use crate::mounts::Mounts;
+use crate::nodes::Nodes;
+use crate::platform::kubernetes::Kubernetes;
+use crate::processes::Processes;
+use crate::rates::Rates;
+use crate::relay::Relays;
+use crate::share::Sharing;
+use crate::volumes::Volumes;
+use crate::workers::Workers;
+
+/// Scans at a time: each is a listing with its database and a few connections.
+const SCANS: usize = 4;
+/// Cache fills at a time; the engine bounds their memory together.
+const LOADS: usize = 4;
+/// Minimum interval between progress reports.
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+
+/// The tasks' environment: other agents, resource limits and the platform.
+#[derive(Clone)]
+pub struct TaskEnvironment {
+    /// Connects to other agents.
+    pub dialler: Dialler,
+    /// Sources served to other agents.
+    pub relays: Relays,
+    /// Handles other agents' requests and expected reverse connections.
+    pub handler: AgentHandler,
+    /// The cluster's other machines. Empty on a node agent.
+    pub nodes: Nodes,
+    /// This machine's node name; `leads` is set on the cluster agent.
+    pub node: String,
+    pub leads: bool,
+    /// Whether this machine caches, or leaves that to the others.
+    pub caches: bool,
+    /// Which nodes cache each dataset; `share` reads from them.
+    pub workers: Arc<Workers>,
+    pub share: Arc<Sharing>,
+    /// The root that host directories are restricted to, if any.
+    pub folder: Option<PathBuf>,
+    /// Rate allocations on Links to other clusters.
+    pub rates: Rates,
+    /// The agent's memory limit.
+    pub memory: MemoryLimit,
+    /// External cache engines on this machine.
+    pub engines: Engines,
+    /// Jobs on this machine.
+    pub processes: Processes,
+    /// The cluster's API server, which has secrets of its own.
+    pub kubernetes: Option<Kubernetes>,
+}
+
+/// The context shared by all tasks.
+pub struct WorkContext {
+    pub(crate) ledger: Ledger,
+    pub(crate) blocks: BlockStore,
+    pub(super) journal: Journal,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(super) link: HubLink,
+    pub(super) mounts: Mounts,
+    pub(super) volumes: Volumes,
+    pub(crate) env: TaskEnvironment,
+    pub(super) scans: Semaphore,
+    pub(super) copies: Semaphore,
+    pub(super) loads: Semaphore,
+    /// The reference count tracks how many caches are being monitored.
+    pub(super) followed: Arc<()>,
+}
+
+impl WorkContext {
+    /// With the agent's stores.
+    #[must_use]
+    pub fn new(
+        ledger: Ledger,
+        blocks: BlockStore,
+        journal: Journal,
+        engine: Arc<dyn Engine>,
+        link: HubLink,
+        (mounts, volumes): (Mounts, Volumes),
+        env: TaskEnvironment,
+    ) -> Self {
+        let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
+        let followed = Arc::default();
+        Self { ledger, blocks, journal, engine, link, mounts, volumes, env, scans, copies, loads, followed }
+    }
+}
+
+pub(crate) fn ticker() -> tokio::time::Interval {
+    let mut tick = tokio::time::interval(PROGRESS_EVERY);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    tick
+}

@@ -1,0 +1,66 @@
+//! ④ The state that all sessions with the hubs share.
+
+use std::sync::Arc;
+
+use fluvial_certs::Reloadable;
+use fluvial_model::report::AgentReport;
+use fluvial_model::share::Node;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
+
+use super::ask::Logs;
+use crate::denied::Denials;
+use crate::dial::Dialler;
+use crate::identity::{AgentFile, DataDir};
+use crate::join::PodConfig;
+use crate::ledger::Ledger;
+use crate::rates::Rates;
+use crate::reads::Files;
+
+/// The state of the hub connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum UplinkState {
+    /// No session, trying.
+    Connecting,
+    /// A hub has welcomed this agent.
+    Connected {
+        /// Its address.
+        hub: String,
+    },
+    /// Another installation acts for this cluster.
+    Conflict {
+        /// The hub's error message.
+        message: String,
+    },
+    /// The hubs do not accept this agent's certificate any more.
+    Revoked {
+        /// The hub's error message.
+        message: String,
+    },
+    /// The agent has ended.
+    Stopped,
+}
+
+/// Everything that sessions share.
+pub struct Uplink {
+    pub dir: DataDir,
+    pub agent: AgentFile,
+    /// The join configuration of a reader or PVC exporter pod, which renews its certificate by rejoining.
+    pub pod: Option<PodConfig>,
+    pub ledger: Ledger,
+    pub credentials: Arc<Reloadable>,
+    pub denied: Denials,
+    pub dialler: Dialler,
+    /// On a node: the cache peer list from the cluster agent.
+    pub sharing: watch::Sender<Vec<Node>>,
+    pub rates: Rates,
+    pub channel: watch::Sender<Option<Channel>>,
+    pub state: watch::Sender<UplinkState>,
+    pub profile: watch::Receiver<AgentReport>,
+    /// Job logs, for hub queries.
+    pub logs: Logs,
+    /// Files, for hub queries. Simulated agents have none.
+    pub files: Option<Arc<Files>>,
+    pub cancel: CancellationToken,
+}

@@ -1,0 +1,88 @@
+//! Paths, version tags and range reads of local files.
+
+use std::fs::{File as FsFile, Metadata};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
+
+use fluvial_model::manifest::RelativePath;
+use nix::unistd::{Whence, lseek64};
+
+use crate::TransferError;
+use crate::backend::calls::Calls;
+use crate::backend::skipped::SkipLog;
+use crate::backend::types::Tag;
+
+#[derive(Clone)]
+pub(super) struct Inner {
+    pub(super) name: String,
+    /// The directory that currently holds the entries.
+    pub(super) root: PathBuf,
+    /// For a copy target: the final path after commit.
+    pub(super) visible: Option<PathBuf>,
+    /// Blocking calls, which a dropped future cannot stop.
+    pub(super) calls: Calls,
+    /// Present if entries that a dataset cannot hold are left out instead of refused.
+    pub(super) skipped: Option<SkipLog>,
+}
+
+impl Inner {
+    pub(super) fn full(&self, path: &RelativePath) -> PathBuf {
+        let is_own_name = self.root.file_name().is_some_and(|name| name == path.as_str());
+        if path.is_root() || (is_own_name && self.single_file().is_some()) {
+            self.root.clone()
+        } else {
+            self.root.join(path.as_str())
+        }
+    }
+
+    /// The name of the only entry, if the place is a file and not a directory.
+    pub(super) fn single_file(&self) -> Option<RelativePath> {
+        let name = RelativePath::parse(self.root.file_name()?.to_str()?).ok()?;
+        (self.visible.is_none() && std::fs::symlink_metadata(&self.root).ok()?.is_file()).then_some(name)
+    }
+
+    pub(super) fn failed(&self, op: &'static str, path: &str, error: io::Error) -> TransferError {
+        TransferError::io(op, &self.name, path, error)
+    }
+}
+
+/// The version of a file: any write changes its ctime, any replacement its inode.
+pub(super) fn tag_of(metadata: &Metadata) -> Tag {
+    let ctime = i128::from(metadata.ctime()) * 1_000_000_000 + i128::from(metadata.ctime_nsec());
+    Tag(format!("{}-{}-{ctime}-{}", metadata.len(), mtime_of(metadata), metadata.ino()))
+}
+
+/// Nanoseconds since the epoch; times beyond the years 1677 to 2262 are moved to the nearest that fits.
+pub(super) fn mtime_of(metadata: &Metadata) -> i64 {
+    metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())
+}
+
+/// Reads a range, leaving holes zero without touching the disk.
+pub(super) fn read_range(file: &FsFile, offset: u64, length: u64) -> io::Result<Vec<u8>> {
+    let size = file.metadata()?.len();
+    let end = size.min(offset.saturating_add(length));
+    let Some(length) = end.checked_sub(offset).filter(|length| *length > 0) else { return Ok(Vec::new()) };
+    let mut buffer = vec![0; usize::try_from(length).map_err(|_| io::ErrorKind::FileTooLarge)?];
+    let mut at = offset;
+    while at < end {
+        // ENXIO: only a hole is left. A file system without holes answers with the position itself.
+        let data = match lseek64(file, at.cast_signed(), Whence::SeekData) {
+            Ok(data) => data.cast_unsigned().min(end),
+            Err(nix::errno::Errno::ENXIO) => break,
+            Err(nix::errno::Errno::EINVAL) => at,
+            Err(error) => return Err(error.into()),
+        };
+        if data >= end {
+            break;
+        }
+        let hole = match lseek64(file, data.cast_signed(), Whence::SeekHole) {
+            Ok(hole) => hole.cast_unsigned().min(end),
+            Err(_) => end,
+        };
+        let range = (data - offset) as usize..(hole - offset) as usize;
+        file.read_exact_at(&mut buffer[range], data)?;
+        at = hole.max(data + 1);
+    }
+    Ok(buffer)
+}
