@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _};
 use std::path::{Component, Path, PathBuf};
 
@@ -28,6 +28,20 @@ pub(super) struct Identity {
     pub port: u16,
     /// Mixed into revisions, which leave the node and depend on secrets.
     pub salt: String,
+    #[serde(skip)]
+    _reservation: Option<UdpSocket>,
+}
+
+/// Reserves a block of ports against the machine's other agents, also while no component listens on it. The lock is the
+/// UDP port with the block's first number, which the kernel releases when the agent dies.
+fn reserve(first: u16) -> Option<UdpSocket> {
+    UdpSocket::bind(("127.0.0.1", first)).ok()
+}
+
+/// Reserves the first of these blocks that is neither reserved nor in use.
+fn reserve_free(blocks: impl IntoIterator<Item = u16>) -> Option<(u16, UdpSocket)> {
+    let is_free = |first: u16| (first..first + PORTS).all(|port| TcpListener::bind(("0.0.0.0", port)).is_ok());
+    blocks.into_iter().filter_map(|first| Some((first, reserve(first)?))).find(|(first, _)| is_free(*first))
 }
 
 #[derive(Debug, Clone)]
@@ -57,8 +71,8 @@ impl EngineDirectory {
 
     /// Creates the directory and chooses free ports, unless that was done before.
     pub(super) fn create(&self) -> io::Result<Identity> {
-        if let Some(identity) = read_identity(&self.0) {
-            return Ok(identity);
+        if let Some(Identity { port, salt, .. }) = read_identity(&self.0) {
+            return Ok(Identity { port, salt, _reservation: reserve(port) });
         }
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         for name in ["mount", "config", "secrets"] {
@@ -68,10 +82,9 @@ impl EngineDirectory {
         let taken: BTreeSet<u16> = others.map(|other| other.port).collect();
         let mut blocks: Vec<u16> = PORT_RANGE.step_by(PORTS.into()).filter(|port| !taken.contains(port)).collect();
         rand::seq::SliceRandom::shuffle(&mut blocks[..], &mut rand::rng());
-        let is_free = |first: &u16| (*first..first + PORTS).all(|port| TcpListener::bind(("0.0.0.0", port)).is_ok());
-        let port = blocks.into_iter().find(is_free);
-        let port = port.ok_or_else(|| io::Error::other(format!("no {PORTS} free ports are left in {PORT_RANGE:?}")))?;
-        let identity = Identity { port, salt: uuid::Uuid::new_v4().to_string() };
+        let (port, reservation) = reserve_free(blocks)
+            .ok_or_else(|| io::Error::other(format!("no {PORTS} free ports are left in {PORT_RANGE:?}")))?;
+        let identity = Identity { port, salt: uuid::Uuid::new_v4().to_string(), _reservation: Some(reservation) };
         self.write(IDENTITY, &serde_json::to_string(&identity)?)?;
         Ok(identity)
     }
@@ -165,4 +178,19 @@ fn remove_mount_points(directory: &Path) -> io::Result<()> {
         }
     }
     unless_missing(fs::remove_dir(directory))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_are_reserved_before_anything_listens_and_after_a_restart() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = EngineDirectory(folder.path().join("uid"));
+        for _ in 0..2 {
+            let identity = directory.create().unwrap();
+            assert!(reserve_free([identity.port]).is_none());
+        }
+    }
 }
