@@ -189,6 +189,12 @@ impl Nodes {
         }
     }
 
+    /// Whether any engine has a directory on a connected node.
+    #[must_use]
+    pub fn has_engine_data(&self) -> bool {
+        self.table().nodes.values().any(|node| node.report.has_engine_data)
+    }
+
     /// Whether a node has a session.
     #[must_use]
     pub fn is_here(&self, node: &str) -> bool {

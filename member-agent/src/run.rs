@@ -515,6 +515,7 @@ impl Profile {
             process: self.process.clone(),
             machine: host::machine(),
             engines: [self.engine.name().to_owned()].into_iter().chain(self.engines.enabled()).chain(in_pods).collect(),
+            has_engine_data: self.engines.has_data(),
             nodes,
             address: self.address.clone(),
             claims: self.claims.clone(),

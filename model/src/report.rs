@@ -414,6 +414,9 @@ pub struct AgentReport {
     #[serde(default)]
     pub machine: String,
     pub engines: Vec<String>,
+    /// Whether the machine still has the directory of an external engine, which holds secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_engine_data: bool,
     pub nodes: Vec<NodeUsage>,
     /// Where other agents reach it, `HOST:PORT`; empty if they do not.
     #[serde(default, skip_serializing_if = "String::is_empty")]

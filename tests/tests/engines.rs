@@ -206,6 +206,10 @@ fn vineyard_shares_objects_between_processes_and_nodes() {
     vineyard(&there, &format!("client.drop_name('numbers')\n{PUT}")).unwrap();
     vineyard(&here, GET).unwrap();
     fleet.remove("vineyardruntimes");
+
+    fleet.serve("last", &json!({}), "VineyardRuntime", &json!({ "replicas": 2, "tieredstore": tier("MEM", "128Mi") }));
+    fleet.until("last", |status| status["engines"][0]["readyWorkers"] == 2);
+    fleet.remove_cluster();
 }
 
 #[test]

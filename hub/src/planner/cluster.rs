@@ -200,10 +200,11 @@ async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Rev
     Ok(())
 }
 
-/// Asks a Kubernetes cluster's agent to remove Fluvial's objects from its API server. Returns whether none remain.
+/// Asks a cluster's agent to remove Fluvial's Kubernetes objects and external engines. Returns whether none remain.
 async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &Cluster) -> Result<bool, ObjectError> {
     let status = cluster.status.clone().unwrap_or_default();
-    if status.platform != KUBERNETES || status.last_seen.is_none() {
+    let has_engines = status.engines.iter().any(|name| fluvial_model::engines::definition(name).is_some());
+    if (status.platform != KUBERNETES && !has_engines) || status.last_seen.is_none() {
         return Ok(true);
     }
     let (name, uid) = (cluster.metadata.name.clone(), cluster.metadata.uid.clone());

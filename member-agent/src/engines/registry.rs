@@ -111,6 +111,12 @@ impl Engines {
         self.config.enabled.keys().cloned()
     }
 
+    /// Whether any engine has a directory on this node.
+    #[must_use]
+    pub fn has_data(&self) -> bool {
+        self.root.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    }
+
     fn instances(&self) -> MutexGuard<'_, HashMap<String, Arc<Instance>>> {
         self.instances.lock().unwrap_or_else(PoisonError::into_inner)
     }

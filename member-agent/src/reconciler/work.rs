@@ -323,11 +323,12 @@ impl WorkContext {
         }
     }
 
-    /// Removes the objects created in the Kubernetes cluster, if any.
+    /// Removes the objects created in the Kubernetes cluster, if any, and waits until the engines are gone.
     async fn leave(&self) -> Result<Report, WorkError> {
         if let Some(kubernetes) = &self.env.kubernetes {
             kubernetes.leave().await.map_err(|error| WorkError::new("Internal", &error, true))?;
         }
+        self.until_engines_removed().await;
         Ok(Report::Leave(LeaveReport { left: true, problem: None }))
     }
 

@@ -175,6 +175,14 @@ impl Fleet {
         all.flat_map(|data| fs::read_dir(data.join("engines"))).flatten().flatten().map(|entry| entry.path()).collect()
     }
 
+    /// Removes the cluster `a`, whose engines must be gone when the command returns.
+    #[track_caller]
+    pub fn remove_cluster(&self) {
+        assert!(!self.engine_directories().is_empty());
+        self.api.fluvial(&["cluster", "remove", "a"]).unwrap();
+        assert_eq!(self.engine_directories(), Vec::<PathBuf>::new());
+    }
+
     /// Deletes all runtimes of these kinds, and waits until no process, mount or file of theirs is left.
     #[track_caller]
     pub fn remove(&self, kinds: &str) {

@@ -95,6 +95,13 @@ impl WorkContext {
         }
     }
 
+    /// Waits until every connected node has deleted its engines. The hub has a deadline for a cluster that leaves.
+    pub(super) async fn until_engines_removed(&self) {
+        while self.env.engines.has_data() || self.env.nodes.has_engine_data() {
+            tokio::time::sleep(MERGE_INTERVAL).await;
+        }
+    }
+
     /// The topology that this agent last chose, which the hub may not have returned yet.
     fn last_topology(&self, id: &str, work: &EngineWork) -> Option<Topology> {
         match self.ledger.last_report(id).map(|stored| stored.report) {
