@@ -54,6 +54,9 @@ pub(crate) async fn interruptible<T>(object: &str, work: impl Future<Output = Re
 /// Why the sources of a dataset have not been listed, if the hub knows. Mounts and operations wait for that listing.
 pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str) -> Option<String> {
     let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
-    let scanned = status.conditions.into_iter().find(|condition| condition.kind == "Scanned")?;
-    (scanned.status == ConditionStatus::False).then_some(scanned.message)
+    let scanned = status.conditions.iter().find(|condition| condition.kind == "Scanned")?;
+    // A missing engine is often why the sources cannot be read.
+    let fallback = status.conditions.iter().find(|condition| condition.reason == fluvial_model::engines::FALLBACK);
+    let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();
+    (scanned.status == ConditionStatus::False).then(|| format!("{}{fallback}", scanned.message))
 }

@@ -259,6 +259,20 @@ pub const TABLES: &[Table] = &[
         indexes: &[&["namespace", "dataset"], &["cluster", "phase", "cached_bytes"]],
     },
     Table {
+        name: "engines",
+        rows: Rows::Namespaced(DATA_GROUP, "datasets"),
+        columns: &[
+            text("namespace"),
+            text("dataset"),
+            text("cluster"),
+            text("engine"),
+            text("version"),
+            text("state"),
+            text("message"),
+        ],
+        indexes: &[&["namespace", "dataset"]],
+    },
+    Table {
         name: "cache_nodes",
         rows: Rows::Namespaced(FLUVIAL_GROUP, "cachelocations"),
         columns: &[

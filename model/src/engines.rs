@@ -45,6 +45,8 @@ use crate::resource::{KindInfo, Resource as _};
 pub const NATIVE: &str = "nodecache";
 /// The type of the Dataset condition that says which engine serves it.
 pub const CONDITION: &str = "Engine";
+/// The reason of that condition when the requested engine is not used.
+pub const FALLBACK: &str = "NativeCache";
 /// A new value of this Dataset annotation empties the caches of its external engines.
 pub const FREE_REQUESTED: &str = "fluvial.io/free-requested";
 
@@ -196,7 +198,7 @@ pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
     let message = engines.iter().map(describe).chain(native).collect::<Vec<_>>().join("; ");
     let (status, reason) = match (engines.iter().all(|engine| engine.ready), fallbacks.is_empty()) {
         (false, _) => (ConditionStatus::False, "NotReady"),
-        (true, false) => (ConditionStatus::False, "NativeCache"),
+        (true, false) => (ConditionStatus::False, FALLBACK),
         (true, true) => (ConditionStatus::True, "Serving"),
     };
     Summary { status, reason, message }

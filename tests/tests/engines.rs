@@ -60,6 +60,8 @@ fn juicefs_formats_writes_loads_recovers_and_scales() {
     fleet.apply(&object("JuiceFSRuntime", "volume", &runtime));
     let status = fleet.until("volume", |status| status["engines"][0]["message"].to_string().contains("WRONGPASS"));
     assert_eq!(status["phase"], "NotBound");
+    let overview = fleet.api.fluvial(&["status"]).unwrap();
+    assert!(overview.contains("Datasets whose engine is not ready") && overview.contains("node a: "), "{overview}");
     set_password("it's%20$ecret");
     let engine = fleet.serve("volume", &dataset, "JuiceFSRuntime", &runtime);
     assert_eq!(engine["ignoredFields"], json!(["fuse.options.log", "tieredstore.levels[].mediumtype"]));

@@ -26,7 +26,7 @@ const HUB_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The key in the JSON output, the title, and the query of each section.
-const SECTIONS: [(&str, &str, &str); 7] = [
+const SECTIONS: [(&str, &str, &str); 8] = [
     (
         "clusters",
         "Clusters",
@@ -57,9 +57,16 @@ const SECTIONS: [(&str, &str, &str); 7] = [
          where phase = 'Failed' order by finished_at desc",
     ),
     (
+        "engines",
+        "Datasets whose engine is not ready",
+        "select namespace, dataset as name, cluster, engine, message as reason from engines where state != 'Ready' \
+         order by namespace, dataset, cluster",
+    ),
+    (
         "unlisted",
         "Datasets whose sources are not listed",
-        "select namespace, name, '' as reason from datasets where root is null or phase = 'Failed'",
+        "select namespace, name, '' as reason from datasets \
+         where (root is null and engine != 'vineyard') or phase = 'Failed'",
     ),
     (
         "problems",

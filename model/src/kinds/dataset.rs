@@ -408,6 +408,18 @@ impl Resource for Dataset {
                 Cell::time(Some(home.verified_time)),
             ],
         }));
+        rows.extend(status.engines.iter().map(|engine| Row {
+            table: "engines",
+            cells: vec![
+                Cell::text(&self.metadata.namespace),
+                Cell::text(&self.metadata.name),
+                Cell::text(&engine.cluster),
+                Cell::text(&engine.name),
+                Cell::text(&engine.version),
+                Cell::text(if engine.ready { "Ready" } else { "NotReady" }),
+                Cell::text(&engine.message),
+            ],
+        }));
         rows
     }
 }
