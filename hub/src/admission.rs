@@ -5,6 +5,8 @@
 //!
 //! Deliberately absent: route requirements (checked by the planner) and authorization ([`crate::api`]).
 
+mod runtimes;
+
 use fluvial_model::access::{RoleRef, Subject};
 use fluvial_model::field::{Cause, FieldErrors, Path};
 use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
@@ -22,6 +24,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use thiserror::Error;
 
+pub use self::runtimes::check_runtimes;
 use crate::objects::{ObjectError, Objects};
 use crate::revocations::revoke_user;
 

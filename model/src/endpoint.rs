@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::kinds::SecretKeySelector;
+use crate::dialect;
 use crate::kinds::embedded::{NodeSelector, Toleration};
+use crate::kinds::source::EncryptOption;
+use crate::kinds::{Dataset, Mount, SecretKeySelector};
 use crate::manifest::short_hash;
 use crate::uri::Uri;
 
@@ -86,4 +88,33 @@ impl WorkerNodes {
         let asked = serde_json::json!([self.required, self.tolerations]);
         short_hash(&asked.to_string(), 16)
     }
+}
+
+/// The secret options of a location, with the namespace filled in.
+pub(crate) fn secrets(
+    scheme: &str,
+    options: &[EncryptOption],
+    namespace: &str,
+    own_namespace_only: bool,
+) -> BTreeMap<String, SecretKeySelector> {
+    let named = options.iter().map(|option| {
+        let mut reference = option.value_from.secret_key_ref.clone();
+        if own_namespace_only || reference.namespace.is_empty() {
+            namespace.clone_into(&mut reference.namespace);
+        }
+        (option.name.clone(), reference)
+    });
+    dialect::translate(scheme, named)
+}
+
+/// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace.
+#[must_use]
+pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
+    let endpoint = |(mount, uri): (Mount, Uri)| Endpoint {
+        path: mount.tree_path().to_owned(),
+        secrets: secrets(uri.scheme(), &mount.encrypt_options, &dataset.metadata.namespace, true),
+        options: dialect::options(uri.scheme(), &mount.options),
+        uri,
+    };
+    dataset.spec.readable_mounts().into_iter().map(endpoint).collect()
 }

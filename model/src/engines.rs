@@ -15,6 +15,7 @@ mod runtime_status;
 mod script;
 mod settings;
 mod status;
+mod support;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub use self::plan::{Component, MASTER_READY, Node, PORTS, Plan, Probe};
 pub use self::runtime_status::runtime_status;
 pub use self::settings::Settings;
 pub use self::status::{ComponentReport, EngineReport, NodeReport};
+pub use self::support::{Mismatch, fallback, mismatch};
 pub use self::template::contract_env;
 pub use self::topology::{Command, Role, Template, Topology};
 pub use self::vineyard::SOCKET;
@@ -181,7 +183,7 @@ pub struct Summary {
     pub message: String,
 }
 
-/// Says who serves a dataset. `fallbacks` are the reasons why the native cache stands in for an engine.
+/// Says who serves a dataset. `fallbacks` has a [`fallback`] for each engine that is not used.
 #[must_use]
 pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
     let describe = |engine: &EngineStatus| {
@@ -194,8 +196,7 @@ pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
         };
         format!("{} in {cluster} {state}{}", name.trim_end(), ignored(&engine.ignored_fields))
     };
-    let native = fallbacks.iter().map(|why| format!("the native cache is used, because {why}"));
-    let message = engines.iter().map(describe).chain(native).collect::<Vec<_>>().join("; ");
+    let message = engines.iter().map(describe).chain(fallbacks.iter().cloned()).collect::<Vec<_>>().join("; ");
     let (status, reason) = match (engines.iter().all(|engine| engine.ready), fallbacks.is_empty()) {
         (false, _) => (ConditionStatus::False, "NotReady"),
         (true, false) => (ConditionStatus::False, FALLBACK),

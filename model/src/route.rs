@@ -14,8 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::desired::{Endpoint, Relay};
-use crate::kinds::source::EncryptOption;
-use crate::kinds::{Cluster, ClusterState, Dataset, HomeState, SecretKeySelector, Storage};
+pub use crate::endpoint::mount_endpoints;
+use crate::endpoint::secrets;
+use crate::kinds::{Cluster, ClusterState, Dataset, HomeState, Storage};
 use crate::uri::Uri;
 use crate::{dialect, offer};
 
@@ -45,23 +46,6 @@ impl Source {
     }
 }
 
-/// The secret options of a location, with the namespace filled in.
-fn secrets(
-    scheme: &str,
-    options: &[EncryptOption],
-    namespace: &str,
-    own_namespace_only: bool,
-) -> BTreeMap<String, SecretKeySelector> {
-    let named = options.iter().map(|option| {
-        let mut reference = option.value_from.secret_key_ref.clone();
-        if own_namespace_only || reference.namespace.is_empty() {
-            namespace.clone_into(&mut reference.namespace);
-        }
-        (option.name.clone(), reference)
-    });
-    dialect::translate(scheme, named)
-}
-
 /// The endpoint for a URI inside a Storage.
 #[must_use]
 pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
@@ -71,18 +55,6 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
         secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
         uri,
     }
-}
-
-/// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace.
-#[must_use]
-pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
-    let endpoint = |(mount, uri): (crate::kinds::Mount, Uri)| Endpoint {
-        path: mount.tree_path().to_owned(),
-        secrets: secrets(uri.scheme(), &mount.encrypt_options, &dataset.metadata.namespace, true),
-        options: dialect::options(uri.scheme(), &mount.options),
-        uri,
-    };
-    dataset.spec.readable_mounts().into_iter().map(endpoint).collect()
 }
 
 /// Everywhere that the dataset can be read from: its Ready homes of the current version, then its mounts.
@@ -325,7 +297,7 @@ fn place(source: &Source) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::{ClusterSpec, ClusterStatus, StorageSpec};
+    use crate::kinds::{ClusterSpec, ClusterStatus, SecretKeySelector, StorageSpec};
 
     fn clusters(states: &[(&str, ClusterState)]) -> BTreeMap<String, Cluster> {
         states

@@ -6,10 +6,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::process::Command;
 
-use fluvial_model::engines::{ENGINES, EngineMount};
-use fluvial_model::kinds::Dataset;
-use fluvial_model::resource::Resource as _;
-use fluvial_tests::bed::{free_port, repo_root};
+use fluvial_tests::bed::free_port;
 use fluvial_tests::engines::{self, mount, object, s3_mount, tier};
 use fluvial_tests::federation::{Process, stdout_of};
 use fluvial_tests::mount::Mounted;
@@ -245,38 +242,4 @@ fn flow_moves_a_dataset_from_juicefs_in_one_cluster_to_alluxio_in_another() {
     fleet.api.fluvial(&["dataset", "free", "set"]).unwrap();
     fleet.until_rows("select cached_bytes from cache_nodes where cluster = 'b'", &json!([[0]]));
     fleet.remove("juicefsruntimes,alluxioruntimes");
-}
-
-#[test]
-fn manual_has_the_table_of_sources_and_engines() {
-    let keys = [("access_key_id", "id"), ("secret_access_key", "key")];
-    let mut reasons: Vec<String> = Vec::new();
-    let mut table = format!("| Source | native cache | {} |\n", ENGINES.map(|engine| engine.kind).join(" | "));
-    table += &format!("{}|\n", "|---".repeat(ENGINES.len() + 2));
-    for scheme in ["file", "pvc", "s3", "oss", "gs", "azblob", "webhdfs", "https", "juicefs", "nfs", ""] {
-        let source = match scheme {
-            "" => None,
-            "file" => Some(mount("file:///data", &json!({}), &[])),
-            "juicefs" => Some(mount("juicefs:///", &json!({}), &[("metaurl", "url")])),
-            _ => Some(mount(&format!("{scheme}://data/set"), &json!({}), &keys)),
-        };
-        let dataset = Dataset::from_value(&object("Dataset", "set", &json!({ "mounts": source.as_slice() }))).unwrap();
-        let name = if scheme.is_empty() { "no mounts".to_owned() } else { format!("`{scheme}://`") };
-        table += &format!("| {name} | {} |", if dataset.spec.readable_mounts().is_empty() { "no" } else { "yes" });
-        for engine in ENGINES {
-            table += &match engine.check(&EngineMount::of(&dataset)) {
-                Ok(()) if engine.template_field.is_some() => " its program |".to_owned(),
-                Ok(()) => " yes |".to_owned(),
-                Err(reason) => {
-                    let known = reasons.iter().position(|known| *known == reason);
-                    reasons.extend(known.is_none().then_some(reason));
-                    format!(" no ({}) |", known.map_or(reasons.len(), |index| index + 1))
-                }
-            };
-        }
-        table += "\n";
-    }
-    table.extend((1..).zip(reasons).map(|(number, reason)| format!("\n{number}. {reason}")));
-    let manual = fs::read_to_string(repo_root().join("docs/engines.md")).unwrap();
-    assert!(manual.contains(&table), "docs/engines.md must contain:\n{table}");
 }

@@ -8,4 +8,5 @@ mod objects;
 mod references;
 mod rights;
 mod roles;
+mod runtimes;
 mod watching;

@@ -199,6 +199,8 @@ async fn insert(
             object["metadata"]["annotations"][AWAITS_REFERENCES] = json!("true");
             warnings.extend(missing.iter().map(|missing| format!("{missing}; the operation waits for it")));
         }
+        let checked = Box::pin(admission::check_runtimes(&state.objects, info, &object, None)).await;
+        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         txn.compares.extend(compares);
         let namespace = target.namespace_text();
         let counted = if state.namespaces.is_unlimited(namespace) {
@@ -470,7 +472,7 @@ async fn change(
     let computed = async |consistency| -> Result<Computed, ApiError> {
         let held = stored::get(&state.objects, target.kind, &key, consistency).await?;
         let held = held.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
-        let Incoming { object: mut new, warnings } = wanted(&held)?;
+        let Incoming { object: mut new, mut warnings } = wanted(&held)?;
         match_url(target, &mut new)?;
         preconditions(&subject, &held, &new)?;
         let mut object = merged(target, &subject, &held.object, new)?;
@@ -479,6 +481,8 @@ async fn change(
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
         validate(target, name, &object, Some(&held.object))?;
         grants::check(&parts.extensions, target, &object, Some(&held.object))?;
+        let checked = Box::pin(admission::check_runtimes(&state.objects, info, &object, Some(&held.object))).await;
+        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         let txn = if dry_run || stored::same(&object, &held.object) {
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {

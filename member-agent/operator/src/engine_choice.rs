@@ -1,10 +1,9 @@
 //! ⑤ Decides whether the engine that a runtime asks for serves its Dataset, and says so in the status. Pure.
 
-use fluvial_model::engines::{self, Access, EngineMount, NATIVE_FIELDS, Runtime, Settings, Sources};
+use fluvial_model::engines::{self, Access, NATIVE_FIELDS, Runtime, Settings};
 use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::kinds::{Dataset, DatasetStatus};
 use fluvial_model::meta::{Condition, set_condition};
-use fluvial_model::route::mount_endpoints;
 use jiff::Timestamp;
 
 use crate::agent::{DatasetState, EnabledEngines};
@@ -26,19 +25,15 @@ impl Choice {
         let runtime = Runtime { cluster: Some(enabled.cluster.clone()), ..runtime };
         let Some(name) = &runtime.engine else { return Self::Native };
         let is_native = |field: &str| Settings::matches(NATIVE_FIELDS, field);
-        let fallback = |why: String| Self::Fallback(why + &engines::ignored(&runtime.settings.ignored(is_native)));
+        let fallback = |why: String| {
+            Self::Fallback(engines::fallback(dataset, &why) + &engines::ignored(&runtime.settings.ignored(is_native)))
+        };
         let Some(definition) = engines::definition(name).filter(|_| enabled.names.contains(name)) else {
             let needs_template = matches!(runtime.kind.as_str(), "ThinRuntime" | "CacheRuntime");
             let hint = if needs_template { ", and creates the profile or class" } else { "" };
             return fallback(runtime.not_enabled() + hint);
         };
-        let mounts = match definition.sources {
-            Sources::Native(_) if dataset.spec.unsupported_mount().is_none() => {
-                mount_endpoints(dataset).iter().map(|endpoint| EngineMount::native(endpoint, true)).collect()
-            }
-            _ => EngineMount::of(dataset),
-        };
-        if let Err(why) = definition.check(&mounts) {
+        if let Err(why) = definition.check_dataset(dataset) {
             return fallback(why);
         }
         let honours = |field: &str| definition.honours_in_pods(field);

@@ -44,7 +44,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             }
         }
         if !has_primary {
-            fallbacks.push(refusal.unwrap_or_else(|| runtime.not_enabled()));
+            fallbacks.push(engines::fallback(dataset, &refusal.unwrap_or_else(|| runtime.not_enabled())));
         }
     }
     // An engine may arrange the mounts differently, so the tree is listed again when it comes or goes.

@@ -55,6 +55,9 @@ fn check(mounts: &[EngineMount]) -> Result<(), String> {
         return Err("JuiceFS mounts only its own volumes (juicefs:///PATH)".to_owned());
     }
     let names = || mount.endpoint.options.keys().chain(mount.endpoint.secrets.keys());
+    if names().any(|name| name == "token") {
+        return Err("JuiceFS Enterprise (\"token\") needs a ThinRuntime with a profile for its client".to_owned());
+    }
     if !names().any(|name| name == "metaurl") {
         return Err("JuiceFS needs the option \"metaurl\", such as redis://HOST:6379/1".to_owned());
     }

@@ -59,6 +59,7 @@ fn components_follow_the_topology() {
 #[test]
 fn juicefs_refuses_what_would_not_work() {
     for (options, node, expected) in [
+        (json!({ "token": "t" }), "first", "Enterprise"),
         (json!({}), "first", "needs the option \"metaurl\""),
         (json!({ "metaurl": "redis://r", "buckett": "b" }), "first", "\"buckett\" is not one of"),
         (json!({ "metaurl": "sqlite3://meta.db" }), "first", "absolute path"),

@@ -434,6 +434,7 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
             .mount_point
             .split_once(":/")
             .is_some_and(|(host, _)| !host.is_empty() && own_scheme(host).is_none()) => {}
+        None if is_server_address(&mount.mount_point) => {}
         _ => validate_uri(&mount.mount_point, &point, errors),
     }
     let tree_path = mount.tree_path();
@@ -444,6 +445,13 @@ fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
         errors.invalid(&at.key("path"), tree_path, "must be a path without '..', empty parts or control characters");
     }
     validate_options(&mount.options, &mount.encrypt_options, at, errors);
+}
+
+/// Whether a mount point is `HOST:PORT` or `HOST:VOLUME`, as CubeFS and GlusterFS write it.
+fn is_server_address(point: &str) -> bool {
+    let is_host = |host: &str| !host.is_empty() && !host.contains('/') && own_scheme(host).is_none();
+    point.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:,/".contains(c))
+        && point.split_once(':').is_some_and(|(host, rest)| is_host(host) && !rest.is_empty())
 }
 
 fn paths_collide(a: &str, b: &str) -> bool {
