@@ -525,12 +525,14 @@ impl Profile {
     /// Refreshes the report periodically and when nodes change.
     async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
         let (mut changed, mut noted) = (self.nodes.changed(), self.workers.noted());
+        let mut engine_data = self.engines.watch_data();
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
                 () = tokio::time::sleep(PROFILE_EVERY) => {}
                 Ok(()) = changed.changed() => {}
                 Ok(()) = noted.changed() => {}
+                Ok(()) = engine_data.changed() => {}
             }
             let now = self.describe().await;
             reported.send_if_modified(|known| {

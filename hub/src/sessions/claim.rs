@@ -136,6 +136,7 @@ mod tests {
             address: "h:1".into(),
             claims: Default::default(),
             process: "p".into(),
+            has_engine_data: false,
             engines: vec!["nodecache".into()],
             nodes: vec![node(vec![medium(1, 10), medium(2, 20)]), node(vec![medium(4, u64::MAX)])],
         };

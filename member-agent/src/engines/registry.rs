@@ -95,6 +95,8 @@ impl Drop for Attachment {
 pub struct Engines {
     pub(super) config: Arc<Config>,
     root: PathBuf,
+    /// Notified when an engine's directory is created or deleted.
+    pub(super) data_changed: watch::Sender<()>,
     instances: Arc<Mutex<HashMap<String, Arc<Instance>>>>,
 }
 
@@ -103,7 +105,7 @@ impl Engines {
     pub fn new(data_dir: &Path, config: Config) -> Self {
         // The mount table has canonical paths.
         let root = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()).join("engines");
-        Self { config: Arc::new(config), root, instances: Arc::default() }
+        Self { config: Arc::new(config), root, data_changed: watch::Sender::default(), instances: Arc::default() }
     }
 
     /// The names of the enabled engines.
@@ -115,6 +117,12 @@ impl Engines {
     #[must_use]
     pub fn has_data(&self) -> bool {
         self.root.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    }
+
+    /// Watches for changes of [`Self::has_data`].
+    #[must_use]
+    pub fn watch_data(&self) -> watch::Receiver<()> {
+        self.data_changed.subscribe()
     }
 
     fn instances(&self) -> MutexGuard<'_, HashMap<String, Arc<Instance>>> {
@@ -202,6 +210,7 @@ impl Engines {
         self.stop(uid).await?;
         let directory = self.directory(uid);
         tokio::task::spawn_blocking(move || directory.remove()).await??;
+        self.data_changed.send_replace(());
         self.instances().retain(|_, instance| Arc::strong_count(instance) > 1 || !instance.state.is_closed());
         Ok(())
     }

@@ -95,6 +95,7 @@ impl<'a> Supervisor<'a> {
         let directory = engines.directory(&work.dataset.uid);
         let unprepared = |error| fail(format!("prepare {}: {error}", directory.0.display()));
         let (identity, prober) = (directory.create().map_err(unprepared)?, Prober::new().map_err(unprepared)?);
+        engines.data_changed.send_replace(());
         let installed = |role| Some(ComponentReport { role, revision: directory.revision(role)?, ready: false });
         let report = NodeReport {
             node: node.to_owned(),
