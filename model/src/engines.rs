@@ -69,9 +69,10 @@ pub const RUNTIMES: [&KindInfo; 9] = [
     &VineyardRuntime::INFO,
 ];
 
-/// Kinds whose servers are not publicly available. Whoever has them supplies a CacheRuntimeClass of this name.
+const EFC: &str = "cache/efc";
+/// Kinds whose servers are not publicly available, with their CacheRuntimeClass in `deploy/engines/proprietary`.
 const PROPRIETARY: [(&str, &str); 3] =
-    [("JindoRuntime", "cache/jindo"), ("EFCRuntime", "cache/efc"), ("GooseFSRuntime", "cache/goosefs")];
+    [("JindoRuntime", "cache/jindo"), ("EFCRuntime", EFC), ("GooseFSRuntime", "cache/goosefs")];
 
 /// The fields that the native cache of a Kubernetes member honours, whatever the runtime's kind.
 pub const NATIVE_FIELDS: &[&str] =
@@ -141,7 +142,8 @@ impl Runtime {
         let place = self.cluster.as_ref().map_or_else(|| "any cluster".to_owned(), |name| format!("cluster {name}"));
         match template {
             Some(class) if PROPRIETARY.iter().any(|(known, _)| known == kind) => format!(
-                "the servers of {kind} are not publicly available, and no CacheRuntimeClass \"{class}\" is enabled in {place}"
+                "the servers of {kind} are not publicly available, and no CacheRuntimeClass \"{class}\" is enabled in {place} \
+                 (see deploy/engines/proprietary)"
             ),
             _ => format!(
                 "engine {engine} is not enabled in {place}: an administrator enables it with the agent's --engine, or the \
@@ -194,7 +196,9 @@ pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
             Some(Access::Cached) => "is the source of the native cache".to_owned(),
             _ => "serves the dataset".to_owned(),
         };
-        format!("{} in {cluster} {state}{}", name.trim_end(), ignored(&engine.ignored_fields))
+        let is_proprietary = PROPRIETARY.iter().any(|(_, known)| *known == engine.name);
+        let caveat = if is_proprietary { " (Fluvial was never tested against its real servers)" } else { "" };
+        format!("{} in {cluster} {state}{caveat}{}", name.trim_end(), ignored(&engine.ignored_fields))
     };
     let message = engines.iter().map(describe).chain(fallbacks.iter().cloned()).collect::<Vec<_>>().join("; ");
     let (status, reason) = match (engines.iter().all(|engine| engine.ready), fallbacks.is_empty()) {

@@ -1,6 +1,7 @@
 //! External engines on hosts, with their real programs: apply, bind, load, read back, kill, scale, edit, remove.
 
 mod fleet;
+mod proprietary;
 
 use std::fs;
 use std::io::ErrorKind;

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::definition::Usage;
+use super::plan::address;
 use super::topology::{Role, Topology};
 use super::work::EngineWork;
 
@@ -51,6 +52,16 @@ pub struct ComponentReport {
 }
 
 impl EngineReport {
+    /// Updates [`Topology::worker_addresses`]. Only EFC gets them, because each change restarts the clients.
+    pub fn update_worker_addresses(&mut self) {
+        let Some(Topology { workers, worker_addresses, .. }) = &mut self.topology else { return };
+        for node in &self.nodes {
+            let port = node.port.saturating_add(Role::Worker as u16);
+            worker_addresses.insert(node.node.clone(), address(&node.host, port));
+        }
+        worker_addresses.retain(|node, _| self.engine == super::EFC && workers.contains(node));
+    }
+
     /// The number of ready components with this role.
     #[must_use]
     pub fn ready(&self, role: Role) -> u32 {

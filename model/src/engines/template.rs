@@ -42,6 +42,9 @@ const CACHE_FIELDS: &[&str] = &[
     "worker.replicas",
     "options.*",
     "properties.*",
+    "master.properties.*",
+    "worker.properties.*",
+    "fuse.properties.*",
     "master.options.*",
     "worker.options.*",
     "client.options.*",
@@ -108,7 +111,8 @@ fn is_thin(work: &EngineWork) -> bool {
 /// A component's options: the template's, overridden by the runtime's.
 fn options(work: &EngineWork, template: &Template, role: Role) -> BTreeMap<String, String> {
     let mut options = template.components.get(&role).map(|command| command.options.clone()).unwrap_or_default();
-    for map in ["properties", "options", "fuse.options", &format!("{}.options", role.as_str())] {
+    let own_properties = format!("{}.properties", if role == Role::Client { "fuse" } else { role.as_str() });
+    for map in ["properties", &own_properties, "options", "fuse.options", &format!("{}.options", role.as_str())] {
         options.extend(work.settings.below(map).map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
     options
@@ -217,6 +221,14 @@ fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role
         ("ENGINE_CACHE_BYTES", quota_bytes(work, role).to_string()),
         ("MOUNT_READ_ONLY", (!work.writable).to_string()),
     ]);
+    let lines: Vec<_> = options(work, template, role).iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if !is_thin(work) && !lines.is_empty() {
+        script = script.env([("ENGINE_OPTIONS", lines.join("\n"))]);
+    }
+    let workers: Vec<_> = node.topology.worker_addresses.values().map(String::as_str).collect();
+    if role != Role::Worker && !workers.is_empty() {
+        script = script.env([("ENGINE_WORKER_ADDRESSES", workers.join(","))]);
+    }
     // With one mount, a command needs no JSON parser.
     if let [mount] = &work.mounts[..] {
         let options = node.options(mount)?.into_iter();

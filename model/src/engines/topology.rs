@@ -40,6 +40,9 @@ pub struct Topology {
     pub master_host: String,
     /// The first port of the master's node.
     pub master_port: u16,
+    /// Each worker's `HOST:PORT` by node, if the engine's clients cannot ask a master for them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub worker_addresses: BTreeMap<String, String>,
     /// In Kubernetes, the profile or class, which only the cluster agent can read.
     pub template: Option<Template>,
 }

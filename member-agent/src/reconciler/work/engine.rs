@@ -141,6 +141,7 @@ impl WorkContext {
         } else {
             self.env.workers.note_master(&work.dataset.uid, topology.workers.first());
             report.topology = Some(topology);
+            report.update_worker_addresses();
         }
     }
 
