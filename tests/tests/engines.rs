@@ -99,6 +99,9 @@ fn juicefs_formats_writes_loads_recovers_and_scales() {
     fleet.load("thin", "nodecache", BYTES);
     let thin = fleet.mount("thin", "a");
     assert_eq!(tree::difference(&fleet.source, &thin.directory), "");
+    fleet.kill("thin", "client");
+    fleet.edit_options("thin");
+    fleet.until_identical(&thin.directory);
     fleet.assert_hidden("$ecret");
     fleet.assert_hidden(&fleet.minio.secret_key);
     fleet.remove("juicefsruntimes,thinruntimes");
@@ -119,6 +122,8 @@ fn mount_programs_and_classes_are_engines_in_yaml_alone() {
         fluvial_tests::mount::kill(fleet.pid(profile, "client").unwrap());
         assert_eq!(tree::difference(&fleet.source, &mounted.directory), "", "readers wait for the next client");
         fleet.load(profile, "nodecache", BYTES);
+        fleet.edit_options(profile);
+        fleet.until_identical(&mounted.directory);
         mounted.end(&fleet.api);
     }
     fleet.serve("class", &dataset, "CacheRuntime", &json!({ "runtimeClassName": "webdav" }));

@@ -120,6 +120,19 @@ impl Fleet {
         self.api.wait_until(kind, name, "/status/workerNumberReady", |ready| *ready == workers);
     }
 
+    /// Edits a ThinRuntime's options, and waits until a new client serves with them.
+    #[track_caller]
+    pub fn edit_options(&self, name: &str) {
+        let pid = wait_for(DEADLINE, "a client", || self.pid(name, "client").ok_or("none"));
+        let patch = json!({ "spec": { "fuse": { "options": { "edited": "1" } } } }).to_string();
+        self.api.kubectl(&["patch", "thinruntime", name, "--type=merge", "-p", &patch]).unwrap();
+        self.until(name, |status| {
+            let engine = &status["engines"][0];
+            engine["ready"] == true && engine["settings"]["fuse.options.edited"] == "1"
+        });
+        assert_ne!(self.pid(name, "client"), Some(pid));
+    }
+
     /// Mounts a dataset on one of the agents.
     #[track_caller]
     pub fn mount(&self, name: &str, agent: &str) -> Mounted {
