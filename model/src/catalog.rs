@@ -32,8 +32,8 @@ pub enum Rows {
     Fleet(&'static str, &'static str),
     /// A namespaced resource; the table has a `namespace` column.
     Namespaced(&'static str, &'static str),
-    /// Several namespaced resources (kind, group, plural name), distinguished by the `kind` column.
-    ByKind(&'static [(&'static str, &'static str, &'static str)]),
+    /// All [operation kinds](crate::kinds::OPERATIONS), distinguished by the `kind` column.
+    Operations,
 }
 
 /// A table that users query by `name`.
@@ -290,14 +290,7 @@ pub const TABLES: &[Table] = &[
     },
     Table {
         name: "operations",
-        rows: Rows::ByKind(&[
-            ("DataLoad", DATA_GROUP, "dataloads"),
-            ("DataMigrate", DATA_GROUP, "datamigrates"),
-            ("DataBackup", DATA_GROUP, "databackups"),
-            ("DataProcess", DATA_GROUP, "dataprocesses"),
-            ("DataFlow", FLUVIAL_GROUP, "dataflows"),
-            ("DataRestore", FLUVIAL_GROUP, "datarestores"),
-        ]),
+        rows: Rows::Operations,
         columns: &[
             text("namespace"),
             text("name"),
@@ -338,7 +331,7 @@ pub const TABLES: &[Table] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::{KINDS, find};
+    use crate::kinds::{KINDS, OPERATIONS, find};
     use crate::resource::Scope;
 
     #[test]
@@ -349,12 +342,9 @@ mod tests {
             let (about, scope): (Vec<_>, _) = match table.rows {
                 Rows::Fleet(group, plural) => (vec![(group, plural)], Scope::Cluster),
                 Rows::Namespaced(group, plural) => (vec![(group, plural)], Scope::Namespaced),
-                Rows::ByKind(kinds) => {
+                Rows::Operations => {
                     assert!(table.columns.iter().any(|column| column.name == "kind"), "{}", table.name);
-                    for (kind, group, plural) in kinds {
-                        assert_eq!(find(group, plural).map(|found| found.info.kind), Some(*kind));
-                    }
-                    (kinds.iter().map(|(_, group, plural)| (*group, *plural)).collect(), Scope::Namespaced)
+                    (OPERATIONS.iter().map(|info| (info.group, info.plural)).collect(), Scope::Namespaced)
                 }
             };
             assert_eq!(first == "namespace", scope == Scope::Namespaced, "{}", table.name);
@@ -363,11 +353,9 @@ mod tests {
             }
         }
         // Every operation kind must be listed, or its rows would be hidden.
-        let operations = TABLES.iter().find(|table| table.name == "operations").map(|table| table.rows);
-        let Some(Rows::ByKind(kinds)) = operations else { panic!("{operations:?}") };
         let is_operation = |kind: &str| kind.starts_with("Data") && !kind.starts_with("Dataset");
         for kind in KINDS.iter().filter(|kind| is_operation(kind.info.kind)) {
-            assert!(kinds.iter().any(|(known, ..)| *known == kind.info.kind), "{}", kind.info.kind);
+            assert!(OPERATIONS.iter().any(|info| info.kind == kind.info.kind), "{}", kind.info.kind);
         }
     }
 }

@@ -78,7 +78,7 @@ pub use self::window::{Day, Window};
 pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP, VERSION};
 
 use crate::catalog::Row;
-use crate::resource::Kind;
+use crate::resource::{Kind, KindInfo, Resource as _};
 
 /// Every kind that the hub serves.
 pub static KINDS: &[Kind] = &[
@@ -121,6 +121,10 @@ pub static KINDS: &[Kind] = &[
     Kind::of::<User>(),
     Kind::of::<UserToken>(),
 ];
+
+/// The kinds that run to completion, in the order in which `fluvial op` lists them.
+pub static OPERATIONS: &[KindInfo] =
+    &[DataFlow::INFO, DataMigrate::INFO, DataLoad::INFO, DataBackup::INFO, DataRestore::INFO, DataProcess::INFO];
 
 /// The kind that a store key belongs to.
 #[must_use]

@@ -8,8 +8,9 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use clap_complete::Shell;
+use fluvial_model::kinds::OPERATIONS;
 
-use super::{hub, operation};
+use super::hub;
 use crate::kinds::Kinds;
 use crate::{client, nouns, objects, output};
 
@@ -146,7 +147,7 @@ pub(crate) async fn names(
                 let hubs = hub::members(&client).await?;
                 return Ok(hubs.iter().filter_map(|hub| hub["name"].as_str()).map(str::to_owned).collect());
             }
-            "op" => operation::KINDS.iter().map(|info| info.plural).collect(),
+            "op" => OPERATIONS.iter().map(|info| info.plural).collect(),
             noun => vec![noun],
         };
         let mut names = Vec::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use fluvial_model::kinds::{DataLoad, DataProcess};
+use fluvial_model::kinds::{DataLoad, DataProcess, OPERATIONS};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use http::Method;
 use jiff::Timestamp;
@@ -91,8 +91,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let which =
                 ObjectFilter { namespace: (!all_namespaces).then(|| namespace.of(&client)), ..ObjectFilter::default() };
             let known = Kinds::discover(&client).await?;
-            let kinds: Vec<&Kind> =
-                operation::KINDS.iter().map(|info| known.named(info.plural)).collect::<Result<_>>()?;
+            let kinds: Vec<&Kind> = OPERATIONS.iter().map(|info| known.named(info.plural)).collect::<Result<_>>()?;
             if !matches!(output, get::Form::Table | get::Form::Wide) {
                 return get::show(&client, &kinds, which, output).await;
             }

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use fluvial_model::kinds::{
-    DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, OperationPhase, Trigger,
-};
+use fluvial_model::kinds::{DataProcess, OPERATIONS, OperationPhase, Trigger};
 use fluvial_model::resource::{KindInfo, Resource};
 use http::Method;
 use kube::Client;
@@ -30,10 +28,6 @@ pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The TTL in seconds of a finished dry run, in case the command fails to delete it.
 pub(crate) const DRY_RUN_TTL_SECONDS: i64 = 600;
-
-/// The kinds of operations.
-pub(crate) const KINDS: [&KindInfo; 6] =
-    [&DataFlow::INFO, &DataMigrate::INFO, &DataLoad::INFO, &DataBackup::INFO, &DataRestore::INFO, &DataProcess::INFO];
 
 /// The arguments common to all commands that start an operation.
 #[derive(Debug, Args)]
@@ -133,7 +127,7 @@ pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin
 /// If there is none, or several of different kinds.
 pub(crate) async fn find(client: &Client, namespace: &str, name: &str) -> Result<&'static KindInfo> {
     let mut found: Vec<&'static KindInfo> = Vec::new();
-    for info in KINDS {
+    for info in OPERATIONS {
         match client::get(client, &path(info, namespace, name)?, JSON).await {
             Ok(_) => found.push(info),
             Err(failure) if failure.is_not_found() => {}

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use fluvial_model::access::AllowedNamespaces;
 use fluvial_model::catalog::{Rows, TABLES, Table};
+use fluvial_model::kinds::OPERATIONS;
 use rusqlite::Connection;
 
 use crate::access::{Caller, Verb};
@@ -55,8 +56,8 @@ impl RowFilter {
                     AllowedNamespaces::Everywhere => vec![(None, AllowedNamespaces::Everywhere)],
                     AllowedNamespaces::Namespaces(_) => Vec::new(),
                 },
-                Rows::ByKind(kinds) => {
-                    kinds.iter().map(|(kind, group, plural)| (Some(*kind), reach(group, plural))).collect()
+                Rows::Operations => {
+                    OPERATIONS.iter().map(|info| (Some(info.kind), reach(info.group, info.plural))).collect()
                 }
             };
             VisibleRows { table, of }

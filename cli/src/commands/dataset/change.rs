@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use fluvial_model::kinds::{Dataset, DatasetMount, Mount, Placement};
+use fluvial_model::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
 use fluvial_model::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -131,7 +131,7 @@ async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
             mount.metadata.name
         );
     }
-    for info in operation::KINDS {
+    for info in OPERATIONS {
         let list = client::get(client, &objects::path(info, namespace, None), JSON).await?;
         for item in
             list["items"].as_array().into_iter().flatten().filter(|item| item["status"]["finishedTime"].is_null())

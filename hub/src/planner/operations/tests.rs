@@ -149,3 +149,12 @@ impl Recurring for DataProbe {
         Self(self.0.run())
     }
 }
+
+#[test]
+fn every_operation_kind_has_a_handler() {
+    let mut handled: Vec<_> = super::KINDS.iter().map(|registration| registration.info.kind).collect();
+    let mut declared: Vec<_> = fluvial_model::kinds::OPERATIONS.iter().map(|info| info.kind).collect();
+    handled.sort_unstable();
+    declared.sort_unstable();
+    assert_eq!(handled, declared);
+}
