@@ -7,8 +7,6 @@ use anyhow::{Context as _, Result, bail};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-/// Where `kubectl apply` notes what it applied.
-pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The input size limit: far above the hub's limit per object, to allow files with many objects.
 const MAX_INPUT: u64 = 64 * 1024 * 1024;
 

@@ -9,6 +9,7 @@ use std::io::{ErrorKind, Write as _};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
+use fluvial_model::meta::LAST_APPLIED;
 use fluvial_model::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
 
@@ -177,7 +178,7 @@ pub(crate) fn hide_secrets(object: &mut Value) {
         }
     }
     if let Some(Value::Object(annotations)) = fields.get_mut("metadata").and_then(|meta| meta.get_mut("annotations")) {
-        annotations.remove(crate::documents::LAST_APPLIED);
+        annotations.remove(LAST_APPLIED);
     }
 }
 

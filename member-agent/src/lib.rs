@@ -39,6 +39,7 @@
 //! Deliberately absent: deciding what should be where (the hub).
 
 pub mod blocks;
+mod boot;
 pub mod connect;
 mod control_group;
 pub mod csi;

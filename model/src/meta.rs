@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::field::{FieldErrors, Path};
 use crate::names::{NameRule, label_key_problem, label_value_problem};
 
+/// The annotation in which client-side apply keeps the manifest that it applied.
+pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The maximum total size of an object's annotations, as in Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 

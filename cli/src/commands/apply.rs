@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use fluvial_model::meta::LAST_APPLIED;
 use http::Method;
 use kube::Client;
 use kube::core::Status;
@@ -18,7 +19,7 @@ use serde_json::{Map, Value, json};
 
 use crate::args::Namespace;
 use crate::client::{self, Failure, JSON, MERGE_PATCH};
-use crate::documents::{self, LAST_APPLIED};
+use crate::documents;
 use crate::kinds::{Kind, Kinds};
 use crate::output;
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use fluvial_model::meta::LAST_APPLIED;
 use kube::Client;
 use serde_json::{Map, Value};
 
@@ -81,7 +82,7 @@ fn text(object: &Value) -> Result<String> {
         let mut value = metadata.get(field).cloned().unwrap_or(Value::Null);
         if let Some(map) = value.as_object_mut() {
             // This annotation only repeats the spec.
-            map.remove(crate::documents::LAST_APPLIED);
+            map.remove(LAST_APPLIED);
         }
         section(&mut out, label, &value)?;
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use fluvial_model::meta::LAST_APPLIED;
 use http::Method;
 use kube::Client;
 use serde_json::{Map, Value, json};
@@ -14,7 +15,7 @@ use serde_json::{Map, Value, json};
 use super::apply::differences;
 use crate::args::{Namespace, pair};
 use crate::client::{self, JSON, MERGE_PATCH};
-use crate::documents::{self, LAST_APPLIED};
+use crate::documents;
 use crate::kinds::Kinds;
 use crate::output;
 

@@ -5,12 +5,11 @@
 //!
 //! Invariant: the object that is shown decodes to the same value as the stored one.
 
+use fluvial_model::meta::LAST_APPLIED;
 use fluvial_model::resource::Kind;
 use serde_json::Value;
 
 use super::body::drop_nulls;
-
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The object with the explicit defaults of its last applied manifest; `None` if it lacks none.
 pub(super) fn restored(kind: &Kind, object: &Value) -> Option<Value> {

@@ -12,6 +12,7 @@ use nix::unistd::Pid;
 use tokio::time::Instant;
 
 use super::directory::EngineDirectory;
+use crate::boot::boot_id;
 
 /// The time between SIGTERM and SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,10 +29,6 @@ fn start_time(pid: Pid) -> Option<String> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     fields.next().filter(|state| *state != "Z")?;
     fields.nth(18).map(str::to_owned)
-}
-
-fn boot_id() -> String {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
 /// The component's process group, unless its pid now belongs to another process.

@@ -102,7 +102,7 @@ fn free(dir: &Path) -> io::Result<u64> {
 /// Identifies this machine and its view of mounts, by boot id and mount namespace. Empty if neither is available.
 #[must_use]
 pub fn machine() -> String {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let boot = crate::boot::boot_id();
     let mounts = std::fs::read_link("/proc/self/ns/mnt").unwrap_or_default();
     let text = format!("{} {}", boot.trim(), mounts.display());
     if text.trim().is_empty() { String::new() } else { text }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_model::kinds::{Dataset, DatasetMount, Mount, OPERATIONS, Placement};
+use fluvial_model::meta::LAST_APPLIED;
 use fluvial_model::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -20,7 +21,6 @@ use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::options::{self, Options};
 use crate::commands::{delete, operation};
-use crate::documents::LAST_APPLIED;
 use crate::kinds::in_path;
 use crate::{objects, output};
 
