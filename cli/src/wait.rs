@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_model::kinds::Dataset;
+use fluvial_model::kinds::dataset::scanned;
 use fluvial_model::meta::ConditionStatus;
 use kube::Client;
 use tokio::time::Instant;
@@ -54,7 +55,7 @@ pub(crate) async fn interruptible<T>(object: &str, work: impl Future<Output = Re
 /// Why the sources of a dataset have not been listed, if the hub knows. Mounts and operations wait for that listing.
 pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str) -> Option<String> {
     let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
-    let scanned = status.conditions.iter().find(|condition| condition.kind == "Scanned")?;
+    let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
     // A missing engine is often why the sources cannot be read.
     let fallback = status.conditions.iter().find(|condition| condition.reason == fluvial_model::engines::FALLBACK);
     let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use fluvial_model::kinds::{CacheLocation, Cluster, Dataset};
 use fluvial_model::manifest::Root;
 use fluvial_model::reads::{self, Candidate, Client};
+use fluvial_model::report::CachePhase;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, ListRequest};
 
@@ -36,7 +37,10 @@ pub(crate) async fn candidates(
     for item in objects.store.list(request).await?.items {
         let CacheLocation { spec, status, .. } = objects.decode::<CacheLocation>(&item)?.object;
         let status = status.unwrap_or_default();
-        if spec.dataset == *name && status.root == Some(root.to_string()) && status.phase != "Failed" {
+        if spec.dataset == *name
+            && status.root == Some(root.to_string())
+            && CachePhase::parse(&status.phase) != Some(CachePhase::Failed)
+        {
             caches.insert(spec.cluster, status.cached_bytes);
         }
     }

@@ -14,7 +14,7 @@ use self::context::{Limits, condition, key, report};
 use crate::desired::{CacheWork, Endpoint, ExternalCache, RemoveWork, ScanWork, Work};
 use crate::engines::{Access, NATIVE};
 use crate::kinds::cachelocation::CacheLocationSpec;
-use crate::kinds::dataset::annotations;
+use crate::kinds::dataset::{annotations, scanned};
 use crate::kinds::{
     CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetPhase, DatasetStatus, Home, HomeState,
 };
@@ -61,14 +61,21 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     let engine = next.status.engines.iter().find(|engine| engine.source || holds_objects).cloned();
     if let Some(unsupported) = dataset.spec.unsupported_mount().filter(|_| engine.is_none()) {
         let message = format!("{unsupported}; or create a runtime whose engine mounts it");
-        condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "Unsupported", &message);
+        condition(inputs, &mut next.status, scanned::CONDITION, ConditionStatus::False, scanned::UNSUPPORTED, &message);
         return;
     }
     let endpoints =
         if engine.is_some() && !holds_objects { vec![Endpoint::engine()] } else { route::mount_endpoints(dataset) };
     if endpoints.is_empty() && !holds_objects {
         next.status.observed_generation = generation;
-        condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "NoMounts", "the dataset has no mounts");
+        condition(
+            inputs,
+            &mut next.status,
+            scanned::CONDITION,
+            ConditionStatus::False,
+            scanned::NO_MOUNTS,
+            "the dataset has no mounts",
+        );
         return;
     }
     let Some(request) = rescan::request(dataset, inputs.now) else { return };
@@ -77,7 +84,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     if let Some(engine) = engine.as_ref().filter(|engine| !engine.ready) {
         if !known {
             let message = format!("waiting for {}: {}", engine.name, engine.message);
-            condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, "Waiting", &message);
+            condition(inputs, &mut next.status, scanned::CONDITION, ConditionStatus::False, "Waiting", &message);
         }
         return;
     }
@@ -118,7 +125,7 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
                 let has_appeared = !known && is_unreadable(status);
                 let separator = if skipped.is_empty() { "" } else { "; " };
                 let message = format!("listed by {cluster}{separator}{skipped}");
-                condition(inputs, status, "Scanned", ConditionStatus::True, "Listed", &message);
+                condition(inputs, status, scanned::CONDITION, ConditionStatus::True, "Listed", &message);
                 await_files(inputs, status, has_appeared, !same);
                 // The scan succeeded, so unassign it everywhere.
                 next.assignments.retain(|(_, w)| !matches!(w.0, Work::Scan(_)));
@@ -145,13 +152,13 @@ fn scan(inputs: &Inputs<'_>, next: &mut Plan) {
     if all_failed {
         reported.extend(misspelt_options(&dataset.spec));
     }
-    let reason = if all_failed { "SourceUnreadable" } else { "Waiting" };
+    let reason = if all_failed { scanned::SOURCE_UNREADABLE } else { "Waiting" };
     let message = if reported.is_empty() {
         "waiting for a Ready cluster that can read the mounts".to_owned()
     } else {
         reported.join("; ")
     };
-    condition(inputs, &mut next.status, "Scanned", ConditionStatus::False, reason, &message);
+    condition(inputs, &mut next.status, scanned::CONDITION, ConditionStatus::False, reason, &message);
 }
 
 /// Likely causes of a failed scan. Users of a member cluster never see the warnings of the hub's API.
@@ -176,7 +183,7 @@ fn await_files(inputs: &Inputs<'_>, status: &mut DatasetStatus, has_appeared: bo
 }
 
 fn is_unreadable(status: &DatasetStatus) -> bool {
-    status.conditions.iter().any(|c| c.kind == "Scanned" && c.reason == "SourceUnreadable")
+    status.conditions.iter().any(|c| c.kind == scanned::CONDITION && c.reason == scanned::SOURCE_UNREADABLE)
 }
 
 /// The clusters that may be able to scan the mounts, most likely first. Only a Storage's own cluster scans files in it,
@@ -291,7 +298,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
         match (next.status.root.clone(), source) {
             (None, _) => "waiting until the dataset's sources are listed".clone_into(&mut status.message),
             (Some(_), None) => {
-                "Failed".clone_into(&mut status.phase);
+                CachePhase::Failed.as_str().clone_into(&mut status.phase);
                 "the cluster cannot reach a home or the mounts of the dataset".clone_into(&mut status.message);
             }
             (Some(root), Some((source_root, sources))) => {
@@ -395,7 +402,7 @@ pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> 
     let cached: u64 = held.iter().map(|s| s.cached_bytes).sum();
     let total: u64 = held.iter().map(|s| s.total_bytes).sum();
     let capacity: u64 = held.iter().flat_map(|s| &s.nodes).flat_map(|n| &n.media).map(|m| m.capacity_bytes).sum();
-    let complete = held.iter().all(|s| s.phase == "Ready");
+    let complete = held.iter().all(|s| CachePhase::parse(&s.phase) == Some(CachePhase::Ready));
     let percentage = format!("{:.1}%", fraction(cached, total, complete) * 100.0);
     let states =
         [("cached", human_bytes(cached)), ("cacheCapacity", human_bytes(capacity)), ("cachedPercentage", percentage)];

@@ -17,6 +17,7 @@ use crate::dataset_controller::human_bytes;
 use crate::dependency::DependencyState;
 use crate::desired::{DatasetKey, MigrateWork, Relay, ServeWork};
 use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::dataset::scanned;
 use crate::kinds::{
     Cluster, DataMigrate, DataMigrateStatus, Dataset, Home, HomeState, Link, MigrateMode, OperationPhase, Progress,
     Storage,
@@ -132,7 +133,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     };
     let known = dataset.status.clone().unwrap_or_default();
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
-        let problem = known.conditions.iter().find(|c| c.kind == "Scanned" && !c.message.is_empty());
+        let problem = known.conditions.iter().find(|c| c.kind == scanned::CONDITION && !c.message.is_empty());
         let why = problem.map_or(String::new(), |c| format!(": {}", c.message));
         return wait(status, format!("waiting until the dataset's sources are listed{why}"));
     }

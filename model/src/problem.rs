@@ -12,3 +12,8 @@ pub struct Problem {
     /// Whether the agent retries automatically.
     pub retrying: bool,
 }
+
+impl Problem {
+    /// The reason when a source no longer has the version that was asked for.
+    pub const SOURCE_CHANGED: &str = "SourceChanged";
+}

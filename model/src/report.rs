@@ -137,6 +137,14 @@ pub enum CachePhase {
 }
 
 impl CachePhase {
+    /// Parses the phase of a CacheLocation. `None` for `Pending`, which means that no agent has reported yet.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::Failed, Self::Partial, Self::Filling, Self::OnDemand, Self::Ready]
+            .into_iter()
+            .find(|phase| phase.as_str() == text)
+    }
+
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use fluvial_model::kinds::{
     CacheLocation, Cluster, ClusterChoice, Dataset, DatasetChoice, Placement, PlacementSpec, PlacementStatus,
 };
+use fluvial_model::report::CachePhase;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::selector::LabelSelector;
 use http::Method;
@@ -229,7 +230,10 @@ async fn look(
         }
     }
     for CacheLocation { spec, status, .. } in wanted.values().flatten() {
-        if let Some(status) = status.as_ref().filter(|status| matches!(status.phase.as_str(), "Failed" | "Partial")) {
+        if let Some(status) = status
+            .as_ref()
+            .filter(|status| matches!(CachePhase::parse(&status.phase), Some(CachePhase::Failed | CachePhase::Partial)))
+        {
             let why = format!("{} in {} is {}: {}", spec.dataset, spec.cluster, status.phase, status.message);
             return Ok(Err(Incomplete::Failed(why)));
         }
@@ -238,7 +242,7 @@ async fn look(
     for ((dataset, cluster), location) in wanted {
         let status = location.as_ref().and_then(|location| location.status.clone()).unwrap_or_default();
         match location {
-            Some(location) if status.phase == "Ready" => ready.push(location),
+            Some(location) if CachePhase::parse(&status.phase) == Some(CachePhase::Ready) => ready.push(location),
             _ => {
                 let phase = if status.phase.is_empty() { "not begun" } else { status.phase.as_str() };
                 let why = scan_problem(client, namespace, &dataset).await.unwrap_or_else(|| status.message.clone());

@@ -28,7 +28,7 @@ impl ReadError {
     pub(super) fn changed(path: &RelativePath) -> Self {
         let message =
             format!("{:?} has changed at the source since the last scan: run `fluvial dataset rescan`", path.as_str());
-        Self::Failed(Problem { reason: "SourceChanged".to_owned(), message, retrying: false })
+        Self::Failed(Problem { reason: Problem::SOURCE_CHANGED.to_owned(), message, retrying: false })
     }
 
     /// Clients retry 503, so a failure that needs a person is 409.

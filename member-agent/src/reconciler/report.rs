@@ -45,7 +45,7 @@ fn reason(error: &TransferError) -> &'static str {
             "Unreachable"
         }
         TransferError::Changed { .. } | TransferError::SourceChanged { .. } | TransferError::SourceDiffers { .. } => {
-            "SourceChanged"
+            Problem::SOURCE_CHANGED
         }
         TransferError::DigestMismatch { .. }
         | TransferError::TargetMismatch { .. }
@@ -102,7 +102,7 @@ impl From<EngineError> for WorkError {
                 source => reason(source),
             },
             EngineError::DigestMismatch { .. } => "Corrupt",
-            EngineError::SourceDiffers { .. } => "SourceChanged",
+            EngineError::SourceDiffers { .. } => Problem::SOURCE_CHANGED,
             EngineError::NoSource { .. } => "Invalid",
             EngineError::NotFound { .. } => "NotFound",
             EngineError::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => "NoSpace",

@@ -69,7 +69,7 @@ impl WorkContext {
                 Err((work, WorkError::Problem(problem))) => (work, problem),
             };
             if problem.retrying
-                && problem.reason == "SourceChanged"
+                && problem.reason == Problem::SOURCE_CHANGED
                 && matches!(work, Some(Work::Migrate(_) | Work::Backup(_)))
             {
                 changed_attempts += 1;

@@ -1,6 +1,7 @@
 //! ① Dataset: what the data is, where it came from, and where its copies of record are.
 
 pub mod annotations;
+pub mod scanned;
 
 use std::collections::BTreeMap;
 

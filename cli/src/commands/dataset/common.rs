@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use fluvial_model::kinds::dataset::scanned;
 use fluvial_model::kinds::{Dataset, DatasetStatus};
 use fluvial_model::meta::ConditionStatus;
 use fluvial_model::resource::Resource as _;
@@ -63,7 +64,7 @@ pub(crate) async fn scanned(
             Ok(object) => {
                 let dataset = Dataset::from_value(&object).context("reading the hub's response")?;
                 let status = dataset.status.unwrap_or_default();
-                let condition = status.conditions.iter().find(|condition| condition.kind == "Scanned");
+                let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
                 let reason = condition.map_or("", |condition| condition.reason.as_str());
                 let current = status.observed_generation == dataset.metadata.generation;
                 if current && status.root.is_some() && (request.is_empty() || status.rescan_handled == request) {
@@ -72,8 +73,8 @@ pub(crate) async fn scanned(
                 if let Some(condition) = condition.filter(|condition| condition.status == ConditionStatus::False) {
                     last.clone_from(&condition.message);
                 }
-                let never = ["Unsupported", "NoMounts"].contains(&reason);
-                let since = (reason == "SourceUnreadable").then(Instant::now);
+                let never = [scanned::UNSUPPORTED, scanned::NO_MOUNTS].contains(&reason);
+                let since = (reason == scanned::SOURCE_UNREADABLE).then(Instant::now);
                 unreadable_since = since.and(unreadable_since).or(since);
                 if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
                     bail!("dataset \"{name}\": {last}");
