@@ -242,7 +242,7 @@ impl Federation {
     /// Waits until the hub has seen the member too, so that work can be given to it.
     async fn until_ready(&self, name: &str) -> Result<()> {
         let ready = |cluster: Option<Cluster>| Ok(cluster.filter(|c| c.state() == ClusterState::Ready).map(|_| ()));
-        objects::until(&self.client, ("", name), MEMBER_READY, "registration of the member with the hub", ready).await
+        objects::until(&self.client, "", name, MEMBER_READY, "registration of the member with the hub", ready).await
     }
 
     /// The API, as administrator.

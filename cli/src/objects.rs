@@ -53,7 +53,8 @@ pub(crate) async fn list<R: Resource>(client: &Client, namespace: &str) -> Resul
 /// The error from `judge`, or a timeout that names `what`.
 pub(crate) async fn until<R: Resource, T>(
     client: &Client,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     limit: Duration,
     what: &str,
     mut judge: impl FnMut(Option<R>) -> Result<Option<T>>,

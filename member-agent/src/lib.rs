@@ -63,6 +63,7 @@ pub mod reconciler;
 pub mod relay;
 pub mod run;
 pub mod share;
+pub mod stores;
 pub mod uplink;
 pub mod volumes;
 pub mod workers;

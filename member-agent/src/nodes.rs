@@ -32,6 +32,7 @@ use crate::blocks::HubLink;
 use crate::denied::Denials;
 use crate::ledger::{self, Ledger};
 use crate::platform::kubernetes::Kubernetes;
+use crate::stores::Stores;
 use crate::workers::Workers;
 
 /// Time after startup within which all previous sessions have reconnected: maximum backoff plus session setup.
@@ -103,12 +104,14 @@ impl Nodes {
     #[must_use]
     pub fn new(
         cluster: &str,
-        (ledger, blocks, link): (Ledger, BlockStore, HubLink),
+        stores: Stores,
         denied: Denials,
         sharing: watch::Sender<Vec<Node>>,
-        (caches, kubernetes): (bool, Option<Kubernetes>),
+        caches: bool,
+        kubernetes: Option<Kubernetes>,
         workers: Option<Arc<Workers>>,
     ) -> Self {
+        let Stores { ledger, blocks, link } = stores;
         let shared = Shared {
             cluster: cluster.to_owned(),
             own: Mutex::default(),

@@ -54,6 +54,7 @@ use crate::reconciler::apply::Runner;
 use crate::reconciler::work::{self, WorkContext};
 use crate::relay::{Claims, Given, Relays, ReverseConnections};
 use crate::share::{RangeServer, Sharing};
+use crate::stores::Stores;
 use crate::uplink::{Logs, Uplink, UplinkState};
 use crate::volumes::{self, Volumes};
 use crate::workers::Workers;
@@ -253,17 +254,23 @@ impl Agent {
             let (channel, follow) = (watch::Sender::new(None), watch::Sender::new(UplinkState::Connecting));
             let link = HubLink::new(channel.subscribe());
             let state = follow.subscribe();
-            let stores = (ledger.clone(), blocks.clone(), link.clone());
-            let volumes =
-                Volumes::open(&data_dir, stores, (mounts.clone(), engine.clone()), engines.clone(), cancel.clone())
-                    .map_err(StartError::Volumes)?;
+            let stores = Stores { ledger: ledger.clone(), blocks: blocks.clone(), link: link.clone() };
+            let volumes = Volumes::open(
+                &data_dir,
+                stores.clone(),
+                mounts.clone(),
+                engine.clone(),
+                engines.clone(),
+                cancel.clone(),
+            )
+            .map_err(StartError::Volumes)?;
             let driver = csi.map(|sockets| Driver::open(&sockets, &node.node, volumes.clone())).transpose();
             let driver = driver.map_err(StartError::Csi)?;
             let kubernetes = match &platform {
-                Some(platform) => {
-                    let stores = (ledger.clone(), link.clone(), workers.clone());
-                    Some(Kubernetes::new(platform, &agent.cluster, &data_dir, stores).await)
-                }
+                Some(platform) => Some(
+                    Kubernetes::new(platform, &agent.cluster, &data_dir, ledger.clone(), link.clone(), workers.clone())
+                        .await,
+                ),
                 None => None,
             };
             let kubernetes = kubernetes.transpose().map_err(StartError::Kubernetes)?;
@@ -272,10 +279,11 @@ impl Agent {
             let trust_domain = TrustDomain::new(agent.trust_domain.clone()).map_err(StartError::TrustDomain)?;
             let nodes = Nodes::new(
                 &agent.cluster,
-                (ledger.clone(), blocks.clone(), link.clone()),
+                stores.clone(),
                 denied.clone(),
                 if leads { sharing.clone() } else { watch::Sender::default() },
-                (caches, kubernetes.clone()),
+                caches,
+                kubernetes.clone(),
                 leads.then(|| workers.clone()),
             );
             let rates = Rates::default();
@@ -338,15 +346,8 @@ impl Agent {
                 None => None,
             };
 
-            let works = Arc::new(WorkContext::new(
-                ledger.clone(),
-                blocks.clone(),
-                journal,
-                engine.clone(),
-                link.clone(),
-                (mounts.clone(), volumes.clone()),
-                peers,
-            ));
+            let works =
+                Arc::new(WorkContext::new(stores, journal, engine.clone(), mounts.clone(), volumes.clone(), peers));
             let read_endpoint = read_server.as_ref().map(|server| server.endpoint.clone());
             let files = Arc::new(Files::new(works.clone(), link.clone(), blocks, read_endpoint));
 

@@ -35,6 +35,7 @@ use crate::engines::{Attachment, Engines};
 use crate::ledger::{Assignment, Ledger, Secrets};
 use crate::locate;
 use crate::mounts::{self, DesiredMount, MountState, Mounts};
+use crate::stores::Stores;
 
 /// The list of staged volumes, in the data directory.
 const FILE: &str = "volumes.json";
@@ -154,11 +155,13 @@ impl Volumes {
     /// If the volume list cannot be read.
     pub fn open(
         data_dir: &Path,
-        (ledger, blocks, link): (Ledger, BlockStore, HubLink),
-        (mounts, engine): (Mounts, Arc<dyn Engine>),
+        stores: Stores,
+        mounts: Mounts,
+        engine: Arc<dyn Engine>,
         engines: Engines,
         cancel: CancellationToken,
     ) -> Result<Self, Error> {
+        let Stores { ledger, blocks, link } = stores;
         let file = data_dir.join(FILE);
         let known: Vec<Volume> = if file.exists() {
             let text = files::read_public(&file).map_err(Error::File)?;

@@ -65,7 +65,8 @@ pub fn on_way<'a>(
 pub fn closed(
     links: &BTreeMap<String, Link>,
     clusters: &BTreeMap<String, Cluster>,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
     now: Timestamp,
 ) -> Option<String> {
     on_way(links, clusters, from, to).find_map(|(name, link)| match link.spec.carries(now) {
@@ -231,7 +232,7 @@ mod tests {
         assert_eq!(carried(&links, "2026-12-21T09:00:00Z"), Some(1 << 20));
         assert_eq!(carried(&links, "2026-12-21T03:00:00Z"), Some(8 << 20));
         assert_eq!(carried(&links, "2026-12-21T20:00:00Z"), Some(MIN_BANDWIDTH));
-        let closed = |text: &str| closed(&links, &clusters(), ("a1", "b1"), at(text));
+        let closed = |text: &str| closed(&links, &clusters(), "a1", "b1", at(text));
         assert_eq!(closed("2026-12-21T09:00:00Z"), None);
         let why = closed("2026-12-21T20:00:00Z").unwrap();
         assert!(why.contains("link-0") && why.contains("2026-12-21T22:00:00Z"), "{why}");

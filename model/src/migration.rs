@@ -229,7 +229,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
 /// The reason why the planned transfer cannot run now, if a Link on its path is outside its windows.
 fn closed(inputs: &Inputs<'_>, status: &DataMigrateStatus) -> Option<String> {
     let plan = status.plan.as_ref()?;
-    bandwidth::closed(inputs.links, inputs.clusters, (&plan.from_cluster, &plan.to_cluster), inputs.now)
+    bandwidth::closed(inputs.links, inputs.clusters, &plan.from_cluster, &plan.to_cluster, inputs.now)
 }
 
 /// The relay's assignment for serving the sources of `work` to `executor`.

@@ -114,7 +114,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         created => created?,
     }
     let mounted = tokio::select! {
-        mounted = until_mounted(&client, (&namespace, &name), arguments.timeout) => mounted,
+        mounted = until_mounted(&client, &namespace, &name, arguments.timeout) => mounted,
         () = &mut stop => Err(anyhow::anyhow!("stopped before it was mounted")),
     };
     let mode = match mounted {
@@ -297,7 +297,7 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
 }
 
 /// Waits until the mount is ready, and returns its mode.
-async fn until_mounted(client: &Client, (namespace, name): (&str, &str), limit: Duration) -> Result<String> {
+async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<String> {
     let (mut last, mut waiting) = (String::new(), WaitReason::new());
     let waited = objects::until::<DatasetMount, String>(client, (namespace, name), limit, "the mount", |mount| {
         let Some(mount) = mount else { bail!("DatasetMount {name} was deleted") };

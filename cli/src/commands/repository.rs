@@ -124,7 +124,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let status = if refresh {
                 let text = request("");
                 let listed = move |status: &BackupRepositoryStatus, text: &str| status.list_handled.ends_with(text);
-                ask(&client, &name, (LIST_REQUESTED, &text), timeout, listed).await?
+                ask(&client, &name, LIST_REQUESTED, &text, timeout, listed).await?
             } else {
                 listed_since_last_backup(&client, &name, timeout.min(CATCH_UP)).await?
             };
@@ -136,7 +136,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Check { name, read_data, timeout } => {
             let text = request(if read_data { "data-" } else { "" });
             let handled = |status: &BackupRepositoryStatus, text: &str| status.check_handled == text;
-            let status = ask(&client, &name, (CHECK_REQUESTED, &text), timeout, handled).await?;
+            let status = ask(&client, &name, CHECK_REQUESTED, &text, timeout, handled).await?;
             let check = status.last_check.unwrap_or_default();
             if let Some(first) = check.problems.first() {
                 bail!("repository \"{name}\" is damaged: {first}{}", more(&check.problems));
@@ -150,7 +150,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let text = request("");
             let before = read(&client, &name).await?.status.unwrap_or_default().snapshot_count;
             let handled = |status: &BackupRepositoryStatus, text: &str| status.prune_handled == text;
-            let status = ask(&client, &name, (PRUNE_REQUESTED, &text), timeout, handled).await?;
+            let status = ask(&client, &name, PRUNE_REQUESTED, &text, timeout, handled).await?;
             let gone = before.saturating_sub(status.snapshot_count);
             let left = output::count(status.snapshot_count, "snapshot", "snapshots");
             output::print(&format!("{name}: {gone} forgotten, {left} left"))
@@ -216,7 +216,7 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
             }
         }
     };
-    let opened = Box::pin(objects::until(client, ("", name), arguments.timeout, "opening the repository", judge));
+    let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", judge));
     let status = interruptible(&format!("repository {name}"), opened).await?;
     let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
     let made = BackupRepository { status: Some(status), ..made };
@@ -253,7 +253,7 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
         let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
         Ok((covered >= last).then_some(status))
     };
-    Ok(objects::until(client, ("", name), within, "the listing", caught_up).await.unwrap_or_else(|_| {
+    Ok(objects::until(client, "", name, within, "the listing", caught_up).await.unwrap_or_else(|_| {
         eprintln!(
             "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
         );
@@ -265,7 +265,8 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
 async fn ask(
     client: &Client,
     name: &str,
-    (annotation, text): (&str, &str),
+    annotation: &str,
+    text: &str,
     within: Duration,
     handled: impl Fn(&BackupRepositoryStatus, &str) -> bool,
 ) -> Result<BackupRepositoryStatus> {
@@ -280,7 +281,7 @@ async fn ask(
         }
         Ok(handled(&status, text).then_some(status))
     };
-    let done = Box::pin(objects::until(client, ("", name), within, "it", judge));
+    let done = Box::pin(objects::until(client, "", name, within, "it", judge));
     let status = interruptible(&format!("repository {name}"), done).await?;
     let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
     // The caller reports the problems that a check found.

@@ -100,7 +100,7 @@ async fn give(client: &Client, settings: &std::path::Path, name: &str, credentia
     };
     // Use the current CAs from the response; the caller's kubeconfig may have an old one.
     let ((server, _), ca) = (hub(settings)?, text(&answer, "ca")?.as_bytes());
-    let yaml = run::kubeconfig(&server, ca, (name, &user), client.default_namespace())?;
+    let yaml = run::kubeconfig(&server, ca, name, &user, client.default_namespace())?;
     match file {
         Some(file) => client::write_private(&file, &yaml),
         None => output::print(yaml.trim_end()),

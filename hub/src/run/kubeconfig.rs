@@ -28,7 +28,7 @@ pub fn admin_kubeconfig(data_dir: &Path, url: &str) -> Result<String, RunError> 
     let admin = Identity::User { name: "admin".to_owned(), groups: vec!["system:masters".to_owned()] };
     let leaf =
         authority.issue_for_key(&key, &admin, &[], SystemClock.now(), ADMIN_LIFETIME).map_err(RunError::Issue)?;
-    kubeconfig(url, home.certificates()?.as_bytes(), ("admin", &by_certificate(&leaf.cert_pem, &key)), "default")
+    kubeconfig(url, home.certificates()?.as_bytes(), "admin", &by_certificate(&leaf.cert_pem, &key), "default")
 }
 
 /// The kubeconfig `user` entry for a certificate and key.
@@ -44,7 +44,7 @@ pub fn by_certificate(cert_pem: &str, key: &KeyPair) -> Value {
 ///
 /// # Errors
 /// If serialization fails.
-pub fn kubeconfig(url: &str, ca: &[u8], (name, user): (&str, &Value), namespace: &str) -> Result<String, RunError> {
+pub fn kubeconfig(url: &str, ca: &[u8], name: &str, user: &Value, namespace: &str) -> Result<String, RunError> {
     let config = json!({
         "apiVersion": "v1",
         "kind": "Config",

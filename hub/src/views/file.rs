@@ -86,7 +86,7 @@ pub(super) async fn read(
         Answer::Unsatisfiable => StatusCode::RANGE_NOT_SATISFIABLE,
     };
     let body = match answer.body(&file).filter(|range| method == Method::GET && !range.is_empty()) {
-        Some(range) => body(&state, (&dataset, root), (&path, file), range, &query.cluster).await?,
+        Some(range) => body(&state, &dataset, root, &path, file, range, &query.cluster).await?,
         None => Body::empty(),
     };
     Ok((status, AppendHeaders(answer.headers(&file)), [("fluvial-root", root.to_string())], body).into_response())
@@ -95,8 +95,10 @@ pub(super) async fn read(
 /// Streams a range from the first agent that can read it.
 async fn body(
     state: &ViewsState,
-    (dataset, root): (&Dataset, Root),
-    (path, file): (&RelativePath, File),
+    dataset: &Dataset,
+    root: Root,
+    path: &RelativePath,
+    file: File,
     range: Range<u64>,
     preferred: &str,
 ) -> Result<Body, ApiError> {

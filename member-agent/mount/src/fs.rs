@@ -356,7 +356,8 @@ impl DatasetFs {
         inode: Inode,
         size: u64,
         open: Arc<OpenHandle>,
-        (offset, length): (u64, u32),
+        offset: u64,
+        length: u32,
         reply: Pending<ReplyData>,
     ) {
         let shared = self.shared.clone();
@@ -570,7 +571,7 @@ impl Filesystem for DatasetFs {
         let Some(opened) = handle.opened.get() else {
             return match self.file(ino) {
                 Ok((inode, size)) => {
-                    self.read_again(inode, size, handle, (offset, length), self.requests.track(req, &[], reply))
+                    self.read_again(inode, size, handle, offset, length, self.requests.track(req, &[], reply))
                 }
                 Err(error) => reply.error(error),
             };

@@ -16,24 +16,23 @@ use fluvial_model::offer::Offer;
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::ResourceExt as _;
 use kube::api::{Api, ApiResource, DynamicObject, Patch};
 use kube::runtime::controller::{Action, Config, Controller};
 use kube::runtime::reflector::ObjectRef;
-use kube::{Client, ResourceExt as _};
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::agent::{Agent, DatasetState, Named, Refusal};
+use crate::agent::{DatasetState, Named, Refusal};
 use crate::context::{
-    AT_ONCE, Context, DatasetReference, Offered, Operations, RECHECK, REREGISTER_INTERVAL, RETRY, apply_params,
-    check_again, claimed_by, now, read, waits,
+    AT_ONCE, Context, DatasetReference, Offered, RECHECK, REREGISTER_INTERVAL, RETRY, apply_params, check_again,
+    claimed_by, now, read, waits,
 };
 use crate::dataset::{self, Binding, FROM_HUB, Inputs, is_from_hub};
 use crate::engine_choice::Choice;
 use crate::error::Error;
-use crate::follow::{Informer, Touched, reference};
+use crate::follow::{Touched, reference};
 use crate::runtime::{self, Runtime};
 use crate::service::Service;
 use crate::shared;
@@ -44,37 +43,6 @@ const MOMENT: Duration = Duration::from_secs(2);
 const MAX_RECENT_WRITES: usize = 1000;
 
 impl Context {
-    pub(crate) fn new(
-        (client, agent, driver, service): (Client, Arc<dyn Agent>, String, Service),
-        kind: ApiResource,
-        datasets: Informer<DynamicObject>,
-        runtimes: Vec<(ApiResource, Informer<DynamicObject>)>,
-        operations: Operations,
-        (volumes, claims): (Informer<PersistentVolume>, Informer<PersistentVolumeClaim>),
-        news: mpsc::Sender<ObjectRef<DynamicObject>>,
-    ) -> Self {
-        let (dataset_states, offers, exporters, references, recent_statuses, offering) = Default::default();
-        Self {
-            client,
-            agent,
-            driver,
-            service,
-            kind,
-            datasets,
-            runtimes,
-            operations,
-            volumes,
-            claims,
-            dataset_states,
-            offers,
-            exporters,
-            references,
-            recent_statuses,
-            news,
-            offering,
-        }
-    }
-
     /// The runtime that serves the Dataset of this name, with its kind.
     pub(crate) fn runtime(&self, namespace: &str, name: &str) -> Option<(&ApiResource, Arc<DynamicObject>)> {
         let uid = self.datasets.get(&reference(&self.kind, namespace, name))?.uid()?;

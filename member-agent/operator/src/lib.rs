@@ -101,9 +101,8 @@ pub fn run<'a>(
             if !served.contains(Dataset::INFO.kind) {
                 return Err(Error::NoDatasets);
             }
-            let agent = (client.clone(), agent.clone(), driver.to_owned(), service);
             tokio::select! {
-                () = run_controllers(agent, webhook, &served) => return Ok(()),
+                () = run_controllers(client.clone(), agent.clone(), driver, service, webhook, &served) => return Ok(()),
                 kinds = new_kinds(&client, &served) => tracing::info!(?kinds, "discovered more kinds in the cluster"),
             }
         }
@@ -138,11 +137,13 @@ async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
 
 /// Runs the controllers for the `served` kinds.
 async fn run_controllers(
-    agent: (Client, Arc<dyn Agent>, String, Service),
+    client: Client,
+    agent: Arc<dyn Agent>,
+    driver: &str,
+    service: Service,
     webhook: Option<&webhook::Config>,
     served: &BTreeSet<String>,
 ) {
-    let (client, service) = (agent.0.clone(), agent.3);
     let is_served = |kind: &str| served.contains(kind);
     let watch = |info| {
         let kind = resource(info);
@@ -151,7 +152,7 @@ async fn run_controllers(
         (kind, store, touched)
     };
     let (kind, datasets, touched) = watch(&Dataset::INFO);
-    let runtimes = agent.1.engines().runtime_kinds().into_iter().filter(|info| is_served(info.kind)).map(watch);
+    let runtimes = agent.engines().runtime_kinds().into_iter().filter(|info| is_served(info.kind)).map(watch);
     let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
     let ((volumes, of_volumes), (claims, of_claims)) = (follow::volumes(&client), follow::claims(&client));
     let (news, waiting) = mpsc::channel(WAITING);
@@ -165,7 +166,25 @@ async fn run_controllers(
     let of_migrations = operated(OperationKind::DataMigrate, &DataMigrate::INFO);
     let of_backups = operated(OperationKind::DataBackup, &DataBackup::INFO);
     let of_processes = operated(OperationKind::DataProcess, &DataProcess::INFO);
-    let context = Arc::new(Context::new(agent, kind, datasets, stores, operations, (volumes, claims), news));
+    let context = Arc::new(Context {
+        client: client.clone(),
+        agent,
+        driver: driver.to_owned(),
+        service,
+        kind,
+        datasets,
+        runtimes: stores,
+        operations,
+        volumes,
+        claims,
+        news,
+        dataset_states: Default::default(),
+        offers: Default::default(),
+        exporters: Default::default(),
+        references: Default::default(),
+        recent_statuses: Default::default(),
+        offering: Default::default(),
+    });
     let triggers = Triggers { datasets: touched, runtimes: changed, volumes: of_volumes, claims: of_claims };
     tokio::join!(
         controller::run(context.clone(), triggers, ReceiverStream::new(waiting)),

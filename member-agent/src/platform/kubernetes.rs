@@ -181,7 +181,9 @@ impl Kubernetes {
         platform: &Platform,
         cluster: &str,
         data_dir: &Path,
-        (ledger, link, workers): (Ledger, HubLink, Arc<Workers>),
+        ledger: Ledger,
+        link: HubLink,
+        workers: Arc<Workers>,
     ) -> Result<Self, Error> {
         let client = platform.client().await?;
         let installation = platform.installed.then(|| Installation::new(client.clone()));

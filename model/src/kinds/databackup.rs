@@ -140,7 +140,7 @@ impl Resource for DataBackup {
         if self.spec.repository.is_empty() && self.spec.backup_path.is_empty() {
             errors.required(&spec.key("repository"), "the name of a BackupRepository");
         }
-        operation::check_run_after((OperationKind::DataBackup, &self.metadata), self.spec.run_after.as_ref(), errors);
+        operation::check_run_after(OperationKind::DataBackup, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
@@ -152,7 +152,7 @@ impl Resource for DataBackup {
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),
             ];
-            operation::check_change(&fixed, (old.spec.cancel, self.spec.cancel), errors);
+            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
     }
 

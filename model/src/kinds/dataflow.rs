@@ -385,7 +385,7 @@ impl Resource for DataFlow {
                 ("dryRun", old.spec.dry_run != self.spec.dry_run),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),
             ];
-            operation::check_change(&fixed, (old.spec.cancel, self.spec.cancel), errors);
+            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
             if self.spec.attempt < old.spec.attempt {
                 errors.push(&Path::root("spec").key("attempt"), "can only be increased");
             }

@@ -217,7 +217,7 @@ impl Resource for DataLoad {
                 errors.push(&at.key("replicas"), "must be at least 1");
             }
         }
-        operation::check_run_after((OperationKind::DataLoad, &self.metadata), self.spec.run_after.as_ref(), errors);
+        operation::check_run_after(OperationKind::DataLoad, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
@@ -231,7 +231,7 @@ impl Resource for DataLoad {
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),
             ];
-            operation::check_change(&fixed, (old.spec.cancel, self.spec.cancel), errors);
+            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
     }
 

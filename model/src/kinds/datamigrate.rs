@@ -385,7 +385,7 @@ impl Resource for DataMigrate {
         if self.spec.max_cost.is_some_and(|most| !most.is_finite() || most < 0.0) {
             errors.push(&spec.key("maxCost"), "must not be less than nothing");
         }
-        operation::check_run_after((OperationKind::DataMigrate, &self.metadata), self.spec.run_after.as_ref(), errors);
+        operation::check_run_after(OperationKind::DataMigrate, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
@@ -398,7 +398,7 @@ impl Resource for DataMigrate {
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),
             ];
-            operation::check_change(&fixed, (old.spec.cancel, self.spec.cancel), errors);
+            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
     }
 

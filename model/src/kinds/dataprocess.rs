@@ -291,7 +291,7 @@ impl Resource for DataProcess {
             let at = spec.key("dataset").key("namespace");
             errors.invalid(&at, self.dataset().0, "must be the operation's own namespace");
         }
-        operation::check_run_after((OperationKind::DataProcess, &self.metadata), self.spec.run_after.as_ref(), errors);
+        operation::check_run_after(OperationKind::DataProcess, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());
         trigger::check(&self.metadata, when, self.spec.run_after.is_some(), errors);
         if let Some(old) = old {
@@ -305,7 +305,7 @@ impl Resource for DataProcess {
                 ("runAfter", old.spec.run_after != self.spec.run_after),
                 ("policy", old.repetition().is_none() != self.repetition().is_none()),
             ];
-            operation::check_change(&fixed, (old.spec.cancel, self.spec.cancel), errors);
+            operation::check_change(&fixed, old.spec.cancel, self.spec.cancel, errors);
         }
     }
 

@@ -150,7 +150,7 @@ pub(super) use operation;
 
 /// Rejects changes to immutable fields, and unsetting `cancel`. Takes `(field, changed)` pairs, and the old and new
 /// `cancel`.
-pub(super) fn check_change(fixed: &[(&str, bool)], (before, after): (bool, bool), errors: &mut FieldErrors) {
+pub(super) fn check_change(fixed: &[(&str, bool)], before: bool, after: bool, errors: &mut FieldErrors) {
     let spec = Path::root("spec");
     for (field, _) in fixed.iter().filter(|(_, changed)| *changed) {
         errors.immutable(&spec.key(field));
@@ -162,7 +162,8 @@ pub(super) fn check_change(fixed: &[(&str, bool)], (before, after): (bool, bool)
 
 /// Validates `spec.runAfter`.
 pub(super) fn check_run_after(
-    (kind, metadata): (OperationKind, &ObjectMeta),
+    kind: OperationKind,
+    metadata: &ObjectMeta,
     run_after: Option<&RunAfter>,
     errors: &mut FieldErrors,
 ) {

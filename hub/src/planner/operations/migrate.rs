@@ -73,7 +73,7 @@ impl Handler for DataMigrate {
             .slots()
             .route
             .filter(|_| matches!(self.phase(), OperationPhase::Executing | OperationPhase::Paused))?;
-        bandwidth::closed(&informer.links, &informer.clusters, (&from, &to), now)
+        bandwidth::closed(&informer.links, &informer.clusters, &from, &to, now)
     }
 }
 

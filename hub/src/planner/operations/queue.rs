@@ -58,8 +58,5 @@ fn hosts<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>>
 
 /// An operation that waits for a Link's window to open does not hold up the queue.
 fn is_closed(informer: &InformerCache, slots: &Slots, now: Timestamp) -> bool {
-    slots
-        .route
-        .as_ref()
-        .is_some_and(|(from, to)| closed(&informer.links, &informer.clusters, (from, to), now).is_some())
+    slots.route.as_ref().is_some_and(|(from, to)| closed(&informer.links, &informer.clusters, from, to, now).is_some())
 }

@@ -250,7 +250,7 @@ impl Shared {
         };
         let moved = || {
             self.home().rename(&self.child(parent, name)?, &self.child(to, new_name)?, replace)?;
-            self.nodes().renamed((parent.0, name), (to.0, new_name));
+            self.nodes().renamed(parent.0, name, to.0, new_name);
             Ok(())
         };
         if kind == Some(Kind::File) {

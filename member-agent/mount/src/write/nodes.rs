@@ -169,7 +169,7 @@ impl Nodes {
     }
 
     /// An entry was renamed, in place of whatever was there.
-    pub fn renamed(&mut self, (parent, name): (u64, &str), (new_parent, new_name): (u64, &str)) {
+    pub fn renamed(&mut self, parent: u64, name: &str, new_parent: u64, new_name: &str) {
         let (from, to) = ((parent, Arc::<str>::from(name)), (new_parent, Arc::<str>::from(new_name)));
         if from == to {
             return;
@@ -250,7 +250,7 @@ mod tests {
         let mut nodes = Nodes::default();
         let directory = nodes.enter(ROOT, "a", &attr(5, Kind::Directory));
         let file = nodes.enter(directory, "f", &attr(6, Kind::File));
-        nodes.renamed((ROOT, "a"), (ROOT, "b"));
+        nodes.renamed(ROOT, "a", ROOT, "b");
         assert_eq!(nodes.path(file).unwrap().as_str(), "b/f");
         assert_eq!(nodes.enter(ROOT, "a", &attr(5, Kind::Directory)), OWN_NUMBERS, "its number is taken");
     }
@@ -259,7 +259,7 @@ mod tests {
     fn removed_inode_is_stale_and_reserved_until_forgotten() {
         let mut nodes = Nodes::default();
         let (one, two) = (nodes.enter(ROOT, "1", &attr(5, Kind::File)), nodes.enter(ROOT, "2", &attr(6, Kind::File)));
-        nodes.renamed((ROOT, "1"), (ROOT, "2"));
+        nodes.renamed(ROOT, "1", ROOT, "2");
         assert_eq!(nodes.path(one).unwrap().as_str(), "2");
         assert_eq!(nodes.path(two).unwrap_err().raw_os_error(), Some(libc::ESTALE));
         nodes.removed(ROOT, "2");

@@ -141,7 +141,7 @@ impl WorkContext {
                 error => error.into(),
             })
         };
-        let restored = self.follow_copy((id, generation), news, copy, unfinished).await?;
+        let restored = self.follow_copy(id, generation, news, copy, unfinished).await?;
         blocks::push(&self.link, &self.blocks, restored.copy.root).await?;
         Ok(Report::Restore(RestoreReport {
             copy: report::copied(&restored.copy),

@@ -22,6 +22,7 @@ use crate::processes::Processes;
 use crate::rates::Rates;
 use crate::relay::Relays;
 use crate::share::Sharing;
+use crate::stores::Stores;
 use crate::volumes::Volumes;
 use crate::workers::Workers;
 
@@ -86,14 +87,14 @@ impl WorkContext {
     /// With the agent's stores.
     #[must_use]
     pub fn new(
-        ledger: Ledger,
-        blocks: BlockStore,
+        stores: Stores,
         journal: Journal,
         engine: Arc<dyn Engine>,
-        link: HubLink,
-        (mounts, volumes): (Mounts, Volumes),
+        mounts: Mounts,
+        volumes: Volumes,
         env: TaskEnvironment,
     ) -> Self {
+        let Stores { ledger, blocks, link } = stores;
         let (scans, copies, loads) = (Semaphore::new(SCANS), Semaphore::new(COPIES), Semaphore::new(LOADS));
         let followed = Arc::default();
         Self { ledger, blocks, journal, engine, link, mounts, volumes, env, scans, copies, loads, followed }

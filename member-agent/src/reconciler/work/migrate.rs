@@ -63,7 +63,7 @@ impl WorkContext {
                 .await
                 .map_err(|error| self.copy_error(work, error))
         };
-        let copied = self.follow_copy((id, generation), news, copy, Report::Migrate).await?;
+        let copied = self.follow_copy(id, generation, news, copy, Report::Migrate).await?;
         blocks::push(&self.link, &self.blocks, copied.root).await?;
         Ok(Report::Migrate(report::copied(&copied)))
     }
@@ -102,7 +102,8 @@ impl WorkContext {
     /// Waits for a copy, reporting its progress.
     pub(super) async fn follow_copy<T>(
         &self,
-        (id, generation): (&str, u64),
+        id: &str,
+        generation: u64,
         mut news: watch::Receiver<Progress>,
         copy: impl Future<Output = Result<T, WorkError>>,
         reported: fn(MigrateReport) -> Report,
