@@ -53,7 +53,7 @@ use axum::routing::{MethodRouter, any};
 use fluvial_model::access::ActionTarget;
 use fluvial_model::kinds::FLUVIAL_GROUP;
 use fluvial_model::names::printable;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use http::{Method, StatusCode};
 
@@ -103,14 +103,15 @@ pub async fn not_found(request: Request) -> Response {
 }
 
 async fn ready(State(state): State<ApiState>) -> Response {
-    if let Some(failure) = state.objects.store.failure() {
-        let message = format!("this hub has stopped: {failure}");
-        return ApiError::Unavailable { message, retry_after_seconds: 5 }.into_response();
-    }
-    if state.objects.store.leadership().borrow().leader.is_some() {
-        return "ok".into_response();
-    }
-    ApiError::Unavailable { message: "no leader is known".into(), retry_after_seconds: 1 }.into_response()
+    let message = match state.objects.store.failure() {
+        Some(failure) => format!("this hub has stopped: {failure}"),
+        None if state.objects.store.leadership().borrow().leader.is_some() => return "ok".into_response(),
+        None => "no leader is known".to_owned(),
+    };
+    let mut response = ApiError::Unavailable { message, retry_after_seconds: 1 }.into_response();
+    // With this header, kubectl retries ten times before it shows the reason.
+    response.headers_mut().remove(RETRY_AFTER);
+    response
 }
 
 async fn version() -> Response {
