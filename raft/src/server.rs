@@ -93,6 +93,12 @@ impl PeerServer {
         Ok(&self.inner.raft)
     }
 
+    /// Also refuses calls after a failure. openraft would log an error for each, and the disk may be full.
+    fn check_healthy<T>(&self, request: &Request<T>) -> Result<&Raft, Status> {
+        let raft = self.check(request)?;
+        self.inner.health.failure().map_or(Ok(raft), |failure| Err(stopped(failure)))
+    }
+
     async fn receive_snapshot(
         &self,
         mut parts: Streaming<v1::PeerSnapshotPart>,
@@ -162,7 +168,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<Streaming<v1::PeerAppendRequest>>,
     ) -> Result<Response<AppendStream>, Status> {
-        let raft = self.check(&request)?;
+        let raft = self.check_healthy(&request)?;
         // A broken or malformed request ends the stream; the leader opens another one.
         let requests = request.into_inner().scan((), |(), request| {
             let request = request.ok().and_then(|request| append_request_in(request).ok());
@@ -179,7 +185,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<v1::PeerAppendRequest>,
     ) -> Result<Response<v1::PeerAppendResponse>, Status> {
-        let raft = self.check(&request)?;
+        let raft = self.check_healthy(&request)?;
         let append = append_request_in(request.into_inner()).map_err(malformed)?;
         let prev = append.prev_log_id;
         let last = append.entries.last().map(|entry| entry.log_id).or(prev);
@@ -188,13 +194,13 @@ impl PeerService for PeerServer {
     }
 
     async fn vote(&self, request: Request<v1::PeerVoteRequest>) -> Result<Response<v1::PeerVoteResponse>, Status> {
-        let raft = self.check(&request)?;
+        let raft = self.check_healthy(&request)?;
         let vote = vote_request_in(request.into_inner()).map_err(malformed)?;
         Ok(Response::new(vote_response_out(&raft.vote(vote).await.map_err(stopped)?)))
     }
 
     async fn pre_vote(&self, request: Request<v1::PeerVoteRequest>) -> Result<Response<v1::PeerVoteResponse>, Status> {
-        let raft = self.check(&request)?;
+        let raft = self.check_healthy(&request)?;
         let vote = vote_request_in(request.into_inner()).map_err(malformed)?;
         Ok(Response::new(vote_response_out(&raft.pre_vote(vote).await.map_err(stopped)?)))
     }
@@ -203,7 +209,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<Streaming<v1::PeerSnapshotPart>>,
     ) -> Result<Response<v1::PeerSnapshotResponse>, Status> {
-        let raft = self.check(&request)?.clone();
+        let raft = self.check_healthy(&request)?.clone();
         let (vote, snapshot) = self.receive_snapshot(request.into_inner()).await?;
         let answer = raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         Ok(Response::new(v1::PeerSnapshotResponse { vote: Some(vote_out(&answer.vote)) }))

@@ -49,6 +49,10 @@ fn leader_with_full_disk_steps_down_and_recovers() {
         stops_by_itself(federation, leader, "no room");
         wait_for_new_leader(federation, other_than(leader), leader);
         more(federation, clients, "writes without the full one");
+        let rejected_calls = || federation.log(&format!("hub-{leader}")).matches("AppendEntries").count();
+        let before = rejected_calls();
+        more(federation, clients, "more writes without the full one");
+        assert_eq!(rejected_calls(), before, "the stopped hub logs the new leader's calls");
         federation.disks[leader - 1].make_room();
         follows(federation, leader);
         assert_eq!(federation.hub_process(leader), process, "it was not started again");
