@@ -31,6 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const REST: Duration = Duration::from_millis(100);
 /// Delay between a client's calls.
 const PAUSE: Duration = Duration::from_millis(5);
+const THROTTLED_PAUSE: Duration = Duration::from_millis(150);
 /// A longer gap between acknowledged writes counts as an outage, since nine clients write continuously.
 const OUTAGE: Duration = Duration::from_millis(300);
 /// A Link's minimum bandwidth, where register values start.
@@ -44,6 +45,7 @@ struct Shared {
     next_value: AtomicU64,
     acknowledged: AtomicU64,
     stop: AtomicBool,
+    throttled: AtomicBool,
     /// The highest revision that any client saw, set once all have stopped. Watchers run until they reach it.
     latest: AtomicU64,
 }
@@ -104,6 +106,7 @@ impl Clients {
             next_value: AtomicU64::new(LEAST + 1),
             acknowledged: AtomicU64::new(0),
             stop: AtomicBool::new(false),
+            throttled: AtomicBool::new(false),
             latest: AtomicU64::new(u64::MAX),
         });
         let made = runtime.block_on(make(&shared, &addresses[0]));
@@ -119,6 +122,13 @@ impl Clients {
         }
         let initial = initial.into_iter().map(|(value, _)| value).collect();
         Self { runtime, shared, tasks, watchers, initial, from }
+    }
+
+    /// Slows the clients down, for a test that mostly waits for timers. At full speed they keep two cores busy.
+    #[must_use]
+    pub fn throttled(self) -> Self {
+        self.shared.throttled.store(true, Ordering::Relaxed);
+        self
     }
 
     /// Writes that were acknowledged so far.
@@ -292,7 +302,7 @@ async fn work(
                 operations.push((register, operation(kind, None, None)));
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(if shared.throttled.load(Ordering::Relaxed) { THROTTLED_PAUSE } else { PAUSE }).await;
     }
     operations
 }

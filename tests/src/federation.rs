@@ -136,6 +136,8 @@ impl Api {
     /// With its standard error, if it exits with another code than 0.
     pub fn kubectl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(bed_bin("kubectl"));
+        // A short-lived process needs no garbage collection.
+        command.env("GOGC", "off").env("GOMEMLIMIT", "1GiB");
         command.arg("--kubeconfig").arg(&self.kubeconfig).arg("--request-timeout=20s").args(arguments);
         stdout_of(command.output().expect("kubectl can be started"))
     }
@@ -162,8 +164,10 @@ impl Api {
 
     /// One object, if it is there.
     pub fn get(&self, kind: &str, name: &str) -> Option<Value> {
-        let found = self.kubectl(&["get", kind, name, "-o", "json"]).ok()?;
-        Some(serde_json::from_str(&found).expect("kubectl prints JSON"))
+        crate::polling::get(&self.kubeconfig, kind, name).unwrap_or_else(|_| {
+            let found = self.kubectl(&["get", kind, name, "-o", "json"]).ok()?;
+            Some(serde_json::from_str(&found).expect("kubectl prints JSON"))
+        })
     }
 
     /// Waits until a part of an object (a JSON pointer) satisfies `good`, and returns the object.

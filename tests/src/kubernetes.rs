@@ -164,6 +164,8 @@ impl Cluster {
         let mut command = self.machine.command(bed_bin(program));
         // Some programs read or write files in the home directory.
         command.env("HOME", self.folder.path()).args(arguments);
+        // Less garbage collection, for more memory.
+        command.env("GOGC", "300");
         let process = Process::start(&mut command, &self.log_file(program));
         self.servers.push(process);
     }

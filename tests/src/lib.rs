@@ -27,6 +27,7 @@ pub mod minio;
 pub mod mount;
 pub mod network;
 mod output;
+mod polling;
 pub mod postgres;
 pub mod promise;
 pub mod proxy;

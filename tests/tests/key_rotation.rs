@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::clients::Clients;
@@ -37,6 +38,7 @@ impl Callers {
                     } else {
                         failures.push(format!("{url}: {}", String::from_utf8_lossy(&output.stderr)));
                     }
+                    std::thread::sleep(Duration::from_millis(500));
                 }
                 failures
             })
@@ -47,11 +49,13 @@ impl Callers {
 
     #[track_caller]
     fn end(self) {
+        let answered = wait_for(DEADLINE, "more than ten calls", || match self.answered.load(Ordering::Relaxed) {
+            few @ ..=10 => Err(few),
+            enough => Ok(enough),
+        });
         self.stop.store(true, Ordering::Relaxed);
         let failures: Vec<String> = self.threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
         assert!(failures.is_empty(), "{failures:?}");
-        let answered = self.answered.load(Ordering::Relaxed);
-        assert!(answered > 10, "only {answered} calls were made");
         eprintln!("{answered} calls by new connections, none failed");
     }
 }
@@ -99,7 +103,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     issued_by(&federation, &[1, 2], &["alpha"], &before);
     federation.run_hub(3);
     let callers = Callers::start(&federation.api, &federation.urls[..2]);
-    let clients = Clients::start(&federation, &[1, 2], 4, 3);
+    let clients = Clients::start(&federation, &[1, 2], 4, 3).throttled();
     let next = wait_for(DEADLINE, "the next authority to be used", || {
         let state = keys(&federation.api)?["authority"].clone();
         let used = state["phase"] == "Use" && state["settlesAt"].is_string();
@@ -130,7 +134,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     let former = std::mem::replace(&mut federation.api, Api { kubeconfig });
     federation.api.kubectl(&["delete", "links", "--all"]).unwrap();
     let callers = Callers::start(&federation.api, &federation.urls[..2]);
-    let clients = Clients::start(&federation, &[1, 2], 4, 3);
+    let clients = Clients::start(&federation, &[1, 2], 4, 3).throttled();
     let done = federation.api.fluvial(&["hub", "rotate", "authority", "--finish", "--timeout", "150s"]).unwrap();
     assert!(done.contains("the former is gone"), "{done}");
     more(&federation, &clients, "writes with the former authority gone");

@@ -157,7 +157,7 @@ impl Bed {
         });
         let images = ["juicefs", "alluxio", "vineyard"].map(|engine| format!("--engine-image={engine}={IMAGE}"));
         let options: Vec<&str> = images.iter().map(String::as_str).chain(["--engine-profiles"]).collect();
-        installation.join_with("k", &options).unwrap_or_else(|error| panic!("{error}\n{}", installation.logs()));
+        installation.join_with("k", &options).unwrap();
         installation.cluster.create(include_str!("kubernetes_engines/cluster.yaml")).unwrap();
 
         let store = Minio::start_at(&installation.cluster.network.address(0));
@@ -197,7 +197,7 @@ impl Bed {
         cluster.kubectl(&[&["--request-timeout=5m"], arguments].concat()).unwrap_or_else(|error| {
             let columns = "--output=custom-columns=:metadata.name,:status.cacheStates,:status.conditions[*].message";
             let statuses = cluster.kubectl(&["get", "datasets,dataloads", columns]).unwrap_or_default();
-            panic!("{arguments:?}: {error}\n{statuses}\n{}", self.installation.logs())
+            panic!("{arguments:?}: {error}\n{statuses}")
         })
     }
 

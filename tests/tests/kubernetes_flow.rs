@@ -13,7 +13,7 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     let mut bed = Installation::prepare();
     bed.node.import("python", &Image::python());
     bed.federation.add_member("onprem");
-    bed.join("lab").unwrap_or_else(|error| panic!("{error}\n{}", bed.logs()));
+    bed.join("lab").unwrap();
 
     let store = Minio::start_at(&bed.cluster.network.address(0));
     store.create_bucket("corpus");
@@ -33,7 +33,7 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     let ended = api.fluvial(&["op", "wait", "training", "--timeout", "150s"]);
     let steps = api.fluvial(&["flow", "get", "training"]).unwrap();
     let log = api.fluvial(&["op", "logs", "training-train"]);
-    ended.unwrap_or_else(|error| panic!("{error}\n{steps}\n{log:?}\n{}", bed.logs()));
+    ended.unwrap_or_else(|error| panic!("{error}\n{steps}\n{log:?}"));
     assert!(steps.contains("all 5 steps have ended well"), "{steps}");
 
     let log = log.unwrap();

@@ -86,7 +86,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         },
     });
     bed.cluster.create(&quotas.to_string()).unwrap();
-    let joined = bed.join("k").unwrap_or_else(|error| panic!("{error}\n{}", bed.logs()));
+    let joined = bed.join("k").unwrap();
     assert_eq!(joined.trim(), "cluster \"k\" has joined");
     let may = privileges(&bed.cluster);
     let again = bed.join("k").unwrap_err();
@@ -95,7 +95,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     wait_for(LONG, "the machine to be a node of the cluster", || {
         let nodes = api.get("cluster", "k").map(|cluster| cluster["status"]["nodes"].clone()).unwrap_or_default();
         let names: Vec<_> = nodes.as_array().into_iter().flatten().map(|node| node["node"].clone()).collect();
-        if names == ["one"] { Ok(()) } else { Err(format!("{names:?}\n{}", bed.logs())) }
+        if names == ["one"] { Ok(()) } else { Err(format!("{names:?}")) }
     });
 
     wait_for(DEADLINE, "the obsolete definition to go", || {
@@ -108,13 +108,13 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     // The dataset's Secret stays in the cluster, where the node gets it.
     let mut store = Minio::start_at(&bed.cluster.network.address(0));
     store.create_bucket("data");
-    let content = tree::bytes(1, 32 << 20);
+    let content = tree::bytes(1, 12 << 20);
     store.put_object("data", "large", &content);
     store.put_object("data", "later", &tree::bytes(2, 9 << 20));
     bed.cluster.apply(&dataset("set", &store)).unwrap();
     wait_for(LONG, "the dataset to be bound", || match bed.cluster.get("dataset", "set") {
         Some(set) if set["status"]["phase"] == "Bound" => Ok(()),
-        other => Err(format!("{other:?}\n{}", bed.logs())),
+        other => Err(format!("{other:?}")),
     });
     let expected = format!("{}  /data/large", hex::encode(Sha256::digest(&content)));
     bed.cluster.reader("reader", "set", "large");
@@ -132,7 +132,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.apply(&mounting("own", &format!("local://{folder}"))).unwrap();
     wait_for(LONG, "the folder to be bound", || match bed.cluster.get("dataset", "own") {
         Some(own) if own["status"]["phase"] == "Bound" => Ok(()),
-        other => Err(format!("{other:?}\n{}", bed.logs())),
+        other => Err(format!("{other:?}")),
     });
     bed.cluster.reader("own", "own", "file");
     bed.until_read_again("own", &format!("{}  /data/file", hex::encode(Sha256::digest("of this machine"))));
@@ -141,7 +141,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     api.fluvial_with(&["storage", "create", "away", "--cluster", "k", "--uri", "s3://homes/k"], &s3_options(&store))
         .unwrap();
     let copy = ["migrate", "own", "--to", "away", "--mode", "copy", "--wait", "--timeout", "60s"];
-    api.fluvial(&copy).unwrap_or_else(|error| panic!("{error}\n{}", bed.logs()));
+    api.fluvial(&copy).unwrap();
     let copied = store.keys("homes").into_iter().find(|key| key.ends_with("/file")).expect("the file is in the store");
     assert_eq!(store.get_object("homes", &copied), b"of this machine");
     bed.cluster.kubectl(&["delete", "pod", "own"]).unwrap();
@@ -160,7 +160,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.create(&load.to_string()).unwrap();
     wait_for(LONG, "the load to be complete", || match bed.cluster.get("dataload", "load") {
         Some(load) if load["status"]["phase"] == "Complete" => Ok(()),
-        other => Err(format!("{other:?}\n{}", bed.logs())),
+        other => Err(format!("{other:?}")),
     });
 
     // Rolling restart, as in an upgrade.
@@ -173,7 +173,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
 
     wait_for(LONG, "the load to be gone", || match bed.cluster.get("dataload", "load") {
         None => Ok(()),
-        Some(there) => Err(format!("{there}\n{}", bed.logs())),
+        Some(there) => Err(there),
     });
     // A dataset placed by the hub is created and removed.
     api.apply(&dataset("brought", &store)).unwrap();
@@ -188,11 +188,11 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     api.kubectl(&["delete", "placement", "near"]).unwrap();
     bed.cluster.wait_until("pvc", "brought", "/metadata/deletionTimestamp", Value::is_string);
     let read = bed.cluster.kubectl(&["exec", "keeps", "--container=main", "--", "sha256sum", "/data/large"]);
-    assert_eq!(read.unwrap_or_else(|error| panic!("{error}\n{}", bed.logs())).trim(), expected);
+    assert_eq!(read.unwrap().trim(), expected);
     bed.cluster.kubectl(&["delete", "pod", "keeps"]).unwrap();
     wait_for(LONG, "the hub's dataset to be gone", || match bed.cluster.get("dataset", "brought") {
         None => Ok(()),
-        Some(there) => Err(format!("{there}\n{}", bed.logs())),
+        Some(there) => Err(there),
     });
 
     bed.cluster.kubectl(&["delete", "pod", "reader"]).unwrap();
@@ -200,7 +200,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     api.fluvial(&["cluster", "remove", "k"]).unwrap();
     wait_for(LONG, "the installation to be gone", || match bed.cluster.get("namespace", "fluvial-system") {
         None => Ok(()),
-        Some(there) => Err(format!("{there}\n{}", bed.logs())),
+        Some(there) => Err(there),
     });
     // User-created objects are left as their users wrote them.
     let left = bed.cluster.get("dataset", "set").unwrap();
@@ -238,7 +238,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
         || bed.cluster.kubectl(&["logs", "alone", "--all-containers", "--prefix"]).unwrap_or_else(|error| error);
     wait_for(LONG, "a pod that reads by itself to end", || match bed.cluster.get("pod", "alone") {
         Some(pod) if pod["status"]["phase"] == "Succeeded" => Ok(()),
-        other => Err(format!("{}\n{}\n{}", other.unwrap_or_default()["status"], output(), bed.logs())),
+        other => Err((other, std::fmt::from_fn(|out| out.write_str(&output())))),
     });
     assert_eq!(bed.cluster.kubectl(&["logs", "alone", "--container=main"]).unwrap().trim(), expected);
     let done = bed.cluster.get("pod", "alone").unwrap();
@@ -258,7 +258,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
             let output = bed.cluster.kubectl(&["logs", "killed", "--container=main"])?;
             match restarts {
                 Some(now) if now >= starts && output.starts_with(expected) => Ok(()),
-                _ => Err(format!("{output}\n{}\n{}", pod["status"], bed.logs())),
+                _ => Err(format!("{output}\n{}", pod["status"])),
             }
         });
     };
@@ -297,7 +297,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     let process = ["process", "brought", "--cluster", "k", "--image", BUSYBOX, "--wait", "--timeout", "90s", "--name"];
     let sum = ["--", "sh", "-c", "sha256sum /data/large"];
     let ran = api.fluvial(&[&process[..], &["sums"], &sum].concat());
-    ran.unwrap_or_else(|error| panic!("{error}\n{}", bed.logs()));
+    ran.unwrap();
     assert_eq!(api.fluvial(&["op", "logs", "sums"]).unwrap().trim(), expected);
     let failed = api.fluvial(&[&process[..], &["fails"], &["--", "sh", "-c", "exit 7"]].concat()).unwrap_err();
     assert!(failed.contains("ExitCode") && failed.contains("exit code 7"), "{failed}");
@@ -319,7 +319,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
             let of_it = "--selector=batch.kubernetes.io/job-name=rests-processor-job";
             let runs = ["get", "pods", of_it, "--field-selector=status.phase=Running", "--output=name"];
             let pods = bed.cluster.kubectl(&runs)?;
-            if pods.lines().count() == count { Ok(()) } else { Err(format!("{pods}\n{}", bed.logs())) }
+            if pods.lines().count() == count { Ok(()) } else { Err(pods) }
         });
     };
     run(1);
@@ -349,7 +349,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     bed.cluster.create(&own(&script).to_string()).unwrap();
     wait_for(LONG, "a process of the cluster to be complete", || match bed.cluster.get("dataprocess", "own") {
         Some(own) if own["status"]["phase"] == "Complete" => Ok(()),
-        other => Err(format!("{other:?}\n{}", bed.logs())),
+        other => Err(format!("{other:?}")),
     });
     assert_eq!(bed.cluster.kubectl(&["logs", "job/own-processor-job"]).unwrap().trim(), expected);
 
@@ -361,7 +361,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
         || bed.cluster.kubectl(&["get", "dataprocess", "--selector=fluvial.io/run-of=recurring", "--output=name"]);
     wait_for(LONG, "a second run after a successful one", || match bed.cluster.get("dataprocess", "recurring") {
         Some(it) if it["status"]["lastSuccessfulTime"].is_string() && runs()?.lines().count() > 1 => Ok(()),
-        other => Err(format!("{other:?}\n{}", bed.logs())),
+        other => Err(format!("{other:?}")),
     });
     bed.cluster.kubectl(&["delete", "dataprocess", "recurring"]).unwrap();
     wait_for(LONG, "its runs to go", || runs().and_then(|runs| if runs.is_empty() { Ok(()) } else { Err(runs) }));
@@ -387,7 +387,7 @@ fn reads_a_claim(bed: &Installation) {
         Some(set) if set["status"]["phase"] == "Bound" => Ok(()),
         other => {
             let pods = bed.cluster.kubectl(&["describe", "pods", "--selector=fluvial.io/claims-of"]);
-            Err(format!("{other:?}\n{pods:?}\n{}", bed.logs()))
+            Err(format!("{other:?}\n{pods:?}"))
         }
     });
     bed.cluster.reader("claimed", "claimed", "file");

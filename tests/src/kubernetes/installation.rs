@@ -64,11 +64,11 @@ impl Installation {
     /// See [`Cluster::until_read_again`].
     #[track_caller]
     pub fn until_read_again(&self, pod: &str, expected: &str) {
-        self.cluster.until_read_again(pod, expected, || self.logs());
+        self.cluster.until_read_again(pod, expected, String::new);
     }
 
     /// Logs and object listings for failure messages.
-    pub fn logs(&self) -> String {
+    fn logs(&self) -> String {
         let of = |what: &str| {
             let selector = format!("--selector=app.kubernetes.io/name={what}");
             let logs = self.cluster.kubectl(&["logs", "--namespace=fluvial-system", &selector, "--tail=30"]);
@@ -76,5 +76,13 @@ impl Installation {
         };
         let pods = self.cluster.kubectl(&["get", "pods,pv,pvc", "--all-namespaces"]).unwrap_or_else(|error| error);
         [of("fluvial-member"), of("fluvial-node"), pods, self.node.logs()].join("\n")
+    }
+}
+
+impl Drop for Installation {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.logs());
+        }
     }
 }

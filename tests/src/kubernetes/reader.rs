@@ -30,7 +30,9 @@ impl Cluster {
     /// Creates a pod that repeatedly logs the digest of `/data/PATH`, with the PVC mounted at `/data`.
     #[track_caller]
     pub fn reader(&self, name: &str, claim: &str, path: &str) {
-        let sum = format!("while sha256sum /data/{path}; do sleep 0.1; done");
+        // Most reads are not hashed, which would take a whole core.
+        let read = format!("dd if=/data/{path} of=/dev/null bs=1M status=none || exit 1");
+        let sum = format!("while sha256sum /data/{path}; do for _ in 1 2 3 4 5; do sleep 0.2; {read}; done; done");
         self.create(&with_claim(name, claim, &sum).to_string()).expect("the pod is made");
     }
 
@@ -44,9 +46,11 @@ impl Cluster {
             Ok::<_, String>(output.lines().count())
         };
         let before = reads().unwrap_or_default();
+        let events = || self.kubectl(&["get", "events"]).unwrap_or_default();
+        let diagnostics = std::fmt::from_fn(|out| write!(out, "{}\n{}", events(), logs()));
         wait_for(DEADLINE, &format!("pod {pod} to read"), || match reads() {
             Ok(now) if now >= before + 2 => Ok(()),
-            other => Err(format!("{other:?}\n{}\n{}", self.kubectl(&["get", "events"]).unwrap_or_default(), logs())),
+            other => Err((other, &diagnostics)),
         });
     }
 }

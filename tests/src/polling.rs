@@ -1,0 +1,52 @@
+//! Reads objects over HTTPS, for tests that poll. Starting `kubectl` for each poll costs more CPU than the servers use.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use fluvial_model::kinds::KINDS;
+use fluvial_model::resource::Scope;
+use http::{Method, StatusCode};
+use serde_json::Value;
+
+use crate::connection::{Call, Connection, Protocol, kubeconfig_tls};
+
+/// The path of a kind's objects, in the namespace `default` if it has namespaces.
+fn collection(kind: &str) -> Option<String> {
+    let (version, plural, scope) = match kind {
+        "pod" => ("v1".to_owned(), "pods", Scope::Namespaced),
+        "pvc" | "persistentvolumeclaim" => ("v1".to_owned(), "persistentvolumeclaims", Scope::Namespaced),
+        "node" => ("v1".to_owned(), "nodes", Scope::Cluster),
+        _ => {
+            let info = &KINDS.iter().find(|known| known.info.singular == kind)?.info;
+            (info.api_version(), info.plural, info.scope)
+        }
+    };
+    let root = if version == "v1" { "api" } else { "apis" };
+    let namespace = if scope == Scope::Namespaced { "/namespaces/default" } else { "" };
+    Some(format!("/{root}/{version}{namespace}/{plural}"))
+}
+
+/// The object, or `None` if the server says that it does not exist.
+///
+/// # Errors
+/// For any other answer, an unknown kind, or a kubeconfig without a client certificate.
+pub(crate) fn get(kubeconfig: &Path, kind: &str, name: &str) -> Result<Option<Value>> {
+    ensure!(tokio::runtime::Handle::try_current().is_err(), "runtimes cannot be nested");
+    let path = format!("{}/{name}", collection(kind).context("unknown kind")?);
+    let config: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(kubeconfig)?)?;
+    let server = config["clusters"][0]["cluster"]["server"].as_str().context("no server")?;
+    let tls = kubeconfig_tls(kubeconfig)?;
+    let reply = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let mut connection = Connection::open(server.trim_start_matches("https://"), &tls, Protocol::Http1).await?;
+        connection.call(Call { method: Method::GET, path, content_type: "application/json", body: Bytes::new() }).await
+    })?;
+    if reply.status == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
+    ensure!(reply.status == StatusCode::OK, "status {}", reply.status);
+    let mut object: Value = serde_json::from_slice(&reply.body)?;
+    // As kubectl does.
+    object["metadata"].as_object_mut().context("no metadata")?.remove("managedFields");
+    Ok(Some(object))
+}
