@@ -123,7 +123,9 @@ def sdk_metadata(version: str) -> tuple[str, str]:
     return "\n".join(fields) + "\n\n", entry_points
 
 
-def wheel(path: Path, version: str, tag: str, program: bytes, documents: Iterable[tuple[str, bytes]]) -> None:
+def wheel(
+    path: Path, version: str, tag: str, program: bytes, documents: Iterable[tuple[str, bytes]], level: int
+) -> None:
     """A wheel of the SDK that also puts the program on its environment's PATH (PyPA's binary distribution format)."""
     info = f"fluvial-{version}.dist-info"
     metadata, entry_points = sdk_metadata(version)
@@ -143,7 +145,7 @@ def wheel(path: Path, version: str, tag: str, program: bytes, documents: Iterabl
         def add(name: str, content: bytes, mode: int) -> None:
             entry = zipfile.ZipInfo(name)
             entry.external_attr, entry.compress_type = (0o100000 | mode) << 16, zipfile.ZIP_DEFLATED
-            archive.writestr(entry, content)
+            archive.writestr(entry, content, compresslevel=level)
 
         for name, content, mode in files:
             add(name, content, mode)
@@ -157,6 +159,7 @@ def main() -> None:
     arguments = argparse.ArgumentParser(description="Packs the program as users install it.")
     arguments.add_argument("--program", type=Path, help="pack this program; else one is built")
     arguments.add_argument("--out", type=Path, default=ROOT / "target/release-files", help="a folder, made anew")
+    arguments.add_argument("--compression", type=int, choices=range(10), default=6, help="the deflate level")
     given = arguments.parse_args()
     file: Path = (given.program or build()).resolve()
     out: Path = given.out
@@ -176,13 +179,13 @@ def main() -> None:
         ("THIRD-PARTY-LICENSES.txt", licences(bill).encode()),
         (BILL, json.dumps(bill, indent=1).encode()),
     ]
-    with tarfile.open(out / f"{name}.tar.gz", "w:gz", compresslevel=6) as archive:
+    with tarfile.open(out / f"{name}.tar.gz", "w:gz", compresslevel=given.compression) as archive:
         add_to_tar(archive, f"{name}/fluvial", program, 0o755)
         for document, content in [*documents, ("README.md", (ROOT / "README.md").read_bytes())]:
             add_to_tar(archive, f"{name}/{document}", content)
     major, minor = oldest_glibc(program)
     tag = f"py3-none-manylinux_{major}_{minor}_{machine}"
-    wheel(out / f"fluvial-{version}-{tag}.whl", version, tag, program, documents)
+    wheel(out / f"fluvial-{version}-{tag}.whl", version, tag, program, documents, given.compression)
     with tarfile.open(out / f"fluvial-chart-{version}.tgz", "w:gz", dereference=True) as archive:
         archive.add(ROOT / "deploy/chart", "fluvial")
 

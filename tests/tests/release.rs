@@ -43,7 +43,11 @@ fn released_binary_runs_the_demo_without_rust() {
     // Most of a debug build is debug info.
     stdout_of(Command::new("strip").arg("-o").arg(&program).arg(fluvial_bin()));
     stdout_of(
-        Command::new(repo_root().join("deploy/release.py")).arg("--program").arg(&program).arg("--out").arg(&files),
+        Command::new(repo_root().join("deploy/release.py"))
+            .args(["--compression=0", "--program"])
+            .arg(&program)
+            .arg("--out")
+            .arg(&files),
     );
     stdout_of(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&files));
 
