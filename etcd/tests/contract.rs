@@ -1,15 +1,13 @@
 //! The contract suite over a real etcd: plain, with TLS and client certificates, with users, and shared with others.
-#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
-mod common;
 
 use std::time::Duration;
 
-use common::{config, led_by, open, settings};
 use fluvial_etcd::{EtcdStore, OpenError, Settings};
 use fluvial_raft::StoreError;
 use fluvial_raft::contract::{self, Numbering};
 use fluvial_tests::etcd::{Etcd, USER};
+
+use crate::common::{config, led_by, open, settings};
 
 /// The suite counts revisions, so the hub's lease writes must finish first.
 async fn keeps_the_contract(store: EtcdStore) {
@@ -88,9 +86,9 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
     // Restarting etcd invalidates its tokens.
     etcd.kill(0);
     etcd.run(0);
-    assert_eq!(common::value(&store, "after").await, None);
-    common::put(&store, "after", "1").await;
-    assert_eq!(common::value(&store, "after").await.as_deref(), Some("1"));
+    assert_eq!(crate::common::value(&store, "after").await, None);
+    crate::common::put(&store, "after", "1").await;
+    assert_eq!(crate::common::value(&store, "after").await.as_deref(), Some("1"));
     store.shutdown().await;
 }
 
@@ -121,7 +119,7 @@ async fn the_contract_suite_passes_on_a_second_hub_in_a_shared_etcd() {
     let writing = other.clone();
     let noise = tokio::spawn(async move {
         for number in 0_u64.. {
-            common::put(&writing, "/noise", &number.to_string()).await;
+            crate::common::put(&writing, "/noise", &number.to_string()).await;
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     });

@@ -1,16 +1,15 @@
 //! Several hubs on one etcd: liveness, leader election, and failures of etcd or a hub.
 
-mod common;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{LIMIT, config, led_by, open, put, settings, value};
 use fluvial_etcd::{EtcdStore, OpenError, Settings};
 use fluvial_model::store::{Event, Op, Revision, Txn};
 use fluvial_raft::{Consistency, ListRequest, Store as _, StoreError};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
+
+use crate::common::{LIMIT, config, led_by, open, put, settings, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_hub_leads_and_another_takes_over_when_it_stops() {

@@ -1,9 +1,6 @@
 //! The agent against a small real hub: joining, sessions, work that survives restarts.
 
 // Clippy's test exemptions cover only test functions, not their helpers.
-#![allow(clippy::unwrap_used, clippy::panic)]
-
-mod support;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,10 +15,11 @@ use fluvial_model::report::{CachePhase, MigratePhase, Report, Version};
 use fluvial_model::uri::Uri;
 use fluvial_proto::v1::ask::Question;
 use fluvial_proto::v1::{Ask, ReadFile};
-use support::{CLUSTER, Hub, agent};
 use tempfile::TempDir;
 use tokio::sync::watch;
 use tonic::Status;
+
+use crate::support::{CLUSTER, Hub, agent};
 
 struct Bed {
     hub: Hub,
@@ -471,7 +469,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
         memory.acks.clear();
     });
     bed.hub.revive().await;
-    let refused = |id: &str, memory: &support::Memory| {
+    let refused = |id: &str, memory: &crate::support::Memory| {
         memory.acks.iter().find(|(of, ..)| of == id).map(|(_, _, refused)| refused.clone())
     };
     let kept = bed.hub.until("an answer", |memory| refused(&known, memory)).await;

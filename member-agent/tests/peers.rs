@@ -1,5 +1,4 @@
 //! Peer cache sharing over real TLS: authorization, and handling of corrupt data.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Relays over reverse connections with real TLS: authorization and disconnection.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 
 use std::fs;
 use std::sync::Arc;

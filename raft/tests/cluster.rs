@@ -1,16 +1,13 @@
 //! Restarts, lost leaders, snapshots, members: three nodes over real connections.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
-
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use common::{Node, cluster, commit, leader_of, put, within};
 use fluvial_model::store::Revision;
 use fluvial_raft::{Config, Consistency, ListRequest, MembershipError, OpenError, RaftStore, Role, Store, StoreError};
+
+use crate::common::{Node, cluster, commit, leader_of, put, within};
 
 async fn all(store: &RaftStore, consistency: Consistency) -> Vec<(String, Vec<u8>)> {
     let listing = store.list(ListRequest { consistency, ..ListRequest::default() }).await.unwrap();
@@ -226,7 +223,7 @@ async fn another_nodes_directory_is_refused() {
     let mut nodes = cluster(1, dir.path(), |_| {}).await;
     let mut config = nodes.remove(0).stop().await;
     config.node_id = 2;
-    let refused = RaftStore::open(config, Arc::new(common::Plain)).await;
+    let refused = RaftStore::open(config, Arc::new(crate::common::Plain)).await;
     assert!(matches!(refused, Err(OpenError::Marker(_))));
 }
 
@@ -327,7 +324,7 @@ async fn the_leader_backs_off_from_a_stopped_follower() {
     let listener =
         within("the address to be free", || async { tokio::net::TcpListener::bind(&address).await.ok() }).await;
     for _ in 0..40 {
-        drop(tokio::time::timeout(common::LIMIT, listener.accept()).await.unwrap().unwrap());
+        drop(tokio::time::timeout(crate::common::LIMIT, listener.accept()).await.unwrap().unwrap());
     }
     // A lower bound, which a busy machine cannot break: ten heartbeats a second, and a few attempts to replicate.
     assert!(started.elapsed() > Duration::from_secs(1), "40 connections in {:?}", started.elapsed());

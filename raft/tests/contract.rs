@@ -1,8 +1,6 @@
 //! The contract suite on one node, on a leader, and on followers that forward.
 
-mod common;
-
-use common::{cluster, leader_of};
+use crate::common::{cluster, leader_of};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_passes_the_contract_suite() {

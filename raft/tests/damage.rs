@@ -1,15 +1,12 @@
 //! Corrupts the data directory of a stopped node: the damage must be detected or harmless.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
-
-mod common;
-
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use common::{Node, cluster, commit, leader_of, put, within};
 use fluvial_model::store::Revision;
 use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Store};
+
+use crate::common::{Node, cluster, commit, leader_of, put, within};
 
 /// Enough writes to purge the log, which takes 256 entries more than are retained.
 const KEYS: usize = 500;
@@ -94,7 +91,7 @@ fn number(variable: &str) -> Option<u64> {
 async fn corruption_is_detected_or_harmless() {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_nanos();
     let seed = number("FLUVIAL_SEED").unwrap_or_else(|| clock.into());
-    println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-raft --test damage");
+    println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-raft damage::");
     let mut random = Random(seed);
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster(1, dir.path(), quick).await;
@@ -128,7 +125,7 @@ async fn corruption_is_detected_or_harmless() {
         let name = file.file_name().unwrap().to_string_lossy().into_owned();
         let what = format!("{} of {}: {how}", name, image.file_name().unwrap().to_string_lossy());
         let config = Config { data_dir: copied.clone(), ..config.clone() };
-        match RaftStore::open(config, std::sync::Arc::new(common::Plain)).await {
+        match RaftStore::open(config, std::sync::Arc::new(crate::common::Plain)).await {
             Ok(store) => {
                 assert_eq!(leader_of(&store).await, 1, "{what}");
                 assert_eq!(all(&store).await, expected, "{what}");

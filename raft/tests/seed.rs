@@ -1,15 +1,12 @@
 //! A seeded node becomes leader, continues from its revision and can be joined by others.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
-
-mod common;
-
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use common::{Node, commit, leader_of, put, within};
 use fluvial_model::store::Revision;
 use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Role, Seed, SeedError, Seeding, Store, StoreError};
+
+use crate::common::{Node, commit, leader_of, put, within};
 
 const NODE: u64 = 41;
 const AT: Revision = Revision(1_800_000_000_000_000);

@@ -1,15 +1,14 @@
 //! Wrong passwords, damaged files, locks, sources that change, disks that are full: clear errors, and nothing is lost.
 
-mod support;
-
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_backup::{BackupError, Repository, Retention, save};
 use fluvial_transfer::TransferError;
-use support::{Bench, PASSWORD, files_below, make_tree, noise};
 use tokio_util::sync::CancellationToken;
+
+use crate::support::{Bench, PASSWORD, files_below, make_tree, noise};
 
 #[tokio::test]
 async fn wrong_password_has_a_specific_error() {
@@ -90,7 +89,7 @@ async fn restic_respects_our_locks() {
     };
     let theirs = {
         let (repository, source) = (bench.path("repository"), source.clone());
-        move || support::restic(&repository, PASSWORD, &["backup", &source])
+        move || crate::support::restic(&repository, PASSWORD, &["backup", &source])
     };
     let (answer, answered) = std::sync::mpsc::channel();
     let asked = theirs.clone();

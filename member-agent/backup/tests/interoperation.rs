@@ -1,13 +1,12 @@
 //! Interoperability with Debian's `restic`, in both directions.
 
-mod support;
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use fluvial_backup::{BackupError, Retention};
 use fluvial_transfer::{Location, TransferError};
-use support::{Bench, describe, files_below, make_tree, noise, restic};
+
+use crate::support::{Bench, describe, files_below, make_tree, noise, restic};
 
 #[tokio::test]
 async fn restic_lists_checks_and_restores_our_backup() {
@@ -201,8 +200,11 @@ async fn a_snapshot_of_a_relative_path_is_restored() {
     for (id, directory, typed) in [("name", "", "source"), ("dot", "source", "."), ("file", "", "source/file")] {
         let mut restic = std::process::Command::new("restic");
         restic.args(["--no-cache", "backup", "--json", "--quiet", typed, "--repo"]).arg(bench.path("repository"));
-        let output =
-            restic.env("RESTIC_PASSWORD", support::PASSWORD).current_dir(bench.path(directory)).output().unwrap();
+        let output = restic
+            .env("RESTIC_PASSWORD", crate::support::PASSWORD)
+            .current_dir(bench.path(directory))
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{output:?}");
         let lines = String::from_utf8(output.stdout).unwrap();
         let summary: serde_json::Value = serde_json::from_str(lines.lines().last().unwrap()).unwrap();

@@ -1,6 +1,4 @@
 //! End-to-end copies to and from Azure Blob Storage, and their error handling.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -10,11 +8,12 @@ use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
 use fluvial_transfer::backend::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
-use support::azurite::{ACCOUNT, Azurite, KEY};
-use support::proxy::{Act, Proxy};
-use support::sas::account_token;
-use support::*;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::azurite::{ACCOUNT, Azurite, KEY};
+use crate::support::proxy::{Act, Proxy};
+use crate::support::sas::account_token;
+use crate::support::*;
 
 /// Creates the test tree, without the names that Azure rejects.
 fn make_source(bench: &Bench) {

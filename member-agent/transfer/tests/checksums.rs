@@ -1,12 +1,11 @@
 //! Upload checksums: data is read back unless the store verifies them.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use fluvial_transfer::{CopyReport, TransferError, Verify, copy};
-use support::proxy::{Act, ProxiedRequest, Proxy};
-use support::*;
+
+use crate::support::proxy::{Act, ProxiedRequest, Proxy};
+use crate::support::*;
 
 const SUM: &str = "x-amz-checksum-crc64nvme";
 

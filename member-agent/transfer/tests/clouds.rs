@@ -1,7 +1,5 @@
 //! End-to-end copies to and from OSS and GCS, and their error handling. For lack of real servers, these use fakes
 //! written from the API references (`support/recorded.rs`).
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -11,11 +9,12 @@ use bytes::Bytes;
 use fluvial_model::manifest::{File, RelativePath};
 use fluvial_transfer::backend::TargetState;
 use fluvial_transfer::{Access, Location, TransferError, copy, probe, remove_tree};
-use support::gcs::{Gcs, TOKEN};
-use support::oss::{KEY_ID, KEY_SECRET, Oss};
-use support::proxy::{Act, ProxiedRequest, Proxy};
-use support::*;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::gcs::{Gcs, TOKEN};
+use crate::support::oss::{KEY_ID, KEY_SECRET, Oss};
+use crate::support::proxy::{Act, ProxiedRequest, Proxy};
+use crate::support::*;
 
 enum Cloud {
     Oss(Oss),

@@ -1,6 +1,4 @@
 //! The contract suite for all storage backends.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,11 +8,12 @@ use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::backend::limited::{Limit, Limited};
 use fluvial_transfer::backend::{Detail, Found, StorageBackend, TargetState};
 use fluvial_transfer::{Access, Location, TransferError};
-use support::azurite::Azurite;
-use support::gcs::Gcs;
-use support::oss::Oss;
-use support::*;
 use tokio::sync::mpsc;
+
+use crate::support::azurite::Azurite;
+use crate::support::gcs::Gcs;
+use crate::support::oss::Oss;
+use crate::support::*;
 
 fn path(text: &str) -> RelativePath {
     RelativePath::parse(text).unwrap()

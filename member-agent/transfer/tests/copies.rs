@@ -1,13 +1,12 @@
 //! End-to-end copies between real backends.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use fluvial_model::manifest::RelativePath;
 use fluvial_transfer::{CopyJob, TransferError, copy, discard, remove_tree};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tree_round_trips_through_s3() {

@@ -1,6 +1,4 @@
 //! Backend faults: corruption, full disks, changing sources and rejected requests.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -16,9 +14,10 @@ use fluvial_transfer::backend::{Detail, Found, PartLimits, StorageBackend, Tag, 
 use fluvial_transfer::copy::copy_between;
 use fluvial_transfer::listing::OpenMount;
 use fluvial_transfer::{Access, Location, TransferError, copy, discard, probe};
-use support::*;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::*;
 
 type Hook = Box<dyn Fn(&RelativePath, u64) + Send + Sync>;
 

@@ -1,12 +1,11 @@
 //! Server-side copies.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::sync::{Arc, Mutex};
 
 use fluvial_transfer::{CopyJob, CopyReport, Verify, copy};
-use support::proxy::{Act, ProxiedRequest, Proxy};
-use support::*;
+
+use crate::support::proxy::{Act, ProxiedRequest, Proxy};
+use crate::support::*;
 
 /// The requests observed while copying a home to another prefix of its store.
 struct Seen {

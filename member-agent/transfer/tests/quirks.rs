@@ -1,6 +1,4 @@
 //! Servers as users meet them: lost answers, timeouts, narrow policies, other dialects, and entries that come and go.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::collections::HashSet;
 use std::fs;
@@ -9,9 +7,10 @@ use std::sync::Mutex;
 use fluvial_model::manifest::RelativePath;
 use fluvial_transfer::backend::Detail;
 use fluvial_transfer::{Location, Scan, TransferError, copy};
-use support::proxy::{Act, ProxiedRequest, Proxy};
-use support::*;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::proxy::{Act, ProxiedRequest, Proxy};
+use crate::support::*;
 
 fn error(status: u16, code: &str) -> Act {
     Act::Reply(status, format!("<Error><Code>{code}</Code></Error>"))

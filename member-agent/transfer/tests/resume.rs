@@ -1,6 +1,4 @@
 //! Interrupting copies in various ways, and resuming them.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,8 +6,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use fluvial_transfer::{CopyReport, Journal, Location, TransferError, copy, discard};
-use support::proxy::{Act, Proxy};
-use support::*;
+
+use crate::support::proxy::{Act, Proxy};
+use crate::support::*;
 
 /// A tree of large and small files: 24 MiB in parts of 1 MiB (5 MiB on S3) and 200 files.
 fn make_source(bench: &Bench) -> Location {
@@ -66,7 +65,7 @@ async fn s3_copy_survives_thirty_interruptions() {
     let (report, dropped) = interrupted(&bench, &job, 80).await;
     assert!(dropped >= 3, "only {dropped} runs were dropped");
     assert_eq!(report.totals.files, files(&bench));
-    copy(support::job("2", minio.location("x"), local(&bench.path("back"))), bench.context()).await.unwrap();
+    copy(crate::support::job("2", minio.location("x"), local(&bench.path("back"))), bench.context()).await.unwrap();
     assert_same(&bench.path("source"), &bench.path("back"));
 }
 

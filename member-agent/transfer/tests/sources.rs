@@ -1,6 +1,4 @@
 //! The contract suite for read-only backends, run against real HDFS and web servers with varying capabilities.
-#![allow(clippy::unwrap_used, clippy::panic)]
-mod support;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,10 +8,11 @@ use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_transfer::backend::{Detail, Found, StorageBackend, Tag};
 use fluvial_transfer::{Access, Location, TransferError, copy};
-use support::hdfs::Hdfs;
-use support::web::{ServerCapabilities, serve};
-use support::*;
 use tokio::sync::mpsc;
+
+use crate::support::hdfs::Hdfs;
+use crate::support::web::{ServerCapabilities, serve};
+use crate::support::*;
 
 fn path(text: &str) -> RelativePath {
     RelativePath::parse(text).unwrap()

@@ -1,0 +1,6 @@
+//! Integration tests of backups. They share one binary, which is compiled and linked once.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod faults;
+mod interoperation;
+mod support;

@@ -1,0 +1,14 @@
+//! Integration tests of copies, listings and storage backends. They share one binary, which is compiled and linked once.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod azure;
+mod checksums;
+mod clouds;
+mod contract;
+mod copies;
+mod faults;
+mod inside;
+mod quirks;
+mod resume;
+mod sources;
+mod support;
