@@ -37,6 +37,7 @@ use self::receiver::{Hooks, MAX_ATTEMPTS, Notice, read};
 use crate::clock::SharedClock;
 use crate::objects::{ObjectError, Objects, Stored};
 use crate::status::{ApiError, json_response};
+
 /// Capacity of the notification queue.
 const WAITING: usize = 64;
 /// Page size for listing datasets.

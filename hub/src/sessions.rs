@@ -55,6 +55,7 @@ use crate::blocks::{BlockError, block_hash};
 use crate::objects::Objects;
 use crate::offers::Offers;
 use crate::status::ApiError;
+
 /// Messages buffered per agent; the rest are queued as ids. An assignment can be a megabyte, and an agent that does not
 /// read keeps the buffer full.
 const OUTBOUND: usize = 4;

@@ -32,6 +32,7 @@ pub(crate) use self::request::dataset;
 use self::socket::listen;
 pub use self::socket::{DRIVER, Error};
 use crate::volumes::Volumes;
+
 /// Directory for writable mounts, next to the driver socket. The kubelet leaves it alone, and mounts in it are visible
 /// to pods.
 const WRITABLE: &str = "writable";

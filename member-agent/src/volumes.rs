@@ -8,6 +8,7 @@
 //! already assigned to the cluster.
 
 mod backing;
+mod loads;
 mod preload;
 
 use std::collections::BTreeMap;
@@ -134,7 +135,7 @@ struct Shared {
     mounts: Mounts,
     engine: Arc<dyn Engine>,
     engines: Engines,
-    loads: Mutex<preload::Loads>,
+    loads: Mutex<loads::Loads>,
     file: PathBuf,
     /// By directory.
     staged: Mutex<BTreeMap<PathBuf, Staged>>,

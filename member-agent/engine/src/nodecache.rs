@@ -20,11 +20,13 @@
 //! ([`share`] only requests ranges).
 
 mod access_order;
+mod config;
 mod fill;
 mod index;
 mod locations;
 mod maintenance;
 mod open;
+mod orders;
 mod origin;
 mod pagecache;
 mod partial;
@@ -33,13 +35,13 @@ mod provenance;
 mod replay;
 mod serve;
 pub mod share;
+mod state;
 mod store;
 mod uncached;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -47,23 +49,16 @@ use fluvial_model::kinds::NodeUsage;
 use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_model::report::{CachePhase, CacheReport};
 use fluvial_transfer::BlockStore;
-use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{Semaphore, watch};
 
-use self::maintenance::MaintenanceTask;
+pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
+use self::orders::Orders;
 use self::partial::Partials;
 use self::share::{Peers, Proofs, SharedRange};
+use self::state::{MaintenanceTask, Shared, blocking};
 use self::store::Store;
 use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, WarmRequest, Warmed};
 
-/// Files of one dataset that are fetched at a time.
-pub const PARALLEL_FILES: usize = 8;
-/// Ranges of one file that are fetched at a time.
-pub const PARALLEL_RANGES: usize = 8;
-/// The maximum size of one fetch.
-pub const RANGE_BYTES: u64 = 8 << 20;
-/// The smallest unit that is fetched and tracked.
-pub const PART_BYTES: u64 = 1 << 20;
 /// The size of one readahead buffer for an uncached file.
 pub const PIECE_BYTES: u64 = uncached::PIECE;
 
@@ -82,47 +77,6 @@ impl Default for InFlight {
     /// 64 MiB each.
     fn default() -> Self {
         Self { parts: 64, asked: 8, pieces: 16 }
-    }
-}
-
-/// A directory for cached files.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tier {
-    /// `MEM`, `SSD` or `HDD`.
-    pub medium: String,
-    /// The directory, used only by this engine.
-    pub dir: PathBuf,
-    /// The maximum total size of its files.
-    pub quota_bytes: u64,
-    /// Watermarks for background eviction.
-    pub watermarks: Watermarks,
-}
-
-/// A tier's watermarks, in percent of its quota. Above `high`, on-demand files are evicted until usage is at most
-/// `low`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Watermarks {
-    /// Eviction starts above this.
-    pub high: u8,
-    /// Eviction stops at this.
-    pub low: u8,
-}
-
-impl Default for Watermarks {
-    fn default() -> Self {
-        Self { high: 95, low: 90 }
-    }
-}
-
-impl Tier {
-    fn high_bytes(&self) -> u64 {
-        self.quota_bytes / 100 * u64::from(self.watermarks.high)
-            + self.quota_bytes % 100 * u64::from(self.watermarks.high) / 100
-    }
-
-    fn low_bytes(&self) -> u64 {
-        self.quota_bytes / 100 * u64::from(self.watermarks.low)
-            + self.quota_bytes % 100 * u64::from(self.watermarks.low) / 100
     }
 }
 
@@ -149,36 +103,6 @@ pub struct NodeCache {
     shared: Arc<Shared>,
 }
 
-struct Shared {
-    node: NodeUsage,
-    blocks: BlockStore,
-    store: Arc<Store>,
-    /// Permits for parts in memory, and their total.
-    ranges: Arc<Semaphore>,
-    parts: u32,
-    peers: Option<Arc<dyn Peers>>,
-    /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
-    asked: Arc<Semaphore>,
-    proofs: Proofs,
-    /// Permits for readahead buffers of uncached files.
-    pieces: Arc<Semaphore>,
-    partials: Partials,
-    /// The sources of what was prepared since the start, by uid.
-    mounts: Mutex<HashMap<String, Arc<Vec<OpenMount>>>>,
-    stopped: watch::Sender<bool>,
-    maintenance: MaintenanceTask,
-    orders: replay::Orders,
-    /// Permits for access-pattern prefetch, and their total.
-    replays: Semaphore,
-    replayed: u32,
-    /// Cache misses: opens of files whose fetch had not started.
-    misses: AtomicU64,
-    hits: AtomicU64,
-    /// Bytes fetched from sources and from peers.
-    source_bytes: AtomicU64,
-    peer_bytes: AtomicU64,
-}
-
 impl NodeCache {
     /// Opens the cache, keeping complete files and removing orphaned ones. Blocks while it checks every file.
     ///
@@ -203,7 +127,7 @@ impl NodeCache {
             mounts: Mutex::default(),
             stopped: watch::Sender::new(false),
             maintenance: MaintenanceTask::default(),
-            orders: replay::Orders::default(),
+            orders: Orders::default(),
             replays: Semaphore::new(replayed as usize),
             replayed,
             misses: AtomicU64::new(0),
@@ -263,34 +187,6 @@ impl NodeCache {
     ) -> Result<T, EngineError> {
         let shared = self.shared.clone();
         blocking(op, move || call(&shared)).await
-    }
-}
-
-impl Shared {
-    fn mounts(&self) -> MutexGuard<'_, HashMap<String, Arc<Vec<OpenMount>>>> {
-        self.mounts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether other nodes may ask for what is fetched.
-    fn is_shared(&self) -> bool {
-        self.peers.as_ref().is_some_and(|peers| peers.any())
-    }
-
-    /// The sources of a dataset.
-    fn mounts_of(&self, uid: &str) -> Result<Arc<Vec<OpenMount>>, EngineError> {
-        self.mounts().get(uid).cloned().ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })
-    }
-}
-
-/// Runs a call on a blocking thread; when the runtime ends it counts as stopped.
-async fn blocking<T: Send + 'static>(
-    op: &'static str,
-    call: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
-) -> Result<T, EngineError> {
-    match tokio::task::spawn_blocking(call).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        Err(_) => Err(EngineError::Stopped { op }),
     }
 }
 
@@ -412,16 +308,6 @@ impl Engine for NodeCache {
             tracing::warn!(error = &error as &dyn std::error::Error, "cached files were not synced");
         }
     }
-}
-
-/// Runs a call on the index.
-async fn with_index<T: Send + 'static>(
-    shared: &Arc<Shared>,
-    op: &'static str,
-    call: impl FnOnce(&mut store::Inner) -> Result<T, EngineError> + Send + 'static,
-) -> Result<T, EngineError> {
-    let shared = shared.clone();
-    blocking(op, move || call(&mut shared.store.lock())).await
 }
 
 #[cfg(test)]

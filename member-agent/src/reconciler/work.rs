@@ -42,6 +42,7 @@ use crate::mounts;
 pub(super) use self::context::ticker;
 pub use self::context::{TaskEnvironment, WorkContext};
 pub(crate) use self::reads::CachedAt;
+
 /// Initial retry backoff.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 /// Maximum retry backoff.

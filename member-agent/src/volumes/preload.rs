@@ -4,7 +4,6 @@
 //! The load continues between the kubelet's retries, whose errors show its progress in the pod's events. Data that
 //! cannot be loaded does not block the pod and is read on demand.
 
-use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
 
 use fluvial_engine::{EngineError, WarmRequest, Warmed};
@@ -16,19 +15,8 @@ use fluvial_model::manifest::Root;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::loads::{LoadProgress, Loads};
 use super::{Error, RETRY_DELAY, Volumes};
-
-/// Version and status of running loads, by dataset uid. Finished loads are not kept, because their data may be evicted
-/// before the next pod starts.
-pub(super) type Loads = BTreeMap<String, (Root, watch::Receiver<LoadProgress>)>;
-
-/// The progress of a pre-start load.
-#[derive(Debug, Clone, Default)]
-pub(super) struct LoadProgress {
-    over: bool,
-    bytes_done: u64,
-    bytes_total: u64,
-}
 
 impl Volumes {
     fn loads(&self) -> MutexGuard<'_, Loads> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::Cluster;
+use super::cluster::Cluster;
 use crate::federation::DEADLINE;
 use crate::wait::wait_for;
 

@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
+use super::Node;
+use super::cluster::Cluster;
 use super::command::succeed;
-use super::{Cluster, Node};
 use crate::bed::fluvial_bin;
 use crate::federation::Federation;
 use crate::output::stdout_of;

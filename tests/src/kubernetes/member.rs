@@ -1,6 +1,7 @@
 //! A real cluster that is a member of a federation: one hub, one real node, and the agent beside its kubelet.
 
-use super::{Cluster, Node};
+use super::Node;
+use super::cluster::Cluster;
 use crate::bed::{fluvial_bin, repo_root};
 use crate::federation::{DEADLINE, Federation, Process};
 use crate::wait::wait_for;

@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::Cluster;
-
-/// The user of [`Cluster::audited`].
-pub(super) const AUDITED: &str = "audited";
+use super::audit::AUDITED;
+use super::cluster::Cluster;
 
 /// A verb and a resource with its group, such as `patch datasets.data.fluid.io/status`.
 type Privilege = String;
@@ -29,19 +27,6 @@ impl Requests {
             None => self.allowed.contains(privilege),
         }
     }
-}
-
-/// An audit policy that logs requests from [`AUDITED`] and from service accounts outside `kube-system`.
-pub(super) fn policy() -> Value {
-    json!({
-        "apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
-        "rules": [
-            { "level": "Metadata", "users": [AUDITED] },
-            { "level": "None", "userGroups": ["system:serviceaccounts:kube-system"] },
-            { "level": "Metadata", "userGroups": ["system:serviceaccounts"] },
-            { "level": "None" },
-        ],
-    })
 }
 
 fn privilege(verb: &str, group: &str, resource: &str) -> Privilege {

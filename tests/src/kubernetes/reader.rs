@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{BUSYBOX, Cluster};
+use super::BUSYBOX;
+use super::cluster::Cluster;
 use crate::wait::wait_for;
 
 /// Timeout for a pod to start and read twice.

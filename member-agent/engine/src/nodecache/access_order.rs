@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use super::PART_BYTES;
+use super::config::PART_BYTES;
 
 /// The maximum number of files per order.
 const MOST_FILES: usize = 8192;

@@ -8,11 +8,12 @@ use fluvial_transfer::listing::OpenMount;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::config::PARALLEL_FILES;
 use super::index::{ListedFile, Missing};
 use super::origin::{DatasetVersion, Origin};
 use super::partial::Partial;
+use super::state::{Shared, blocking, with_index};
 use super::store::Reservation;
-use super::{PARALLEL_FILES, Shared, blocking, with_index};
 use crate::engine::{CacheRequest, EngineError, Loaded};
 
 /// Missing files that are looked up at a time: enough to keep all fetches busy, some 100 KiB of names.

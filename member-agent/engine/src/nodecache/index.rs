@@ -15,13 +15,12 @@ use fluvial_model::manifest::{BlockHash, Digest, Entry, File, RelativePath, walk
 use fluvial_transfer::database::{Durability, open_exclusive};
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 
+use super::config::PART_BYTES;
 use crate::engine::{CacheRequest, EngineError};
 
 mod below;
 mod orders;
 mod unfinished;
-
-pub(super) use unfinished::Unfinished;
 
 /// The schema version. A cache with another version is discarded, since everything can be fetched again.
 const SHAPE: i64 = 4;
@@ -104,6 +103,36 @@ pub(super) struct Held {
     pub total_files: u64,
     /// Bytes on disk by tier; an object that two paths use counts once.
     pub by_tier: Vec<(String, u64)>,
+}
+
+/// A file that is not complete.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Unfinished {
+    /// The object that it becomes.
+    pub object: String,
+    pub tier: String,
+    /// Its name in the tier's directory of unfinished files.
+    pub file: String,
+    /// Bytes of the complete file.
+    pub bytes: u64,
+    /// The source version of its parts, if the file has no digest.
+    pub tag: Option<String>,
+    /// One bit for each part, the lowest of each byte first.
+    pub parts: Vec<u8>,
+}
+
+impl Unfinished {
+    /// Whether a part is there.
+    pub(super) fn has(&self, part: usize) -> bool {
+        self.parts.get(part / 8).is_some_and(|bits| bits & (1 << (part % 8)) != 0)
+    }
+
+    /// Bytes that are there.
+    pub(super) fn bytes_there(&self) -> u64 {
+        let parts = self.bytes.div_ceil(PART_BYTES);
+        let there = (0..parts).filter(|part| self.has(usize::try_from(*part).unwrap_or(usize::MAX)));
+        there.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum()
+    }
 }
 
 fn failed(op: &'static str) -> impl Fn(rusqlite::Error) -> EngineError {

@@ -3,21 +3,15 @@
 //! A checkpoint first captures the present parts, then syncs the tier, then writes the index unless it was invalidated
 //! meanwhile. Parts that arrive after the capture go into the next checkpoint.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
-
 use super::index::Unfinished;
-use super::{Shared, blocking};
+use super::state::{Shared, blocking};
 use crate::engine::EngineError;
 
 /// The maintenance interval. A crash loses the parts fetched since the last run.
 const EVERY: Duration = Duration::from_secs(2);
-
-/// The task.
-#[derive(Default)]
-pub(super) struct MaintenanceTask(pub(super) Mutex<Option<JoinHandle<()>>>);
 
 /// Starts the task, if it has not been started.
 pub(super) fn begin(shared: &Arc<Shared>) {

@@ -9,8 +9,9 @@ use super::fill::{Download, begin};
 use super::index::{Missing, Object};
 use super::origin::DatasetVersion;
 use super::partial::Filler;
+use super::replay;
+use super::state::{Shared, blocking};
 use super::uncached::Direct;
-use super::{Shared, blocking, replay};
 use crate::engine::{Contents, EngineError, OpenFile};
 
 pub(super) async fn open(

@@ -8,9 +8,10 @@ use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::listing::OpenMount;
 
+use super::config::PART_BYTES;
 use super::index::{ListedFile, Missing};
 use super::share::SharedRange;
-use super::{PART_BYTES, Shared, with_index};
+use super::state::{Shared, with_index};
 use crate::engine::EngineError;
 
 /// The dataset version that a file belongs to.

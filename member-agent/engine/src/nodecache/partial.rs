@@ -23,12 +23,13 @@ use bytes::Bytes;
 use fluvial_model::manifest::Digest;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
+use super::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
 use super::index::Unfinished;
 use super::origin::Origin;
 use super::provenance::{Provenance, digest_of};
 use super::share::{FromPeer, hashes_of};
+use super::state::{Shared, blocking};
 use super::store::{Lease, PartialBytes, Reservation};
-use super::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Shared, blocking};
 use crate::engine::{EngineError, Filling};
 
 /// Parts of one fetch.

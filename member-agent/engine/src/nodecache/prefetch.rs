@@ -12,12 +12,14 @@ use fluvial_transfer::listing::OpenMount;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
+use super::config::PARALLEL_FILES;
 use super::fill::{Download, begin};
 use super::index::{Missing, Object};
 use super::origin::DatasetVersion;
 use super::pagecache::{self, Budget};
 use super::partial::Partial;
-use super::{PARALLEL_FILES, Shared, blocking, replay, with_index};
+use super::replay;
+use super::state::{Shared, blocking, with_index};
 use crate::engine::{EngineError, WarmRequest, Warmed};
 
 /// Files that are looked up at a time.

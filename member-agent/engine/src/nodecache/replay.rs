@@ -4,18 +4,17 @@
 //! evicts. The background task saves the orders. They outlive the cached data, and the oldest are dropped when there
 //! are too many.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_model::manifest::RelativePath;
 use futures::StreamExt as _;
 
 use super::access_order::{Access, Order};
+use super::config::PART_BYTES;
 use super::fill::{Download, begin};
-use super::index::Index;
 use super::origin::DatasetVersion;
-use super::{PART_BYTES, Shared, with_index};
+use super::state::{Shared, with_index};
 use crate::engine::EngineError;
 
 /// Files that are fetched ahead of the one that is opened.
@@ -24,35 +23,6 @@ const WINDOW: usize = 32;
 const FILES_AT_ONCE: usize = 8;
 /// Parts that all replays together may have in flight, at most.
 pub(super) const PARTS: u32 = 16;
-
-/// The orders of prepared datasets, by uid.
-#[derive(Default)]
-pub(super) struct Orders(Mutex<HashMap<String, Order>>);
-
-impl Orders {
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Order>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Updates a dataset's order for a newly prepared version, loading it from the index if needed.
-    pub(super) fn prepared(&self, uid: &str, index: &Index) -> Result<(), EngineError> {
-        let known = self.all().remove(uid);
-        let mut order = match known {
-            Some(order) => order,
-            None => index.order(uid)?.map(|text| Order::read(&text)).unwrap_or_default(),
-        };
-        order.keep(|path| index.has_path(uid, path).unwrap_or(true));
-        self.all().insert(uid.to_owned(), order);
-        Ok(())
-    }
-
-    /// Records a cache miss.
-    pub(super) fn note(&self, uid: &str, path: &str, range: (u64, u64), size: u64) {
-        if let Some(order) = self.all().get_mut(uid) {
-            order.note(path, range.0, range.1, size);
-        }
-    }
-}
 
 /// Writes the orders that have changed.
 pub(super) fn write(shared: &Shared) -> Result<(), EngineError> {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_model::manifest::RelativePath;
 
+use super::config::{PART_BYTES, RANGE_BYTES};
 use super::open::open_for_peer;
 use super::share::{SharedRange, hashes_of};
-use super::{PART_BYTES, RANGE_BYTES, Shared, blocking};
+use super::state::{Shared, blocking};
 use crate::engine::{Contents, EngineError, OpenFile};
 
 /// The error for corrupt cached data, which makes the peer fall back to the source.

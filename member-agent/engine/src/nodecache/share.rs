@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{Digest, RelativePath, Root};
 
-use super::PART_BYTES;
+use super::config::PART_BYTES;
 
 /// Hashes of parts that are kept: 32 MiB, for 1 TiB of files.
 const HASHES_KEPT: usize = 1 << 20;

@@ -16,7 +16,7 @@ use fluvial_model::kinds::MediumUsage;
 use fluvial_model::manifest::RelativePath;
 use suspended::Suspended;
 
-use super::Tier;
+use super::config::Tier;
 use super::index::{Held, Index, Object};
 use super::provenance::digest_of;
 use crate::engine::EngineError;

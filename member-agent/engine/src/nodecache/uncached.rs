@@ -12,8 +12,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
+use super::config::PART_BYTES;
 use super::origin::Origin;
-use super::{PART_BYTES, Shared};
+use super::state::Shared;
 use crate::engine::{EngineError, Through};
 
 /// Bytes of a piece.

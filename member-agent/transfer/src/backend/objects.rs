@@ -12,6 +12,7 @@ mod capabilities;
 mod gcs;
 mod open;
 mod oss;
+mod oss_transport;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -55,7 +56,7 @@ pub(crate) struct Objects {
     /// The same operator with OpenDAL's retry layer, which retries beneath lister and writer state. Retrying from
     /// outside is unsafe: after an error the lister ends as if complete, and the writer drops its buffered part.
     again: Operator,
-    in_parts: Option<oss::Transport>,
+    in_parts: Option<oss_transport::Transport>,
     /// Empty, or with a `/` at its end.
     prefix: String,
     /// In-flight multipart uploads, by id.
@@ -73,7 +74,12 @@ struct Upload {
 
 impl Objects {
     /// Wraps a prefix of `dal`. `in_parts` is the transport that OSS needs to start multipart uploads.
-    fn new(dal: Dal, prefix: String, capabilities: StoreCapabilities, in_parts: Option<oss::Transport>) -> Self {
+    fn new(
+        dal: Dal,
+        prefix: String,
+        capabilities: StoreCapabilities,
+        in_parts: Option<oss_transport::Transport>,
+    ) -> Self {
         let again = RetryLayer::new()
             .with_jitter()
             .with_notify(RetryLogger)

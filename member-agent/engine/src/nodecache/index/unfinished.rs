@@ -6,39 +6,8 @@
 
 use rusqlite::params;
 
-use super::super::PART_BYTES;
-use super::{Index, failed, number, stored};
+use super::{Index, Unfinished, failed, number, stored};
 use crate::engine::EngineError;
-
-/// A file that is not complete.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Unfinished {
-    /// The object that it becomes.
-    pub object: String,
-    pub tier: String,
-    /// Its name in the tier's directory of unfinished files.
-    pub file: String,
-    /// Bytes of the complete file.
-    pub bytes: u64,
-    /// The source version of its parts, if the file has no digest.
-    pub tag: Option<String>,
-    /// One bit for each part, the lowest of each byte first.
-    pub parts: Vec<u8>,
-}
-
-impl Unfinished {
-    /// Whether a part is there.
-    pub(in super::super) fn has(&self, part: usize) -> bool {
-        self.parts.get(part / 8).is_some_and(|bits| bits & (1 << (part % 8)) != 0)
-    }
-
-    /// Bytes that are there.
-    pub(in super::super) fn bytes_there(&self) -> u64 {
-        let parts = self.bytes.div_ceil(PART_BYTES);
-        let there = (0..parts).filter(|part| self.has(usize::try_from(*part).unwrap_or(usize::MAX)));
-        there.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum()
-    }
-}
 
 impl Index {
     /// All checkpoints.

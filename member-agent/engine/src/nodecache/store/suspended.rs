@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::reservation::Reservation;
 use super::{Inner, PartialBytes, Store, UNFINISHED, key};
 use crate::engine::EngineError;
-use crate::nodecache::Tier;
+use crate::nodecache::config::Tier;
 use crate::nodecache::index::{Index, Unfinished};
 use crate::nodecache::provenance::Provenance;
 

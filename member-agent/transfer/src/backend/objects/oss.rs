@@ -1,15 +1,14 @@
 //! Alibaba Cloud OSS: `oss://BUCKET/PREFIX`.
 //!
-//! Requests are signed here, below OpenDAL, for two reasons. OpenDAL omits metadata when initiating a multipart upload,
+//! Requests are signed below OpenDAL, for two reasons. OpenDAL omits metadata when initiating a multipart upload,
 //! which is where OSS expects it, so files would lose their mode and mtime. It also supports only Signature V1, which
 //! OSS no longer offers for new buckets; given a region, this module uses V4 (see "Guide to upgrading from Signature V1
 //! to Signature V4" in the OSS developer reference).
 //!
 //! ETags depend only on content, so rewriting the same bytes with other metadata keeps the version.
 
-use http::header::{HeaderMap, HeaderName, HeaderValue};
-use http::{Method, Request, Response};
-use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport, HttpTransporter, Operator, services};
+use http::header::HeaderMap;
+use opendal::{HttpTransporter, Operator, services};
 use reqsign_aliyun_oss::{Credential, RequestSigner, SigningVersion, StaticCredentialProvider};
 use reqsign_core::{Context, Signer};
 use reqwest::redirect::Policy;
@@ -17,6 +16,7 @@ use reqwest::redirect::Policy;
 use super::Objects;
 use super::capabilities::{StoreCapabilities, Version};
 use super::open::{Opened, endpoint_of, known_options, refuses, split};
+use super::oss_transport::Transport;
 use crate::TransferError;
 use crate::backend::dal::{Dal, transport};
 use crate::backend::types::PartLimits;
@@ -35,8 +35,6 @@ const CAPABILITIES: StoreCapabilities = StoreCapabilities {
     page: 1000,
     refuses,
 };
-/// The header prefix for user metadata.
-const METADATA: &str = "x-oss-meta-";
 
 impl Objects {
     /// A prefix of a bucket of OSS: `oss://BUCKET/PREFIX`. Options are OpenDAL's: `endpoint` (else the public one of the
@@ -95,47 +93,14 @@ fn signer(location: &Location, bucket: &str, region: Option<&str>) -> Result<Opt
     Ok(Some(Signer::new(Context::new(), keys, by)))
 }
 
-/// Signs requests, and adds metadata to the one that initiates a multipart upload.
-#[derive(Clone)]
-pub(super) struct Transport {
-    inner: HttpTransporter,
-    signer: Option<Signer<Credential>>,
-    metadata: HeaderMap,
-}
-
-impl Transport {
-    /// Returns an operator that initiates a multipart upload with this metadata.
-    pub(super) fn beginning_with(&self, operator: &Operator, metadata: &[(String, String)]) -> Operator {
-        let headers = metadata.iter().filter_map(|(name, value)| {
-            let name = HeaderName::from_bytes(format!("{METADATA}{name}").as_bytes()).ok()?;
-            Some((name, HeaderValue::from_str(value).ok()?))
-        });
-        let transport = HttpTransporter::new(Self { metadata: headers.collect(), ..self.clone() });
-        let context = operator.base_context().clone().with_http_transport(transport);
-        operator.clone().with_context(context)
-    }
-}
-
-impl HttpTransport for Transport {
-    async fn fetch(&self, request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
-        let (mut parts, body) = request.into_parts();
-        if parts.method == Method::POST && parts.uri.query() == Some("uploads") {
-            parts.headers.extend(self.metadata.clone());
-        }
-        if let Some(signer) = &self.signer {
-            let signed = signer.sign(&mut parts, None).await;
-            signed.map_err(|_| Error::new(ErrorKind::ConfigInvalid, "requests cannot be signed with these keys"))?;
-        }
-        self.inner.fetch(Request::from_parts(parts, body)).await
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
 
     use fluvial_model::manifest::RelativePath;
     use http::request::Parts;
+    use http::{Request, Response};
+    use opendal::{Buffer, Error, ErrorKind, HttpBody, HttpTransport};
 
     use super::*;
     use crate::backend::StorageBackend as _;

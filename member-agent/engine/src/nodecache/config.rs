@@ -1,0 +1,53 @@
+//! ⑤ Cache tiers, and the sizes and concurrency of downloads.
+
+use std::path::PathBuf;
+
+/// Files of one dataset that are fetched at a time.
+pub const PARALLEL_FILES: usize = 8;
+/// Ranges of one file that are fetched at a time.
+pub const PARALLEL_RANGES: usize = 8;
+/// The maximum size of one fetch.
+pub const RANGE_BYTES: u64 = 8 << 20;
+/// The smallest unit that is fetched and tracked.
+pub const PART_BYTES: u64 = 1 << 20;
+
+/// A directory for cached files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tier {
+    /// `MEM`, `SSD` or `HDD`.
+    pub medium: String,
+    /// The directory, used only by this engine.
+    pub dir: PathBuf,
+    /// The maximum total size of its files.
+    pub quota_bytes: u64,
+    /// Watermarks for background eviction.
+    pub watermarks: Watermarks,
+}
+
+/// A tier's watermarks, in percent of its quota. Above `high`, on-demand files are evicted until usage is at most
+/// `low`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Watermarks {
+    /// Eviction starts above this.
+    pub high: u8,
+    /// Eviction stops at this.
+    pub low: u8,
+}
+
+impl Default for Watermarks {
+    fn default() -> Self {
+        Self { high: 95, low: 90 }
+    }
+}
+
+impl Tier {
+    pub(super) fn high_bytes(&self) -> u64 {
+        self.quota_bytes / 100 * u64::from(self.watermarks.high)
+            + self.quota_bytes % 100 * u64::from(self.watermarks.high) / 100
+    }
+
+    pub(super) fn low_bytes(&self) -> u64 {
+        self.quota_bytes / 100 * u64::from(self.watermarks.low)
+            + self.quota_bytes % 100 * u64::from(self.watermarks.low) / 100
+    }
+}

@@ -1,0 +1,37 @@
+//! The access orders of prepared datasets, in memory.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::access_order::Order;
+use super::index::Index;
+use crate::engine::EngineError;
+
+/// The orders of prepared datasets, by uid.
+#[derive(Default)]
+pub(super) struct Orders(Mutex<HashMap<String, Order>>);
+
+impl Orders {
+    pub(super) fn all(&self) -> MutexGuard<'_, HashMap<String, Order>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Updates a dataset's order for a newly prepared version, loading it from the index if needed.
+    pub(super) fn prepared(&self, uid: &str, index: &Index) -> Result<(), EngineError> {
+        let known = self.all().remove(uid);
+        let mut order = match known {
+            Some(order) => order,
+            None => index.order(uid)?.map(|text| Order::read(&text)).unwrap_or_default(),
+        };
+        order.keep(|path| index.has_path(uid, path).unwrap_or(true));
+        self.all().insert(uid.to_owned(), order);
+        Ok(())
+    }
+
+    /// Records a cache miss.
+    pub(super) fn note(&self, uid: &str, path: &str, range: (u64, u64), size: u64) {
+        if let Some(order) = self.all().get_mut(uid) {
+            order.note(path, range.0, range.1, size);
+        }
+    }
+}

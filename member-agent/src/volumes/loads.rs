@@ -1,0 +1,18 @@
+//! ⑥ The running loads that pods wait for before they start.
+
+use std::collections::BTreeMap;
+
+use fluvial_model::manifest::Root;
+use tokio::sync::watch;
+
+/// Version and status of running loads, by dataset uid. Finished loads are not kept, because their data may be evicted
+/// before the next pod starts.
+pub(super) type Loads = BTreeMap<String, (Root, watch::Receiver<LoadProgress>)>;
+
+/// The progress of a pre-start load.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LoadProgress {
+    pub(super) over: bool,
+    pub(super) bytes_done: u64,
+    pub(super) bytes_total: u64,
+}
