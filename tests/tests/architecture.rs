@@ -130,6 +130,18 @@ const NOT_IN_MODEL: &[(&str, &str)] = &[
     ("tracing", "logging"),
 ];
 
+/// The only import cycles, each between definitions that refer to each other.
+const ALLOWED_CYCLES: &[&str] = &[
+    // The cache's state lists its downloads, which use that state to fetch.
+    "fluvial-engine: nodecache/origin, nodecache/partial, nodecache/state",
+    // A reservation returns its space to the store when it is dropped.
+    "fluvial-engine: nodecache/store, nodecache/store/reservation, nodecache/store/suspended",
+    // Quota is a kind, and is validated against the list of kinds.
+    "fluvial-model: kinds, kinds/quota",
+    // The backend trait downcasts to two of its implementations, for copies within one store.
+    "fluvial-transfer: backend, backend/local, backend/s3",
+];
+
 /// A file that has grown past this holds more than one idea.
 const MOST_LINES: usize = 700;
 
@@ -324,9 +336,13 @@ type Segments<'a> = Vec<&'a str>;
 
 /// The words and punctuation of a file, apart from its comments and tests.
 fn tokens(text: &str) -> Vec<&str> {
-    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let code = text.split("mod tests {").next().unwrap();
     let mut tokens = Vec::new();
     for mut rest in code.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+        // The path in a visibility is not an import.
+        if rest.starts_with("pub(in ") {
+            rest = rest.split_once(')').unwrap().1.trim_start();
+        }
         while let Some(first) = rest.chars().next() {
             let word = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
             let length = if rest.starts_with("::") { 2 } else { word.max(first.len_utf8()) };
@@ -348,7 +364,7 @@ fn paths<'a>(mut tokens: &[&'a str]) -> Vec<Segments<'a>> {
             _ => {
                 if *token == "}" {
                     groups.pop();
-                } else if !path.is_empty() {
+                } else if !path.is_empty() && *token != "," {
                     path.push(*token);
                     found.push(path);
                 }
@@ -387,37 +403,47 @@ fn resolve<'a>(
     Some(module)
 }
 
-/// Which sibling modules each module imports, at every level, given a crate's files by path without `.rs`.
+/// The modules that each module imports.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// The import cycles of a crate, given its files by path without `.rs`.
 ///
-/// A module counts with everything below it. It may share its own items with its submodules.
-fn sibling_imports(files: &[(String, String)]) -> BTreeMap<String, BTreeSet<String>> {
+/// It finds cycles between files, and between sibling modules, each of which counts with everything below it.
+fn import_cycles(files: &[(String, String)]) -> BTreeSet<String> {
     let modules: BTreeMap<Segments<'_>, _> = files
         .iter()
         .map(|(name, text)| (name.split('/').filter(|part| !["lib", "main"].contains(part)).collect(), tokens(text)))
         .collect();
-    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let (mut of_files, mut of_siblings) = (Imports::new(), Imports::new());
+    let name = |module: &[&str]| if module.is_empty() { "crate".to_owned() } else { module.join("/") };
     for (from, tokens) in &modules {
-        for to in paths(tokens).iter().filter_map(|path| resolve(&modules, from, path)) {
+        for to in paths(tokens).iter().filter_map(|path| resolve(&modules, from, path)).filter(|to| to != from) {
+            of_files.entry(name(from)).or_default().insert(name(&to));
             if let Some(level) = from.iter().zip(&to).position(|(ours, theirs)| ours != theirs) {
-                imports.entry(from[..=level].join("/")).or_default().insert(to[..=level].join("/"));
+                of_siblings.entry(name(&from[..=level])).or_default().insert(name(&to[..=level]));
             }
         }
     }
-    imports
+    &cycles(&of_files) | &cycles(&of_siblings)
 }
 
-/// The modules that are on an import cycle, or between two.
-fn on_cycles(mut imports: BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
-    loop {
-        let before = imports.clone();
-        imports.retain(|module, used| {
-            let mut others = before.iter().filter(|(other, _)| *other != module);
-            others.clone().any(|(other, _)| used.contains(other)) && others.any(|(_, theirs)| theirs.contains(module))
-        });
-        if imports.len() == before.len() {
-            return imports.into_keys().collect();
-        }
+/// What `module` imports, directly or through others.
+fn reachable<'a>(imports: &'a Imports, module: &'a str) -> BTreeSet<&'a str> {
+    let (mut reached, mut pending) = (BTreeSet::new(), vec![module]);
+    while let Some(next) = pending.pop() {
+        pending.extend(imports.get(next).into_iter().flatten().map(String::as_str).filter(|to| reached.insert(*to)));
     }
+    reached
+}
+
+/// Each group of modules that all reach each other, as a list of their names.
+fn cycles(imports: &Imports) -> BTreeSet<String> {
+    let reach: BTreeMap<_, _> = imports.keys().map(|module| (module.as_str(), reachable(imports, module))).collect();
+    let groups = reach.iter().map(|(module, reached)| {
+        let mutual = reached.iter().filter(|other| reach.get(*other).is_some_and(|back| back.contains(module)));
+        mutual.copied().collect::<Vec<_>>().join(", ")
+    });
+    groups.filter(|group| !group.is_empty()).collect()
 }
 
 #[test]
@@ -433,11 +459,11 @@ fn modules_have_no_import_cycles() {
                 is_module.then(|| (name, std::fs::read_to_string(file).unwrap()))
             };
             let files: Vec<_> = rust_files(source).iter().filter_map(read).collect();
-            faults
-                .extend(on_cycles(sibling_imports(&files)).iter().map(|module| format!("{}: {module}", package.name)));
+            faults.extend(import_cycles(&files).iter().map(|cycle| format!("{}: {cycle}", package.name)));
         }
     }
-    assert_eq!(faults, Vec::<String>::new(), "move what these modules share into one below them");
+    faults.sort();
+    assert_eq!(faults, ALLOWED_CYCLES, "move what these modules share into one below them");
 }
 
 #[test]
@@ -451,7 +477,11 @@ fn import_cycles_are_found_at_every_level_and_through_re_exports() {
         ("base", "// crate::top"),
         ("base/x", "use super::{C, y};"),
         ("base/y", "super::x::f()"),
+        ("parent", "use self::{child::f, leaf::g};"),
+        ("parent/child", "use super::State;"),
+        ("parent/leaf", "use super::{types::{A, B}, types::C};\npub(in crate::parent) fn g() {}"),
+        ("parent/types", ""),
     ];
     let files = files.map(|(name, text)| (name.to_owned(), text.to_owned()));
-    assert_eq!(on_cycles(sibling_imports(&files)), ["a", "b", "base/x", "base/y"]);
+    assert_eq!(Vec::from_iter(import_cycles(&files)), ["a, b", "base/x, base/y", "parent, parent/child"]);
 }
