@@ -5,6 +5,7 @@
 //!
 //! Deliberately absent: route requirements (checked by the planner) and authorization ([`crate::api`]).
 
+mod common;
 mod runtimes;
 
 use fluvial_model::access::{RoleRef, Subject};
@@ -17,36 +18,22 @@ use fluvial_model::kinds::{
     Dataset, Namespace, Operation as _, RoleBinding, Storage, User, rbac,
 };
 use fluvial_model::names::printable;
-use fluvial_model::resource::{DecodeError, KindInfo, Resource};
+use fluvial_model::resource::{KindInfo, Resource};
 use fluvial_model::store::{Compare, Op};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use jiff::Timestamp;
 use serde_json::{Value, json};
-use thiserror::Error;
 
+pub use self::common::AdmissionError;
+use self::common::is;
 pub use self::runtimes::check_runtimes;
-use crate::objects::{ObjectError, Objects};
+use crate::objects::Objects;
 use crate::revocations::revoke_user;
 
 /// Held by every namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";
 /// Maximum number of names suggested in an error.
 const MOST_NAMES: usize = 10;
-
-/// Why an object was not admitted.
-#[derive(Debug, Error)]
-pub enum AdmissionError {
-    #[error("the object refers to what is not there")]
-    Invalid(FieldErrors),
-    #[error("{message}")]
-    Conflict { message: String },
-    #[error("reading what the object refers to")]
-    Objects(#[from] ObjectError),
-    #[error("reading what the object refers to")]
-    Store(#[from] StoreError),
-    #[error("the object cannot be read as its kind")]
-    Decode(#[from] DecodeError),
-}
 
 /// Preconditions and additional writes for the transaction that stores the object.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -55,10 +42,6 @@ pub struct Admitted {
     pub ops: Vec<Op>,
     /// The references of an operation that do not exist yet.
     pub missing: Vec<String>,
-}
-
-fn is<R: Resource>(info: &KindInfo) -> bool {
-    info.group == R::INFO.group && info.plural == R::INFO.plural
 }
 
 /// Adds the kind's finalizers and defaults. An object being deleted gets no finalizers, except that a namespace keeps

@@ -10,7 +10,7 @@ use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_raft::Consistency;
 use serde_json::Value;
 
-use super::{AdmissionError, is};
+use super::common::{AdmissionError, is};
 use crate::objects::Objects;
 
 /// Returns a warning for each runtime whose engine cannot mount the Dataset. `old` is the object being replaced.

@@ -59,7 +59,7 @@ impl EngineReport {
             let port = node.port.saturating_add(Role::Worker as u16);
             worker_addresses.insert(node.node.clone(), address(&node.host, port));
         }
-        worker_addresses.retain(|node, _| self.engine == super::EFC && workers.contains(node));
+        worker_addresses.retain(|node, _| self.engine == super::runtime::EFC && workers.contains(node));
     }
 
     /// The number of ready components with this role.

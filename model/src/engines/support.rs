@@ -1,8 +1,8 @@
 //! ① Whether a Dataset's sources fit its runtimes, whichever engines the clusters have enabled.
 
 use super::definition::{Definition, Sources};
+use super::runtime::{Runtime, definition};
 use super::work::EngineMount;
-use super::{Runtime, definition};
 use crate::endpoint::mount_endpoints;
 use crate::kinds::Dataset;
 

@@ -1,0 +1,27 @@
+//! ① What all admission checks share: their error, and matching a kind.
+
+use fluvial_model::field::FieldErrors;
+use fluvial_model::resource::{DecodeError, KindInfo, Resource};
+use fluvial_raft::StoreError;
+use thiserror::Error;
+
+use crate::objects::ObjectError;
+
+/// Why an object was not admitted.
+#[derive(Debug, Error)]
+pub enum AdmissionError {
+    #[error("the object refers to what is not there")]
+    Invalid(FieldErrors),
+    #[error("{message}")]
+    Conflict { message: String },
+    #[error("reading what the object refers to")]
+    Objects(#[from] ObjectError),
+    #[error("reading what the object refers to")]
+    Store(#[from] StoreError),
+    #[error("the object cannot be read as its kind")]
+    Decode(#[from] DecodeError),
+}
+
+pub(super) fn is<R: Resource>(info: &KindInfo) -> bool {
+    info.group == R::INFO.group && info.plural == R::INFO.plural
+}

@@ -1,0 +1,98 @@
+//! ③⑤ The list of engines, and which of them a runtime object asks for.
+
+use serde_json::Value;
+
+use super::definition::Definition;
+use super::runtime_status::runtime_status;
+use super::settings::Settings;
+use super::{alluxio, juicefs, template, vineyard};
+use crate::kinds::{BoundRuntime, DatasetStatus};
+
+/// The name of the built-in engine.
+pub const NATIVE: &str = "nodecache";
+/// The type of the Dataset condition that says which engine serves it.
+pub const CONDITION: &str = "Engine";
+
+/// Every external engine.
+pub const ENGINES: [&Definition; 5] =
+    [&alluxio::ENGINE, &juicefs::ENGINE, &vineyard::ENGINE, &template::THIN, &template::CACHE];
+
+pub(super) const EFC: &str = "cache/efc";
+/// Kinds whose servers are not publicly available, with their CacheRuntimeClass in `deploy/engines/proprietary`.
+pub(super) const PROPRIETARY: [(&str, &str); 3] =
+    [("JindoRuntime", "cache/jindo"), ("EFCRuntime", EFC), ("GooseFSRuntime", "cache/goosefs")];
+
+/// The definition behind an engine name such as `juicefs` or `thin/s3fs`.
+#[must_use]
+pub fn definition(engine: &str) -> Option<&'static Definition> {
+    ENGINES.into_iter().find(|definition| engine.split('/').next() == Some(definition.name))
+}
+
+/// A runtime object, reduced to what engines read.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Runtime {
+    pub kind: String,
+    pub name: String,
+    /// The external engine that it asks for, if any.
+    pub engine: Option<String>,
+    /// The only cluster that it applies to, from the label `fluvial.io/cluster`.
+    pub cluster: Option<String>,
+    pub settings: Settings,
+}
+
+impl Runtime {
+    /// Reads a runtime of this kind.
+    #[must_use]
+    pub fn new(kind: &str, name: &str, spec: &Value) -> Self {
+        let settings = Settings::flatten(spec);
+        let engine = match ENGINES.iter().find(|definition| definition.kind == kind) {
+            Some(Definition { name, template_field: None, .. }) => Some((*name).to_owned()),
+            Some(Definition { name, template_field: Some(field), .. }) => {
+                settings.get(field).filter(|template| !template.is_empty()).map(|template| format!("{name}/{template}"))
+            }
+            None => PROPRIETARY.iter().find(|(known, _)| *known == kind).map(|(_, engine)| (*engine).to_owned()),
+        };
+        Self { kind: kind.to_owned(), name: name.to_owned(), engine, cluster: None, settings }
+    }
+
+    /// The runtime that a cluster registered with its Dataset, if an external engine serves it there.
+    #[must_use]
+    pub fn registered(bound: &BoundRuntime, cluster: &str) -> Option<Self> {
+        Some(Self {
+            kind: bound.kind.clone()?,
+            name: bound.name.clone()?,
+            engine: Some(bound.engine.clone()?),
+            cluster: Some(cluster.to_owned()),
+            settings: Settings(bound.settings.clone().unwrap_or_default()),
+        })
+    }
+
+    /// The status of this runtime on the hub, whose Dataset has the given status; null if it has no engine to report on.
+    #[must_use]
+    pub fn status(&self, dataset: &DatasetStatus) -> Value {
+        let condition = dataset.conditions.iter().find(|condition| condition.kind == CONDITION);
+        let Some((condition, name)) = condition.zip(self.engine.as_ref()) else { return Value::Null };
+        let own: Vec<_> = dataset.engines.iter().filter(|engine| engine.name == *name).collect();
+        let mut status = if own.is_empty() { serde_json::Map::new() } else { runtime_status(&self.kind, &own) };
+        status.insert("conditions".to_owned(), serde_json::json!([condition]));
+        status.into()
+    }
+
+    /// Why the native cache serves in place of an engine that is not enabled.
+    #[must_use]
+    pub fn not_enabled(&self) -> String {
+        let (kind, engine) = (&self.kind, self.engine.as_deref().unwrap_or(NATIVE));
+        let template = engine.split_once('/').map(|(_, template)| template);
+        let place = self.cluster.as_ref().map_or_else(|| "any cluster".to_owned(), |name| format!("cluster {name}"));
+        match template {
+            Some(class) if PROPRIETARY.iter().any(|(known, _)| known == kind) => format!(
+                "the servers of {kind} are not publicly available, and no CacheRuntimeClass \"{class}\" is enabled in {place} \
+                 (see deploy/engines/proprietary)"
+            ),
+            _ => format!(
+                "engine {engine} is not enabled in {place}: an administrator enables it with the agent's --engine, or the \
+                 chart's value `engines`"
+            ),
+        }
+    }
+}
