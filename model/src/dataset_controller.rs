@@ -16,7 +16,8 @@ use crate::engines::{Access, NATIVE};
 use crate::kinds::cachelocation::CacheLocationSpec;
 use crate::kinds::dataset::{annotations, scanned};
 use crate::kinds::{
-    CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetPhase, DatasetStatus, Home, HomeState,
+    CacheLocation, CacheLocationStatus, Cluster, ClusterState, Dataset, DatasetPhase, DatasetSpec, DatasetStatus, Home,
+    HomeState,
 };
 use crate::meta::ConditionStatus;
 use crate::report::{CachePhase, CacheReport, Report, ScanReport};
