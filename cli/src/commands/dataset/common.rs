@@ -77,7 +77,8 @@ pub(crate) async fn scanned(
                 let since = (reason == scanned::SOURCE_UNREADABLE).then(Instant::now);
                 unreadable_since = since.and(unreadable_since).or(since);
                 if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
-                    bail!("dataset \"{name}\": {last}");
+                    let next = if never { "" } else { "; it will be scanned as soon as its sources can be read" };
+                    bail!("dataset \"{name}\": {last}{next}");
                 }
             }
             Err(failure) if failure.may_pass() => last = failure.to_string(),
