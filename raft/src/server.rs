@@ -96,7 +96,7 @@ impl PeerServer {
     /// Also refuses calls after a failure. openraft would log an error for each, and the disk may be full.
     fn check_healthy<T>(&self, request: &Request<T>) -> Result<&Raft, Status> {
         let raft = self.check(request)?;
-        self.inner.health.failure().map_or(Ok(raft), |failure| Err(stopped(failure)))
+        self.inner.shared.health.failure().map_or(Ok(raft), |failure| Err(stopped(failure)))
     }
 
     async fn receive_snapshot(

@@ -331,7 +331,7 @@ async fn the_location_table_lists_exactly_the_cached_files(open: Open) {
     let table = std::io::read_to_string(table).expect("the table is readable");
     let contents = |record: &str| {
         let (path_and_size, location) = record.rsplit_once('\0')?;
-        Some(format!("{path_and_size}\0{}", std::fs::read_to_string(location).ok()?).replace('\0', " "))
+        Some(format!("{path_and_size}\0{}", fs::read_to_string(location).ok()?).replace('\0', " "))
     };
     let listed: Option<Vec<_>> = table.split("\0\0").skip(1).map(contents).collect();
     assert_eq!(listed.expect("each location exists"), ["a.txt 5 a.txt", "a/b 3 a/b"]);
