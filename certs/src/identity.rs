@@ -151,7 +151,7 @@ pub enum Identity {
         /// The machine's name in it.
         name: String,
     },
-    /// A pod of a cluster that reads one dataset there by itself, and may do nothing else.
+    /// A sidecar, which may only read one dataset in its cluster.
     Reader {
         /// The Cluster object's name.
         cluster: String,

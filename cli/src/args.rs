@@ -34,10 +34,10 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
 /// See [`seconds`].
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     // A hundred years, so that computing a deadline cannot overflow.
-    const LONGEST: u64 = 100 * 365 * 86_400;
+    const MAX_SECONDS: u64 = 100 * 365 * 86_400;
     let seconds = seconds(text)?;
-    if seconds > LONGEST {
-        Err(format!("\"{text}\" is too long: at most {LONGEST}s"))
+    if seconds > MAX_SECONDS {
+        Err(format!("\"{text}\" is too long: at most {MAX_SECONDS}s"))
     } else {
         Ok(Duration::from_secs(seconds))
     }

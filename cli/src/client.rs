@@ -29,7 +29,7 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to retry while the hub is busy or has no leader: a few elections.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest pause between two attempts.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// The default kubeconfig, relative to the home directory. kubectl's own file and `$KUBECONFIG` are never used.
 pub(crate) const DEFAULT_KUBECONFIG: &str = ".config/fluvial/kubeconfig";
@@ -66,7 +66,7 @@ impl Failure {
     }
 
     /// Whether the failure may be transient.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Refused(status) => matches!(status.code, 429 | 503 | 504),
             Self::Unreachable { .. } | Self::Silent => true,
@@ -204,7 +204,7 @@ async fn collect(path: &str, answer: Response<Body>) -> Result<Vec<u8>, Failure>
     body.map(Into::into).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
 }
 
-/// One call: its body with a media type, and the media type wanted back.
+/// One call: its body with a media type, and the media type to accept.
 #[derive(Debug, Clone)]
 pub(crate) struct Call<'a> {
     pub method: Method,
@@ -230,7 +230,7 @@ impl Call<'_> {
         let again = matches!(status.code, 429 | 503) || (self.method == Method::GET && status.code == 504);
         let asked = status.details.as_ref().map_or(0, |details| u64::from(details.retry_after_seconds));
         let pause = Duration::from_millis(100 << attempt.min(5)).max(Duration::from_secs(asked));
-        again.then(|| pause.min(LONGEST_PAUSE))
+        again.then(|| pause.min(MAX_PAUSE))
     }
 }
 
@@ -382,7 +382,7 @@ mod tests {
         assert_eq!(call(Method::POST).pause(&failure(503), 0), Some(Duration::from_millis(100)));
         assert_eq!(call(Method::GET).pause(&failure(504), 0), Some(Duration::from_millis(100)));
         assert_eq!(call(Method::GET).pause(&failure(404), 0), None);
-        assert_eq!(call(Method::GET).pause(&failure(429), 30), Some(LONGEST_PAUSE));
+        assert_eq!(call(Method::GET).pause(&failure(429), 30), Some(MAX_PAUSE));
     }
 
     #[test]

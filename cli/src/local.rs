@@ -1,11 +1,11 @@
 //! A whole federation in this process, from one folder: hubs and host members, the same code as when each runs alone.
 //!
 //! ```text
-//! DATA_DIR/hub-1 … hub-N      one data directory a hub; the first listens where it was told, the others where there was room
+//! DATA_DIR/hub-1 … hub-N      one data directory per hub; the first listens on the given address, the others on free ports
 //! DATA_DIR/members/NAME       one data directory an agent
 //! DATA_DIR/kubeconfig         the administrator's, for `fluvial` and `kubectl`
 //! ```
-//! Each start takes up what the folder holds and makes what is missing, so one that was cut off is simply repeated.
+//! Each start reuses what exists and creates what is missing, so an interrupted start can be repeated.
 //! Newcomers join as they would over a network: by a token from the API.
 //! Invariant: a folder never shrinks by itself; asking for fewer hubs than it holds is refused.
 
@@ -95,16 +95,16 @@ impl Federation {
         listen: Option<SocketAddr>,
     ) -> Result<Self> {
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
-        let there = hub_count(&data_dir);
-        let wanted = count.unwrap_or(there.max(1));
-        ensure!((1..=MAX_HUBS).contains(&wanted), "--hubs {wanted}: must be 1 to {MAX_HUBS}, best 1 or 3");
+        let existing = hub_count(&data_dir);
+        let desired = count.unwrap_or(existing.max(1));
+        ensure!((1..=MAX_HUBS).contains(&desired), "--hubs {desired}: must be 1 to {MAX_HUBS}, best 1 or 3");
         ensure!(
-            wanted >= there,
-            "--hubs {wanted}: {} holds {there} hubs, all of them voters: specify at least {there}",
+            desired >= existing,
+            "--hubs {desired}: {} holds {existing} hubs, all of them voters: specify at least {existing}",
             data_dir.display()
         );
         let mut listener = None;
-        if there == 0 {
+        if existing == 0 {
             listener = Some(make_first(&data_dir, listen.unwrap_or(DEFAULT_LISTEN)).await?);
         } else if let Some(listen) = listen {
             let record = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?;
@@ -116,7 +116,7 @@ impl Federation {
             );
         }
         let mut hubs = Vec::new();
-        for number in 1..=there.max(1) {
+        for number in 1..=existing.max(1) {
             let mut config = HubConfig::new(hub_dir(&data_dir, number));
             config.listener = listener.take().map(Into::into);
             match Hub::start(config).await {
@@ -127,7 +127,7 @@ impl Federation {
                 }
             }
         }
-        match Self::complete(&data_dir, &mut hubs, wanted).await {
+        match Self::complete(&data_dir, &mut hubs, desired).await {
             Ok(client) => Ok(Self {
                 data_dir,
                 hubs,
@@ -144,7 +144,7 @@ impl Federation {
     }
 
     /// Waits for the running hubs, and joins the missing ones.
-    async fn complete(data_dir: &Path, hubs: &mut Vec<RunningHub>, wanted: usize) -> Result<Client> {
+    async fn complete(data_dir: &Path, hubs: &mut Vec<RunningHub>, desired: usize) -> Result<Client> {
         ready(hubs).await?;
         let url = url(hubs);
         let kubeconfig = data_dir.join("kubeconfig");
@@ -152,7 +152,7 @@ impl Federation {
             client::write_private(&kubeconfig, &run::admin_kubeconfig(&hub_dir(data_dir, 1), &url)?)?;
         }
         let client = client::connect(Some(kubeconfig)).await?;
-        for number in hubs.len() + 1..=wanted {
+        for number in hubs.len() + 1..=desired {
             let listener = TcpListener::bind((hubs_ip(hubs), 0)).await.context("finding a port for a hub")?;
             let options = JoinOptions {
                 hub_url: url.clone(),

@@ -62,7 +62,8 @@ pub(crate) async fn until<R: Resource, T>(
     let deadline = Instant::now() + limit;
     loop {
         match get(client, namespace, name).await {
-            Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::may_pass) => {}
+            Err(error)
+                if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::is_transient) => {}
             object => {
                 if let Some(found) = judge(object?)? {
                     return Ok(found);
@@ -71,7 +72,7 @@ pub(crate) async fn until<R: Resource, T>(
         }
         if Instant::now() >= deadline {
             bail!(
-                "{what} is not done after {limit:?}; it is still in progress: look at its status with `fluvial get \
+                "{what} is not done after {limit:?}; it is still in progress: check its status with `fluvial get \
                  {} {name}`",
                 R::INFO.singular
             );

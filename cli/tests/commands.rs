@@ -367,7 +367,7 @@ fn datasets_placements_and_migrations_are_created_as_they_are_written() {
     let waited = bed.output(&["op", "wait", &name, "--timeout", "1s"]);
     assert_eq!(waited.status.code(), Some(1));
     let waited = String::from_utf8_lossy(&waited.stderr).into_owned();
-    assert!(waited.contains(&format!("it goes on: follow it by `fluvial op wait {name} -n default`")), "{waited}");
+    assert!(waited.contains(&format!("it continues: follow it with `fluvial op wait {name} -n default`")), "{waited}");
     bed.run(&["op", "cancel", &name]).unwrap();
     let cancelled = bed.output(&["op", "wait", &name, "--timeout", "30s"]);
     assert_eq!(cancelled.status.code(), Some(1));

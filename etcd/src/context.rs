@@ -10,7 +10,7 @@ use fluvial_raft::{Leadership, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::link::{Asked, Current, Link};
+use crate::link::{Current, Link, RequestKind};
 use crate::meta::Meta;
 use crate::wire::{Keys, Write};
 
@@ -48,14 +48,14 @@ impl Inner {
     /// A linearizable read.
     pub async fn range(&self, key: &[u8], options: &GetOptions) -> Result<GetResponse, StoreError> {
         let call = |current: Arc<Current>| async move { current.kv.clone().get(key, Some(options.clone())).await };
-        self.link.call(self.deadline(), Asked::Read, call).await
+        self.link.call(self.deadline(), RequestKind::Read, call).await
     }
 
     /// Sends a transaction that may write.
     pub async fn write(&self, write: Write, deadline: Instant) -> Result<TxnResponse, StoreError> {
         let txn = &write.txn;
         let call = |current: Arc<Current>| async move { current.kv.clone().txn(txn.clone()).await };
-        self.link.call(deadline, Asked::Write { ops: write.ops, bytes: write.bytes }, call).await
+        self.link.call(deadline, RequestKind::Write { ops: write.ops, bytes: write.bytes }, call).await
     }
 }
 

@@ -24,11 +24,11 @@ use crate::meta::Meta;
 use crate::wire::{Key, decode_audit, header, key_value, revision, signed};
 
 /// The timeout for starting a watch and for progress requests.
-const SILENCE: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before a broken watch is restarted.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The interval between progress requests, which etcd ignores while it is sending older events.
-pub(crate) const ASK_EVERY: Duration = Duration::from_millis(50);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// Keys per page of a resync, if they fit in one response.
 const PAGE: i64 = 1000;
 
@@ -38,7 +38,7 @@ pub(crate) async fn run(inner: Arc<Inner>) {
         if let Err(error) = follow(&inner).await {
             tracing::warn!(error = %fluvial_model::causes::chain(&error), "etcd watch was interrupted");
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -63,7 +63,7 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
     }
     let here = inner.replica.revision();
     if meta.at < here {
-        return Err(went_back(here, meta.at));
+        return Err(revision_decreased(here, meta.at));
     }
     let source = inner.source(cluster);
     if inner.replica.source() != source {
@@ -83,7 +83,7 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
 }
 
 /// The error for an etcd whose revision has decreased.
-pub(crate) fn went_back(from: Revision, to: Revision) -> StoreError {
+pub(crate) fn revision_decreased(from: Revision, to: Revision) -> StoreError {
     let what =
         format!("etcd went back from revision {from} to {to}: restore it with --bump-revision and --mark-compacted");
     StoreError::unavailable(what)
@@ -101,7 +101,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
             inner.caught_up.send_if_modified(|caught_up| !std::mem::replace(caught_up, true));
         }
         let behind = !*inner.caught_up.borrow();
-        let silent_at = unanswered.map(|since| since + SILENCE);
+        let silent_at = unanswered.map(|since| since + IDLE_TIMEOUT);
         let answer = tokio::select! {
             answer = answers.message() => answer,
             changed = asked.changed() => {
@@ -113,7 +113,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
                 continue;
             }
             // Request progress here too: after a start there may be no reader to request it.
-            () = tokio::time::sleep(ASK_EVERY), if behind => {
+            () = tokio::time::sleep(PROGRESS_INTERVAL), if behind => {
                 request_progress(&mut requests).await;
                 unanswered.get_or_insert_with(Instant::now);
                 continue;
@@ -130,7 +130,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
             tracing::warn!(
                 at = started.0,
                 begins = missed.0,
-                "etcd has forgotten what this hub missed: it reads all anew"
+                "etcd has compacted revisions that this hub missed; resyncing"
             );
             return fill(inner, source).await;
         }
@@ -143,7 +143,7 @@ async fn watch(inner: &Inner, current: &Current, source: &str, newest: Revision)
 
 /// Requests a progress notification. A failure shows on the response stream, as an error or as silence.
 async fn request_progress(requests: &mut WatchRequestSender) {
-    let _ = timeout(ASK_EVERY, requests.request_progress()).await;
+    let _ = timeout(PROGRESS_INTERVAL, requests.request_progress()).await;
 }
 
 async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<WatchStream, StoreError> {
@@ -154,7 +154,7 @@ async fn begin(inner: &Inner, current: &Current, after: Revision) -> Result<Watc
         .with_progress_notify()
         .with_fragment();
     let mut client = inner.link.watch_client(current, inner.deadline()).await?;
-    let stream = timeout(SILENCE, client.watch(key, Some(options))).await;
+    let stream = timeout(IDLE_TIMEOUT, client.watch(key, Some(options))).await;
     let stream = stream.map_err(|_| StoreError::unavailable("etcd did not start the watch in time"))?;
     stream.map_err(|error| StoreError::unavailable(format!("the watch was refused: {}", status(error).message())))
 }
@@ -244,7 +244,7 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
             if at == 0 {
                 let header = header(page.header())?;
                 if inner.source(header.cluster_id()) != source {
-                    return Err(StoreError::unavailable("etcd became another cluster while it was read"));
+                    return Err(StoreError::unavailable("the etcd cluster was replaced during the read"));
                 }
                 at = header.revision();
             }

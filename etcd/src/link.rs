@@ -32,7 +32,7 @@ const READ: Duration = Duration::from_secs(3);
 /// The delay before retrying a call that certainly had no effect.
 const PAUSE: Duration = Duration::from_millis(50);
 /// etcd disconnects clients that ping more often than every 5 s.
-const PING_EVERY: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum response size. Resync pages shrink until they fit. Watch responses are fragmented at etcd's request
 /// limit, which is 1.5 MiB by default and rarely above 10.
@@ -81,7 +81,7 @@ enum Fault {
 
 /// The kind of request, which determines how it can be retried.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Asked {
+pub(crate) enum RequestKind {
     /// Safe to retry on any member.
     Read,
     /// A write, with its number of operations and its size.
@@ -138,7 +138,7 @@ impl Link {
             }
             client => client,
         };
-        client.map_err(|error| match fault(&status(error), Asked::Read) {
+        client.map_err(|error| match fault(&status(error), RequestKind::Read) {
             Fault::Refused(error) => Fault::Refused(error),
             Fault::Unknown(why) | Fault::Token(why) | Fault::NotDone(why) => Fault::NotDone(why),
         })
@@ -171,11 +171,11 @@ impl Link {
 
     /// A connection for a long-lived stream.
     pub async fn connection(&self, deadline: Instant) -> Result<Arc<Current>, StoreError> {
-        self.call(deadline, Asked::Read, |current| async move { Ok(current) }).await
+        self.call(deadline, RequestKind::Read, |current| async move { Ok(current) }).await
     }
 
     /// Retries `call` until it succeeds, a retry would be unsafe, or the deadline passes.
-    pub async fn call<T, F, Fut>(&self, deadline: Instant, asked: Asked, call: F) -> Result<T, StoreError>
+    pub async fn call<T, F, Fut>(&self, deadline: Instant, asked: RequestKind, call: F) -> Result<T, StoreError>
     where
         F: Fn(Arc<Current>) -> Fut,
         Fut: Future<Output = Result<T, Error>>,
@@ -186,8 +186,8 @@ impl Link {
                 Ok(current) => {
                     let number = current.number;
                     let until = match asked {
-                        Asked::Read => deadline.min(Instant::now() + READ),
-                        Asked::Write { .. } => deadline,
+                        RequestKind::Read => deadline.min(Instant::now() + READ),
+                        RequestKind::Write { .. } => deadline,
                     };
                     let fault = match timeout_at(until, Box::pin(call(current))).await {
                         Ok(Ok(done)) => return Ok(done),
@@ -204,7 +204,9 @@ impl Link {
             };
             let reason = match (fault, asked) {
                 (Fault::Refused(error), _) => return Err(error),
-                (Fault::Unknown(reason), Asked::Write { .. }) => return Err(StoreError::UnknownOutcome { reason }),
+                (Fault::Unknown(reason), RequestKind::Write { .. }) => {
+                    return Err(StoreError::UnknownOutcome { reason });
+                }
                 (Fault::NotDone(reason) | Fault::Unknown(reason) | Fault::Token(reason), _) => reason,
             };
             if Instant::now() + PAUSE > deadline {
@@ -222,7 +224,7 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
     // The connector below does TLS itself, but requests must still say `https`: only then does etcd take the user from
     // the client certificate.
     let mut endpoint = Endpoint::from_shared(format!("http://{authority}"))?
-        .http2_keep_alive_interval(PING_EVERY)
+        .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
     if let Ok(origin) = format!("{scheme}://{authority}").parse() {
@@ -266,7 +268,7 @@ pub(crate) fn status(error: Error) -> Status {
 }
 
 /// Classifies an etcd error by its message, as etcd's own client does.
-fn fault(status: &Status, asked: Asked) -> Fault {
+fn fault(status: &Status, asked: RequestKind) -> Fault {
     let message = status.message();
     let mentions = |text: &str| message.contains(text);
     if never_sent(status) {
@@ -284,7 +286,7 @@ fn fault(status: &Status, asked: Asked) -> Fault {
     if mentions("decoded message length too large") {
         return Fault::Refused(StoreError::TooLarge { what: "etcd's answer", size: MAX_ANSWER + 1, limit: MAX_ANSWER });
     }
-    if let Asked::Write { ops, bytes } = asked {
+    if let RequestKind::Write { ops, bytes } = asked {
         if mentions("request is too large") || mentions("message larger than max") {
             let what = "the transaction";
             return Fault::Refused(StoreError::TooLarge { what, size: bytes, limit: REQUEST_BYTES });
@@ -311,7 +313,7 @@ fn fault(status: &Status, asked: Asked) -> Fault {
 mod tests {
     use super::*;
 
-    const WRITE: Asked = Asked::Write { ops: 200, bytes: 2_000_000 };
+    const WRITE: RequestKind = RequestKind::Write { ops: 200, bytes: 2_000_000 };
 
     #[test]
     fn only_definite_failures_are_classified_as_not_applied() {

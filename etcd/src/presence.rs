@@ -16,22 +16,22 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::Inner;
-use crate::link::{Asked, Current};
+use crate::link::{Current, RequestKind};
 use crate::meta::{HubEntry, Leader};
 use crate::wire::{Write, absent, delete, put, unchanged};
 
 /// The lease's TTL, comfortably longer than an etcd election (1 to 2 s).
 const LEASE: Duration = Duration::from_secs(5);
 /// The keep-alive interval.
-const KEEP_EVERY: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The keep-alive timeout.
-const KEEP_WITHIN: Duration = Duration::from_millis(1500);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A leader steps down this long before its lease can expire.
 const MARGIN: Duration = Duration::from_secs(1);
 /// The pause before a lease is asked for again.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The timeout for revoking the lease at shutdown.
-const GIVE_BACK: Duration = Duration::from_secs(2);
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps this hub's lease until told to stop.
 pub(crate) async fn run(inner: Arc<Inner>, cancel: CancellationToken) {
@@ -40,7 +40,7 @@ pub(crate) async fn run(inner: Arc<Inner>, cancel: CancellationToken) {
             tracing::warn!(error = %fluvial_model::causes::chain(&error), "this hub lost its etcd lease");
         }
         publish(&inner, None);
-        let _ = cancel.run_until_cancelled(tokio::time::sleep(AGAIN)).await;
+        let _ = cancel.run_until_cancelled(tokio::time::sleep(RETRY_DELAY)).await;
     }
 }
 
@@ -54,7 +54,7 @@ async fn hold(inner: &Inner, cancel: &CancellationToken) -> Result<(), StoreErro
     if held.is_ok() {
         let call = |current: Arc<Current>| async move { current.leases.clone().revoke(lease).await };
         // If revoking fails, the lease expires anyway.
-        let _ = inner.link.call(Instant::now() + GIVE_BACK, Asked::Read, call).await;
+        let _ = inner.link.call(Instant::now() + REVOKE_TIMEOUT, RequestKind::Read, call).await;
     }
     held
 }
@@ -66,7 +66,7 @@ async fn keep(
     cancel: &CancellationToken,
 ) -> Result<(), StoreError> {
     register(inner, lease, *good_until).await?;
-    let mut tick = tokio::time::interval(KEEP_EVERY);
+    let mut tick = tokio::time::interval(KEEP_ALIVE_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut meta = inner.meta.subscribe();
     loop {
@@ -83,7 +83,7 @@ async fn keep(
             _ = tick.tick() => {
                 let asked_at = Instant::now();
                 // Do not wait past the lease's expiry, or this hub would stay leader without one.
-                match keep_alive(inner, lease, (asked_at + KEEP_WITHIN).min(*good_until)).await {
+                match keep_alive(inner, lease, (asked_at + KEEP_ALIVE_TIMEOUT).min(*good_until)).await {
                     Ok(true) => *good_until = asked_at + LEASE - MARGIN,
                     Ok(false) => return Err(StoreError::unavailable("etcd has ended the lease")),
                     Err(error) if Instant::now() >= *good_until => return Err(error),
@@ -98,7 +98,7 @@ async fn grant(inner: &Inner) -> Result<i64, StoreError> {
     let ttl = i64::try_from(LEASE.as_secs()).unwrap_or(5);
     let call = |current: Arc<Current>| async move { current.leases.clone().grant(ttl, None).await };
     // Safe to retry: a lease whose grant response was lost simply expires.
-    Ok(inner.link.call(inner.deadline(), Asked::Read, call).await?.id())
+    Ok(inner.link.call(inner.deadline(), RequestKind::Read, call).await?.id())
 }
 
 /// Renews the lease, and returns whether it is still valid.
@@ -111,7 +111,7 @@ async fn keep_alive(inner: &Inner, lease: i64, deadline: Instant) -> Result<bool
             Err(error) => Err(error),
         }
     };
-    inner.link.call(deadline, Asked::Read, call).await
+    inner.link.call(deadline, RequestKind::Read, call).await
 }
 
 /// Writes this hub's member entry.

@@ -15,13 +15,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::context::{Inner, Reads, Waiting};
-use crate::follow::{ASK_EVERY, went_back};
+use crate::follow::{PROGRESS_INTERVAL, revision_decreased};
 use crate::wire::{header, revision};
 
 /// Reads that wait; when it is full, callers wait. Four times the 1,024 readers of a large fleet.
 const QUEUE: usize = 4096;
 /// How long to wait for events before requesting progress: longer than their latency on a local network.
-const EVENTS_WITHIN: Duration = Duration::from_millis(3);
+const EVENT_TIMEOUT: Duration = Duration::from_millis(3);
 
 pub(crate) fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
     mpsc::channel(QUEUE)
@@ -48,7 +48,7 @@ pub(crate) async fn barrier(inner: &Inner) -> Result<(), StoreError> {
 
 async fn applied(inner: &Inner, newest: Revision, deadline: Instant) -> Result<(), StoreError> {
     let mut revisions = inner.replica.revisions();
-    let mut patience = EVENTS_WITHIN;
+    let mut patience = EVENT_TIMEOUT;
     loop {
         match timeout(patience, revisions.wait_for(|revision| *revision >= newest)).await {
             Ok(Ok(_)) => return Ok(()),
@@ -57,7 +57,7 @@ async fn applied(inner: &Inner, newest: Revision, deadline: Instant) -> Result<(
                 return Err(StoreError::unavailable("this hub's catalog is too far behind etcd"));
             }
             Err(_) => {
-                patience = ASK_EVERY;
+                patience = PROGRESS_INTERVAL;
                 inner.asked.send_replace(());
             }
         }
@@ -83,7 +83,7 @@ pub(crate) async fn newest(inner: &Inner) -> Result<Revision, StoreError> {
     let header = header(answer.header())?;
     let (newest, here) = (revision(header.revision()), inner.replica.revision());
     if newest < here {
-        return Err(went_back(here, newest));
+        return Err(revision_decreased(here, newest));
     }
     let source = inner.replica.source();
     if !source.is_empty() && source != inner.source(header.cluster_id()) {

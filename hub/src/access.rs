@@ -1,6 +1,6 @@
 //! ① Authorization. A request is denied unless a rule allows it.
 //!
-//! Deliberately absent: the rules themselves ([`Rights`] holds the stored ones) and authentication, which the server
+//! Deliberately absent: the rules themselves ([`AuthorizationCache`] holds the stored ones) and authentication, which the server
 //! does.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use secrecy::{ExposeSecret as _, SecretString};
 use thiserror::Error;
 
 use crate::oidc::Problem;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::status::ApiError;
 
 /// The identity from the certificate or token, or `None` if anonymous. Present in every request's extensions.
@@ -54,7 +54,7 @@ impl Bearer {
     ///
     /// # Errors
     /// 401 if it is not.
-    pub fn check(&self, rights: &Rights, now: Timestamp) -> Result<(), ApiError> {
+    pub fn check(&self, rights: &AuthorizationCache, now: Timestamp) -> Result<(), ApiError> {
         let refused = |message: String| Err(ApiError::TokenRefused { message });
         match &self.proof {
             Proof::Own(token) => match rights.authenticate(token.expose_secret(), now) {
@@ -135,7 +135,7 @@ pub enum Denied {
 ///
 /// # Errors
 /// If no rule allows it.
-pub fn authorize(rights: &Rights, caller: &Caller, verb: Verb, on: ActionTarget<'_>) -> Result<(), Denied> {
+pub fn authorize(rights: &AuthorizationCache, caller: &Caller, verb: Verb, on: ActionTarget<'_>) -> Result<(), Denied> {
     let action = Action { verb: verb.as_str(), on };
     match (&caller.0, caller.who()) {
         (_, Some(who)) => {
@@ -168,11 +168,14 @@ mod tests {
     fn only_users_have_access() {
         for identity in [Identity::Cluster { name: "a".into() }, Identity::Hub { id: 1 }] {
             for on in [DATASETS, ActionTarget::Path("/apis")] {
-                let denied = authorize(&Rights::default(), &Caller(Some(identity.clone())), Verb::Get, on);
+                let denied = authorize(&AuthorizationCache::default(), &Caller(Some(identity.clone())), Verb::Get, on);
                 assert!(matches!(denied, Err(Denied::NotAUser { .. })), "{denied:?}");
             }
         }
-        assert_eq!(authorize(&Rights::default(), &Caller::default(), Verb::Get, DATASETS), Err(Denied::Anonymous));
+        assert_eq!(
+            authorize(&AuthorizationCache::default(), &Caller::default(), Verb::Get, DATASETS),
+            Err(Denied::Anonymous)
+        );
     }
 
     #[test]
@@ -183,10 +186,11 @@ mod tests {
             (&[], ActionTarget::Path("/apis"), false),
             (&["team", "system:authenticated"], DATASETS, false),
         ] {
-            let found = authorize(&Rights::default(), &user(groups), Verb::Get, on).is_ok();
+            let found = authorize(&AuthorizationCache::default(), &user(groups), Verb::Get, on).is_ok();
             assert_eq!(found, expected, "{groups:?} {on:?}");
         }
-        let denied = authorize(&Rights::default(), &user(&[]), Verb::List, DATASETS).unwrap_err().to_string();
+        let denied =
+            authorize(&AuthorizationCache::default(), &user(&[]), Verb::List, DATASETS).unwrap_err().to_string();
         let kubernetes =
             r#"User "ann" cannot list resource "datasets" in API group "data.fluid.io" in the namespace "a""#;
         assert_eq!(denied, kubernetes);

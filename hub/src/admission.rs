@@ -33,7 +33,7 @@ use crate::revocations::revoke_user;
 /// Held by every namespace until its contents are gone.
 pub const NAMESPACE_FINALIZER: &str = "fluvial.io/namespace-contents";
 /// Maximum number of names suggested in an error.
-const MOST_NAMES: usize = 10;
+const MAX_NAMES: usize = 10;
 
 /// Preconditions and additional writes for the transaction that stores the object.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -287,13 +287,14 @@ async fn require<R: Resource>(
         return Ok(Some(found.object));
     }
     let prefix = R::INFO.key(namespace, "");
-    let request = ListRequest { prefix, limit: Some(MOST_NAMES), ..ListRequest::default() };
+    let request = ListRequest { prefix, limit: Some(MAX_NAMES), ..ListRequest::default() };
     let listing = objects.store.list(request).await?;
     let mut names: Vec<&str> = listing.items.iter().filter_map(|kv| kv.key.rsplit('/').next()).collect();
     if listing.more {
         names.push("…");
     }
-    let there = if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
-    errors.push_as(Cause::NotFound, at, format!("no {} named {}; {there}", R::INFO.kind, printable(name)));
+    let existing =
+        if names.is_empty() { "there are none".to_owned() } else { format!("there are: {}", names.join(", ")) };
+    errors.push_as(Cause::NotFound, at, format!("no {} named {}; {existing}", R::INFO.kind, printable(name)));
     Ok(None)
 }

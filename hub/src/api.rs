@@ -7,7 +7,7 @@
 //! Invariants: unauthenticated callers get only probes and the version; every replica serves every call; every error is
 //! a `Status`.
 //!
-//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`Rights`](crate::rights::Rights) to the
+//! Deliberately absent: TLS and authentication (the server attaches a [`Caller`] and the current [`AuthorizationCache`](crate::rights::AuthorizationCache) to the
 //! request).
 
 pub mod body;

@@ -1,20 +1,20 @@
 //! Turns requests into audit log entries (`model::audit`).
 //!
 //! A mutation carries its entry in its own transaction, so both commit or neither: [`Objects::recorded`] returns a
-//! store that adds it. Audited requests that change nothing (denials, failed writes, Secret reads) go to [`Notes`],
+//! store that adds it. Audited requests that change nothing (denials, failed writes, Secret reads) go to [`AuditBuffer`],
 //! which coalesces similar entries and appends them within seconds.
 //!
 //! Invariants: an entry holds the caller, address, target and outcome, never a value; the buffer size and write rate of
-//! [`Notes`] are bounded under any load; all entries of one request share a request id.
+//! [`AuditBuffer`] are bounded under any load; all entries of one request share a request id.
 //!
-//! After a burst, [`Notes`] writes 2 entries a second for callers with a certificate and 1 every 4 seconds for those
+//! After a burst, [`AuditBuffer`] writes 2 entries a second for callers with a certificate and 1 every 4 seconds for those
 //! without (see `Rate`). A day-long flood thus yields at most 194,400 entries, a fifth of the log's capacity, and costs
 //! a hub one write a second.
 //!
 //! Deliberately absent: agents' work reports and the hub's housekeeping, which are not API requests.
 
+mod buffer;
 pub(crate) mod call;
-mod notes;
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use fluvial_model::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, Failure, Leadership, ListRequest, Listing, Store, StoreError, Watch};
 use jiff::Timestamp;
 
-pub use self::notes::Notes;
+pub use self::buffer::AuditBuffer;
 use crate::access::Caller;
 use crate::clock::SharedClock;
 use crate::objects::Objects;

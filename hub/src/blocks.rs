@@ -1,12 +1,12 @@
 //! The manifest block store: this hub's disk, falling back to other hubs on a miss.
 //!
-//! Agents push a version's blocks before reporting its root; `views` lists and compares trees from them; [`keep`]
+//! Agents push a version's blocks before reporting its root; `views` lists and compares trees from them; [`maintenance`]
 //! replicates them between hubs and garbage-collects them.
 //!
 //! Invariants: a block is named by its BLAKE3 hash, verified on every write and read; a corrupt block is deleted and
 //! fetched again; readers never see a partial block. A block's mtime is when it was last put or asked for.
 
-pub mod keep;
+pub mod maintenance;
 
 use std::collections::HashSet;
 use std::fs;
@@ -90,8 +90,8 @@ struct CompleteSubtrees {
     blocks: HashSet<BlockHash>,
 }
 
-/// Lifetime of the complete-subtree cache. Well below [`keep::KEEP`], because a cache hit does not touch the blocks.
-const WHOLE_FOR: Duration = Duration::from_secs(3600);
+/// Lifetime of the complete-subtree cache. Well below [`maintenance::GRACE_PERIOD`], because a cache hit does not touch the blocks.
+const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
 /// Capacity of the complete-subtree cache: 3 MiB.
 const WHOLE_BLOCKS: usize = 65_536;
 
@@ -267,7 +267,7 @@ impl Inner {
     fn is_whole(&self, hash: BlockHash, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
         {
             let mut whole = self.whole();
-            if whole.since.elapsed() > WHOLE_FOR || whole.blocks.len() > WHOLE_BLOCKS {
+            if whole.since.elapsed() > COMPLETE_CACHE_TTL || whole.blocks.len() > WHOLE_BLOCKS {
                 *whole = CompleteSubtrees { since: Instant::now(), blocks: HashSet::new() };
             }
         }
@@ -363,7 +363,7 @@ impl Inner {
 /// A block's children.
 pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
     fluvial_model::manifest::decode(data).map(|node| node.below()).unwrap_or_else(|error| {
-        tracing::warn!(%error, "what is below a block of a manifest cannot be read");
+        tracing::warn!(%error, "the children of a manifest block cannot be read");
         Vec::new()
     })
 }

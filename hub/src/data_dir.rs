@@ -290,7 +290,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// If it cannot be read.
-    pub fn kept_key(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
+    pub fn stored_key(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
         let path = self.kept(key, id);
         if path.exists() { Ok(Some(files::read_secret(&path)?)) } else { Ok(None) }
     }
@@ -299,7 +299,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// If the write fails.
-    pub fn keep_key(&self, key: SharedKey, id: &str, secret: &SecretString) -> Result<(), DataDirError> {
+    pub fn store_key(&self, key: SharedKey, id: &str, secret: &SecretString) -> Result<(), DataDirError> {
         let path = self.file("keys");
         fs::create_dir_all(&path).map_err(|source| DataDirError::Create { path, source })?;
         Ok(files::write_secret(&self.kept(key, id), secret)?)

@@ -52,7 +52,7 @@ pub enum RunError {
     },
     #[error("opening the blocks")]
     Blocks(#[source] BlockError),
-    #[error("\"{address}\" is not a valid address of a hub: write HOST:PORT")]
+    #[error("\"{address}\" is not a valid hub address: write HOST:PORT")]
     Address { address: String },
     #[error("invalid join token")]
     Token(#[source] fluvial_certs::token::Error),

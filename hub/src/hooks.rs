@@ -1,7 +1,7 @@
 //! ① Webhook for object store change notifications: `POST …/namespaces/NS/sourcehooks/NAME/notifications`.
 //!
 //! Callers authenticate with the SourceHook's bearer token instead of a certificate. A notification is counted in the
-//! status of each affected dataset ([`rescan::notice`]); the planner then rescans their sources to find what changed.
+//! status of each affected dataset ([`rescan::record_change`]); the planner then rescans their sources to find what changed.
 //! Stores call once per object, so one task batches the queued notifications and lists each namespace once per batch.
 //!
 //! Invariants: a notification is acknowledged only once stored, and retrying it repeats no work; callers without a
@@ -61,8 +61,8 @@ pub fn router(
     rest: Router,
 ) -> (Router, impl Future<Output = ()> + Send + 'static) {
     let (notices, waiting) = mpsc::channel(WAITING);
-    let keeping = keep(objects.clone(), waiting);
-    let routes = Router::new().route(ROUTE, post(notified)).route(events::ROUTE, post(events::heard));
+    let keeping = store_notifications(objects.clone(), waiting);
+    let routes = Router::new().route(ROUTE, post(notified)).route(events::ROUTE, post(events::record_events));
     let router = routes.with_state(Hooks { objects, clock, notices }).fallback_service(rest);
     (router, keeping)
 }
@@ -77,11 +77,11 @@ async fn notified(
     let mut hook = hooks.known_caller(&namespace, &name, &headers, &uri).await?;
     let body = read(body).await?;
     let message = serde_json::from_slice(&body)
-        .map_err(|error| ApiError::BadRequest(format!("the notification is no JSON: {error}")))?;
+        .map_err(|error| ApiError::BadRequest(format!("the notification is not valid JSON: {error}")))?;
     if let Some(url) = subscription_url(&message) {
         // The hub never calls a URL that a request names. This message is recorded however recent the last one is.
         hook.object.status.get_or_insert_default().called_time = None;
-        hooks.note(hook, &format!("to confirm the SNS subscription, open {url}")).await;
+        hooks.record_call(hook, &format!("to confirm the SNS subscription, open {url}")).await;
         return Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": [] })));
     }
     let changed =
@@ -93,12 +93,12 @@ async fn notified(
         [] => format!("about {about}: no dataset of the namespace is mounted there"),
         names => format!("about {about}: datasets {}", names.join(", ")),
     };
-    hooks.note(hook, &received).await;
+    hooks.record_call(hook, &received).await;
     Ok(json_response(StatusCode::OK, &serde_json::json!({ "datasets": datasets })))
 }
 
 /// Stores queued notifications in batches until the channel closes.
-async fn keep(objects: Objects, mut waiting: mpsc::Receiver<Notice>) {
+async fn store_notifications(objects: Objects, mut waiting: mpsc::Receiver<Notice>) {
     let mut together = Vec::with_capacity(WAITING);
     while waiting.recv_many(&mut together, WAITING).await > 0 {
         let mut by_namespace: BTreeMap<String, Vec<Notice>> = BTreeMap::new();
@@ -144,7 +144,7 @@ async fn count(
             let numbers: Vec<usize> = notices.iter().enumerate().filter(about).map(|(index, _)| index).collect();
             if !numbers.is_empty() {
                 let name = dataset.object.metadata.name.clone();
-                notice(objects, dataset).await?;
+                record_change(objects, dataset).await?;
                 concerned.push((name, numbers));
             }
         }
@@ -156,12 +156,12 @@ async fn count(
 }
 
 /// Counts a change for one dataset.
-async fn notice(objects: &Objects, mut dataset: Stored<Dataset>) -> Result<(), ObjectError> {
+async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>) -> Result<(), ObjectError> {
     let (namespace, name) = (dataset.object.metadata.namespace.clone(), dataset.object.metadata.name.clone());
     for _ in 0..MAX_ATTEMPTS {
         // A dataset without a status will be scanned anyway.
         let Some(status) = &mut dataset.object.status else { return Ok(()) };
-        if !rescan::notice(status) {
+        if !rescan::record_change(status) {
             return Ok(());
         }
         let value = objects.encode(&dataset.object)?;

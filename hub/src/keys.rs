@@ -35,7 +35,7 @@ use crate::vault::{DataKey, KEY_BYTES, Vault, key_id};
 /// Store prefix of all key rotation state.
 pub const KEYS: &str = "/system/keys/";
 /// Store prefix of the hubs' key reports.
-pub const HELD: &str = "/system/keys/held/";
+pub const KEY_REPORTS: &str = "/system/keys/held/";
 
 /// Store key of a rotation, as JSON of [`Rotation`].
 #[must_use]
@@ -46,7 +46,7 @@ pub fn rotation_key(key: SharedKey) -> String {
 /// Store key of a hub's key report, as a JSON map from [`SharedKey`] to a `Holding`.
 #[must_use]
 pub fn holding_key(hub: u64) -> String {
-    format!("{HELD}{hub}")
+    format!("{KEY_REPORTS}{hub}")
 }
 
 /// Why a key could not be activated or rotated.
@@ -60,7 +60,7 @@ pub enum KeyError {
     Authority(#[source] fluvial_certs::authority::Error),
     #[error("no hub provided the {key} key {id}")]
     Nowhere { key: SharedKey, id: String },
-    #[error("what is kept as the {key} key {id} is none")]
+    #[error("the stored {key} key {id} is invalid")]
     Damaged { key: SharedKey, id: String },
     #[error("the hub's certificate")]
     Certificate(#[source] Box<crate::error::RunError>),
@@ -147,7 +147,7 @@ impl Keys {
     /// If it cannot be read.
     pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
         if self.in_use(key)? != id {
-            return self.home.kept_key(key, id);
+            return self.home.stored_key(key, id);
         }
         Ok(Some(match key {
             SharedKey::Authority => self.trust.borrow().issuing.key_pem(),
@@ -180,7 +180,7 @@ impl Keys {
                 (key_id(&next), data_key_text(&next), String::new())
             }
         };
-        self.home.keep_key(key, &next, &secret).map_err(internal)?;
+        self.home.store_key(key, &next, &secret).map_err(internal)?;
         let rotation = Rotation::begin(former, next, certificates, now);
         let value = serde_json::to_vec(&rotation).map_err(internal)?;
         match objects.store.txn(Txn::create(rotation_key(key), value)).await? {
@@ -209,7 +209,8 @@ pub async fn stored(objects: &Objects, key: SharedKey) -> Result<Option<(Rotatio
     let at = rotation_key(key);
     let Some(kv) = objects.store.get(&at, Consistency::Linearizable).await? else { return Ok(None) };
     let rotation = serde_json::from_slice(&kv.value);
-    let rotation = rotation.map_err(|_| StoreError::Corrupt { what: format!("{at} holds no rotation") })?;
+    let rotation =
+        rotation.map_err(|_| StoreError::Corrupt { what: format!("{at} holds an invalid rotation record") })?;
     Ok(Some((rotation, kv.mod_revision)))
 }
 

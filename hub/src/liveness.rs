@@ -19,7 +19,7 @@ pub struct Liveness {
 
 impl Liveness {
     /// Records that `cluster` was seen `age` ago, unless it was seen more recently.
-    pub fn heard(&self, cluster: &str, age: Duration) {
+    pub fn record_heartbeat(&self, cluster: &str, age: Duration) {
         let Some(at) = Instant::now().checked_sub(age) else { return };
         let mut heard = self.table();
         match heard.get_mut(cluster) {
@@ -32,7 +32,7 @@ impl Liveness {
 
     /// How long ago `cluster` was last heard from; nothing if never since this hub started.
     #[must_use]
-    pub fn silence(&self, cluster: &str) -> Option<Duration> {
+    pub fn time_since_heartbeat(&self, cluster: &str) -> Option<Duration> {
         self.table().get(cluster).map(Instant::elapsed)
     }
 
@@ -61,17 +61,17 @@ mod tests {
     #[test]
     fn last_seen_never_moves_backwards() {
         let liveness = Liveness::default();
-        assert_eq!(liveness.silence("a"), None);
-        liveness.heard("a", Duration::ZERO);
-        liveness.heard("a", Duration::from_secs(20));
-        assert!(liveness.silence("a").unwrap() < Duration::from_secs(10));
+        assert_eq!(liveness.time_since_heartbeat("a"), None);
+        liveness.record_heartbeat("a", Duration::ZERO);
+        liveness.record_heartbeat("a", Duration::from_secs(20));
+        assert!(liveness.time_since_heartbeat("a").unwrap() < Duration::from_secs(10));
     }
 
     #[test]
     fn within_returns_only_recently_seen_clusters() {
         let liveness = Liveness::default();
-        liveness.heard("near", Duration::from_secs(1));
-        liveness.heard("far", Duration::from_secs(100));
+        liveness.record_heartbeat("near", Duration::from_secs(1));
+        liveness.record_heartbeat("far", Duration::from_secs(100));
         let names: Vec<_> = liveness.within(Duration::from_secs(60)).into_iter().map(|(name, _)| name).collect();
         assert_eq!(names, ["near"]);
     }

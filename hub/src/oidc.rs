@@ -2,7 +2,7 @@
 //!
 //! Signing keys are fetched on demand and cached, so a provider outage does not lock out tokens signed with known keys.
 //!
-//! Invariants: only asymmetric signatures are accepted; a provider is contacted at most once per [`ASK_EVERY`],
+//! Invariants: only asymmetric signatures are accepted; a provider is contacted at most once per [`MIN_FETCH_INTERVAL`],
 //! whatever tokens arrive; its responses are limited in size and time.
 //!
 //! Deliberately absent: claim validation (`model`), login (done by the client), and introspection.
@@ -25,14 +25,14 @@ use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 
 /// Minimum interval between key fetches, even if tokens with unknown keys keep arriving.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// Key cache TTL, so that a retired key is not trusted forever.
-const FRESH: Duration = Duration::from_secs(10 * 60);
+const CACHE_TTL: Duration = Duration::from_secs(10 * 60);
 /// Timeout for one request to a provider.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a provider's response.
 const MAX_ANSWER: usize = 256 * 1024;
 /// Maximum token length: about the size limit of a header.
@@ -109,7 +109,12 @@ impl Providers {
     ///
     /// # Errors
     /// See [`Problem`].
-    pub async fn authenticate(&self, rights: &Rights, token: &str, now: Timestamp) -> Result<OidcIdentity, Problem> {
+    pub async fn authenticate(
+        &self,
+        rights: &AuthorizationCache,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<OidcIdentity, Problem> {
         if token.len() > MAX_TOKEN {
             return Err(Problem::Unknown);
         }
@@ -152,8 +157,8 @@ impl Providers {
         let mut keys = slot.lock().await;
         let now = Instant::now();
         let found = keys.set.as_ref().and_then(|set| find(set, kid, alg));
-        let stale = keys.fetched.is_none_or(|at| now.duration_since(at) >= FRESH);
-        let may_ask = keys.tried.is_none_or(|at| now.duration_since(at) >= ASK_EVERY);
+        let stale = keys.fetched.is_none_or(|at| now.duration_since(at) >= CACHE_TTL);
+        let may_ask = keys.tried.is_none_or(|at| now.duration_since(at) >= MIN_FETCH_INTERVAL);
         if (found.is_none() || stale) && may_ask {
             keys.tried = Some(now);
             match fetch(provider).await {
@@ -194,8 +199,8 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
         .https_only(true)
         .no_proxy()
         .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(ANSWER_WITHIN)
-        .timeout(ANSWER_WITHIN);
+        .connect_timeout(RESPONSE_TIMEOUT)
+        .timeout(RESPONSE_TIMEOUT);
     if !spec.ca_bundle.is_empty() {
         let roots = reqwest::Certificate::from_pem_bundle(spec.ca_bundle.as_bytes());
         builder = builder.tls_certs_only(roots.map_err(|error| format!("spec.caBundle: {error}"))?);
@@ -204,7 +209,7 @@ async fn fetch(provider: &IdentityProvider) -> Result<JwkSet, String> {
     let url = format!("{}/.well-known/openid-configuration", spec.issuer.trim_end_matches('/'));
     let discovery: Discovery = get(&client, &url).await?;
     if discovery.issuer != spec.issuer {
-        return Err(format!("{url} is about another issuer"));
+        return Err(format!("{url} describes a different issuer"));
     }
     get(&client, &discovery.jwks_uri).await
 }

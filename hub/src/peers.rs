@@ -31,7 +31,7 @@ use tonic::{Code, Status};
 /// How long a connection may take to be made, TLS included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keepalive interval and timeout; a missed ping causes a reconnect.
-const PING_EVERY: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// HTTP/2 flow control windows, matching the server's limits for hubs.
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
@@ -142,7 +142,7 @@ impl Dialler {
         // The scheme is http because the connector below makes the TLS connection itself.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|source| DialError::Endpoint { address: address.to_owned(), source })?
-            .http2_keep_alive_interval(PING_EVERY)
+            .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
@@ -261,12 +261,12 @@ impl Peers {
         &self,
         cluster: &str,
         ask: &v1::Ask,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Option<v1::AskReply>, Status> {
         for hub in self.others() {
             let Ok(mut client) = self.client(&hub) else { continue };
             let request = v1::AskAgentRequest { cluster: cluster.to_owned(), ask: Some(ask.clone()) };
-            match tokio::time::timeout(patience, client.ask_agent(request)).await {
+            match tokio::time::timeout(timeout, client.ask_agent(request)).await {
                 Ok(Ok(reply)) => return Ok(Some(reply.into_inner())),
                 Ok(Err(status)) if matches!(status.code(), Code::NotFound | Code::Unavailable) => {}
                 Ok(Err(status)) => return Err(status),
@@ -290,7 +290,7 @@ impl Peers {
         let Some(leader) = self.others().into_iter().find(|hub| hub.leader) else { return Ok(()) };
         let mut client = self.client(&leader).map_err(|error| Status::unavailable(error.to_string()))?;
         let result = tokio::time::timeout(SHORT, client.beats(v1::BeatsRequest { beats })).await;
-        result.map_err(|_| Status::deadline_exceeded("telling the leader took too long"))?.map(|_| ())
+        result.map_err(|_| Status::deadline_exceeded("the call to the leader timed out"))?.map(|_| ())
     }
 }
 

@@ -59,7 +59,7 @@ pub async fn run(context: PlannerContext, cancel: CancellationToken) {
             let outcome = tokio::select! {
                 () = cancel.cancelled() => return,
                 outcome = lead(&context) => outcome,
-                never = tidy(&context) => match never {},
+                never = housekeeping(&context) => match never {},
                 () = lost(leadership.clone(), term) => { info!(term, "planner stopping: another hub now leads"); continue },
             };
             if let Err(error) = outcome {
@@ -95,14 +95,14 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
     let mut all_new = informer.work_queue.backlog_len();
     info!(datasets = all_new, "informer cache synced with the store");
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         reconcile(context, &mut informer).await?;
         if all_new > 0 && informer.work_queue.backlog_len() == 0 {
             info!(datasets = std::mem::take(&mut all_new), took = ?leading.elapsed(), "all datasets were reconciled");
         }
         // Debounce for as long as the round took, so that at most half the time goes into plans that the next events
         // make obsolete.
-        let rested = tokio::time::Instant::now() + began.elapsed().min(MAX_DEBOUNCE);
+        let rested = tokio::time::Instant::now() + started.elapsed().min(MAX_DEBOUNCE);
         tokio::select! {
             biased;
             // Ticks come first, so that a constant event stream cannot starve liveness checks.
@@ -110,7 +110,7 @@ async fn lead(context: &PlannerContext) -> Result<(), ObjectError> {
                 // When rounds take over a second, a tick is always due. Apply events here too, or every plan would be
                 // stale and conflict forever.
                 catch_up(context, &mut informer, &mut watch, rested).await?;
-                cluster::judge(context, &informer, leading.elapsed()).await?;
+                cluster::update_liveness(context, &informer, leading.elapsed()).await?;
                 informer.enqueue_unfinished();
                 informer.enqueue_due(context.clock.now());
                 operations::expire(context, &informer).await?;
@@ -163,15 +163,15 @@ async fn reconcile(context: &PlannerContext, informer: &mut InformerCache) -> Re
     for name in informer.work_queue.take_repositories() {
         repository::reconcile(context, informer, &name).await?;
     }
-    let (began, mut untold) = (Instant::now(), Vec::new());
-    while began.elapsed() < TIME_SLICE {
+    let (started, mut unreported) = (Instant::now(), Vec::new());
+    while started.elapsed() < TIME_SLICE {
         let names = informer.work_queue.take_datasets(DATASETS);
         if names.is_empty() {
             break;
         }
-        untold.extend(dataset::reconcile(context, informer, names).await?);
+        unreported.extend(dataset::reconcile(context, informer, names).await?);
     }
-    for name in untold {
+    for name in unreported {
         informer.work_queue.dataset(name);
     }
     for name in informer.work_queue.take_storages() {
@@ -185,7 +185,7 @@ async fn reconcile(context: &PlannerContext, informer: &mut InformerCache) -> Re
 
 /// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
 /// millions of objects.
-async fn tidy(context: &PlannerContext) -> Infallible {
+async fn housekeeping(context: &PlannerContext) -> Infallible {
     let mut pause = GC_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;

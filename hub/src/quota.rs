@@ -20,7 +20,7 @@ use crate::objects::{ObjectError, Objects, Stored};
 use crate::status::{ApiError, Subject};
 
 /// Maximum quotas evaluated per namespace.
-const MOST: usize = 100;
+const MAX_QUOTAS: usize = 100;
 /// Objects that are read at once in order to count them.
 const PAGE: usize = 5_000;
 
@@ -53,12 +53,12 @@ async fn admit_by(
 ) -> Result<(Vec<Compare>, Vec<Op>), ApiError> {
     let (mut compares, mut ops) = (Vec::new(), Vec::new());
     for Stored { object: mut quota, revision } in in_namespace(objects, namespace, consistency).await? {
-        let Some(most) = quota.spec.objects.get(info.plural).copied() else { continue };
-        let there = count(objects, info, namespace, consistency).await?;
-        if there >= most {
+        let Some(max) = quota.spec.objects.get(info.plural).copied() else { continue };
+        let existing = count(objects, info, namespace, consistency).await?;
+        if existing >= max {
             let subject = Subject::new(info, name);
             let message = format!(
-                "{}forbidden: quota \"{}\" of namespace \"{namespace}\" allows {most} {}, and {there} are there",
+                "{}forbidden: quota \"{}\" of namespace \"{namespace}\" allows {max} {}, and {existing} are there",
                 subject.described(),
                 quota.metadata.name,
                 info.plural
@@ -66,7 +66,7 @@ async fn admit_by(
             return Err(ApiError::Forbidden { subject: Some(subject), message });
         }
         let status = quota.status.get_or_insert_default();
-        status.objects.insert(info.plural.to_owned(), there + 1);
+        status.objects.insert(info.plural.to_owned(), existing + 1);
         let key = quota.key();
         compares.push(Compare::UnchangedSince { key: key.clone(), revision });
         ops.push(Op::Put { key, value: objects.encode(&quota)? });
@@ -105,16 +105,16 @@ pub async fn charge(
 /// If the store is unavailable.
 pub async fn refresh(objects: &Objects) -> Result<(), ObjectError> {
     for Stored { object: mut quota, revision } in objects.list::<Quota>(Consistency::Linearizable).await? {
-        let mut there = BTreeMap::new();
+        let mut existing = BTreeMap::new();
         for plural in quota.spec.objects.keys() {
             if let Some(info) = counted(plural) {
-                there.insert(
+                existing.insert(
                     plural.clone(),
                     count(objects, info, &quota.metadata.namespace, Consistency::Linearizable).await?,
                 );
             }
         }
-        let status = Some(QuotaStatus { objects: there, ..quota.status.clone().unwrap_or_default() });
+        let status = Some(QuotaStatus { objects: existing, ..quota.status.clone().unwrap_or_default() });
         if quota.status != status {
             quota.status = status;
             // A conflict is left to the next round.
@@ -130,7 +130,8 @@ async fn in_namespace(
     consistency: Consistency,
 ) -> Result<Vec<Stored<Quota>>, ObjectError> {
     let prefix = Quota::INFO.namespace_prefix(namespace);
-    let request = ListRequest { prefix: prefix.clone(), limit: Some(MOST), consistency, ..ListRequest::default() };
+    let request =
+        ListRequest { prefix: prefix.clone(), limit: Some(MAX_QUOTAS), consistency, ..ListRequest::default() };
     let listing = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
     listing.items.iter().map(|kv| objects.decode(kv)).collect()
 }

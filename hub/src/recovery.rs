@@ -61,7 +61,7 @@ fn step(recovery: &Recovery, now: Timestamp) -> Step {
 ///
 /// # Errors
 /// If the store is unavailable or the record is corrupt.
-pub async fn under_way(objects: &Objects) -> Result<Option<(Recovery, fluvial_model::store::Revision)>, StoreError> {
+pub async fn in_progress(objects: &Objects) -> Result<Option<(Recovery, fluvial_model::store::Revision)>, StoreError> {
     let Some(stored) = objects.store.get(RECOVERY_KEY, Consistency::Linearizable).await? else { return Ok(None) };
     let recovery = serde_json::from_slice(&stored.value)
         .map_err(|_| StoreError::Corrupt { what: format!("{RECOVERY_KEY} holds an invalid recovery record") })?;
@@ -73,7 +73,7 @@ pub async fn under_way(objects: &Objects) -> Result<Option<(Recovery, fluvial_mo
 /// # Errors
 /// If the store is unavailable.
 pub async fn end(objects: &Objects) -> Result<bool, StoreError> {
-    while let Some((_, revision)) = under_way(objects).await? {
+    while let Some((_, revision)) = in_progress(objects).await? {
         if let TxnOutcome::Committed { .. } = objects.store.txn(Txn::delete(RECOVERY_KEY, revision)).await? {
             return Ok(true);
         }
@@ -104,7 +104,7 @@ pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sen
 
 /// Whether a recovery is under way.
 async fn once(objects: &Objects, clock: &SharedClock) -> Result<bool, StoreError> {
-    let Some((recovery, revision)) = under_way(objects).await? else { return Ok(false) };
+    let Some((recovery, revision)) = in_progress(objects).await? else { return Ok(false) };
     if !objects.store.leadership().borrow().is_self {
         return Ok(true);
     }

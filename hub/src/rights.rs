@@ -3,7 +3,7 @@
 //! Requests consult only this cache, so authorization costs no round trip. A change takes effect on each hub as soon as
 //! that hub applies it.
 //!
-//! Invariants: nothing is granted before the first sync; undecodable objects grant nothing; [`Rights::changed`] signals
+//! Invariants: nothing is granted before the first sync; undecodable objects grant nothing; [`AuthorizationCache::changed`] signals
 //! every change.
 //!
 //! Deliberately absent: the decisions (`model::access`) and certificates, which the TLS layer verifies.
@@ -74,18 +74,18 @@ impl AuthCache {
 
 /// The authorization cache, shared between clones.
 #[derive(Debug, Clone)]
-pub struct Rights {
+pub struct AuthorizationCache {
     known: Arc<RwLock<AuthCache>>,
     changed: watch::Sender<u64>,
 }
 
-impl Default for Rights {
+impl Default for AuthorizationCache {
     fn default() -> Self {
         Self { known: Arc::default(), changed: watch::channel(0).0 }
     }
 }
 
-impl Rights {
+impl AuthorizationCache {
     /// The RBAC policy. Hold the guard briefly: it blocks updates.
     pub fn policy(&self) -> impl std::ops::Deref<Target = Policy> + '_ {
         struct Guard<'a>(RwLockReadGuard<'a, AuthCache>);
@@ -190,14 +190,14 @@ mod tests {
 
     use super::*;
 
-    fn store<R: fluvial_model::resource::Resource>(rights: &Rights, object: &R) {
+    fn store<R: fluvial_model::resource::Resource>(rights: &AuthorizationCache, object: &R) {
         let bytes = serde_json::to_vec(object).unwrap();
         rights.change(|known| known.follow(&object.key(), Some(&bytes)));
     }
 
     #[test]
     fn token_has_its_users_current_groups_until_either_is_gone() {
-        let rights = Rights::default();
+        let rights = AuthorizationCache::default();
         let now = Timestamp::from_second(1_800_000_000).unwrap();
         let secret = UserSecret::mint(&[7; USER_SECRET_BYTES]);
         let text = secret.text().expose_secret().to_owned();

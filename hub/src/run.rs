@@ -53,9 +53,9 @@ pub use self::log_limits::LogLimits;
 use crate::api::ApiState;
 use crate::api::namespaces::Namespaces;
 use crate::api::watches::Watches;
-use crate::audit::Notes;
+use crate::audit::AuditBuffer;
 use crate::blocks::Blocks;
-use crate::blocks::keep::keep;
+use crate::blocks::maintenance::run_maintenance;
 use crate::catalog::{Limits, QueryEngine};
 use crate::clock::{SharedClock, SystemClock};
 use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
@@ -74,7 +74,7 @@ use crate::planner::{self, PlannerContext};
 use crate::reads::ReadCalls;
 use crate::recovery;
 use crate::revocations::RevocationWatcher;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::server::{self, Guard, RunningServer, Services};
 use crate::sessions::hubs::{HubCalls, forward_heartbeats};
 use crate::sessions::{Rates, Registry, SecretChanges, SessionContext, Sessions};
@@ -127,9 +127,9 @@ impl HubConfig {
 }
 
 /// How long to wait for an exiting process to release the port: the kernel needs a second or two to free gigabytes.
-const PORT_WITHIN: Duration = Duration::from_secs(10);
+const PORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between bind attempts.
-const PORT_EVERY: Duration = Duration::from_millis(50);
+const PORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts hubs.
 #[derive(Debug)]
@@ -141,10 +141,10 @@ pub struct RunningHub {
     store: HubStore,
     objects: Objects,
     liveness: Arc<Liveness>,
-    rights: Rights,
+    rights: AuthorizationCache,
     server: RunningServer,
     sessions: Sessions,
-    notes: Notes,
+    notes: AuditBuffer,
     cancel: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -206,8 +206,8 @@ impl Hub {
             let saver =
                 Saver::new(objects.clone(), blocks.clone(), keys.clone(), record.cluster_id.clone(), clock.clone());
             let sessions = Sessions::new(context.clone());
-            let notes = Notes::new(shared.clone());
-            let rights = Rights::default();
+            let notes = AuditBuffer::new(shared.clone());
+            let rights = AuthorizationCache::default();
             let mut grpc = Routes::builder();
             match &store {
                 HubStore::Raft(store) => grpc.add_service(peer_service(store)),
@@ -273,15 +273,15 @@ impl Hub {
             tasks.spawn(recovery::follow(objects.clone(), clock.clone(), now_recovering));
             tasks.spawn(forward_heartbeats(context.liveness.clone(), peers.clone()));
             tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()));
-            tasks.spawn(certificate.clone().keep_fresh());
+            tasks.spawn(certificate.clone().run_renewal());
             let follower = Follower { own: record.node_id, keys, objects: objects.clone(), peers, certificate };
             tasks.spawn(follower.run());
             tasks.spawn(lead(objects.clone(), clock.clone()));
-            tasks.spawn(keep(kept, objects.clone()));
+            tasks.spawn(run_maintenance(kept, objects.clone()));
             if record.first {
                 tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()));
             } else {
-                tasks.spawn(setup::keep_roles(objects.clone(), clock.clone()));
+                tasks.spawn(setup::write_default_roles(objects.clone(), clock.clone()));
             }
             let planning = PlannerContext { objects: objects.clone(), clock, liveness: context.liveness.clone() };
             if config.plans {
@@ -322,11 +322,11 @@ impl Tasks {
 
 /// Binds the port, retrying while a just-killed hub may still hold it.
 async fn listen(address: SocketAddr) -> Result<TcpListener, RunError> {
-    let deadline = tokio::time::Instant::now() + PORT_WITHIN;
+    let deadline = tokio::time::Instant::now() + PORT_TIMEOUT;
     loop {
         match TcpListener::bind(address).await {
             Err(error) if error.kind() == ErrorKind::AddrInUse && tokio::time::Instant::now() < deadline => {
-                tokio::time::sleep(PORT_EVERY).await;
+                tokio::time::sleep(PORT_INTERVAL).await;
             }
             bound => return bound.map_err(|source| RunError::Listen { address: address.to_string(), source }),
         }

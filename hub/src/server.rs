@@ -20,14 +20,14 @@ use fluvial_seams::Listener;
 pub use fluvial_certs::listen::{Guard, Peer, RunningServer};
 
 pub use self::services::Services;
-use crate::audit::Notes;
+use crate::audit::AuditBuffer;
 use crate::clock::SharedClock;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 
 /// Connection limit: one each for 10,000 agents, plus 20% for users and hubs.
 const MAX_CONNECTIONS: usize = 12_000;
 
-/// Serves `services` on `listener`, to those who have `rights`; what is refused, and when, is told to `notes`. Expired
+/// Serves `services` on `listener`, authorizing with `rights` and auditing denials to `notes`. Expired
 /// certificates can be renewed for `grace_period`.
 ///
 /// # Errors
@@ -36,8 +36,8 @@ pub fn serve(
     listener: impl Into<Listener>,
     guard: Guard,
     services: Services,
-    rights: Rights,
-    notes: Notes,
+    rights: AuthorizationCache,
+    notes: AuditBuffer,
     clock: SharedClock,
     grace_period: Duration,
 ) -> io::Result<RunningServer> {

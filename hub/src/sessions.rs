@@ -29,8 +29,8 @@ use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::kinds::Cluster;
-use fluvial_model::offer::Offer;
-use fluvial_model::offer::operation::OperationOffer;
+use fluvial_model::registration::DatasetRegistration;
+use fluvial_model::registration::operation::OperationRegistration;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
 use fluvial_raft::Consistency;
@@ -53,7 +53,7 @@ pub use self::store_epoch::{EPOCH_KEY, epoch};
 use crate::audit::{AuditAction, Origin};
 use crate::blocks::{BlockError, block_hash};
 use crate::objects::Objects;
-use crate::offers::Offers;
+use crate::registrations::Registrar;
 use crate::status::ApiError;
 
 /// Messages buffered per agent; the rest are queued as ids. An assignment can be a megabyte, and an agent that does not
@@ -92,8 +92,8 @@ impl Sessions {
     }
 
     /// The cluster's registrations, written through `objects`.
-    fn offers<'a>(&'a self, objects: &'a Objects, cluster: &'a str) -> Offers<'a> {
-        Offers { objects, clock: &self.context.issuer.clock, cluster }
+    fn registrar<'a>(&'a self, objects: &'a Objects, cluster: &'a str) -> Registrar<'a> {
+        Registrar { objects, clock: &self.context.issuer.clock, cluster }
     }
 
     /// Refuses a cluster that was removed.
@@ -227,9 +227,9 @@ impl AgentService for Sessions {
 
     async fn offer(&self, request: Request<v1::Offering>) -> Result<Response<v1::Taken>, Status> {
         let cluster = caller(&request)?;
-        let offer: Offer = offered(&request.get_ref().offer, "dataset")?;
+        let registration: DatasetRegistration = offered(&request.get_ref().offer, "dataset")?;
         let objects = self.recorded(&request, "offer");
-        let taken = self.offers(&objects, &cluster).take(&offer).await.map_err(|error| api_status(&error))?;
+        let taken = self.registrar(&objects, &cluster).take(&registration).await.map_err(|error| api_status(&error))?;
         Ok(Response::new(v1::Taken { name: taken.name }))
     }
 
@@ -238,10 +238,13 @@ impl AgentService for Sessions {
         request: Request<v1::OperationOffering>,
     ) -> Result<Response<v1::OperationStanding>, Status> {
         let cluster = caller(&request)?;
-        let offer: OperationOffer = offered(&request.get_ref().offer, "operation")?;
+        let registration: OperationRegistration = offered(&request.get_ref().offer, "operation")?;
         let objects = self.recorded(&request, "offer");
-        let status =
-            self.offers(&objects, &cluster).take_operation(&offer).await.map_err(|error| api_status(&error))?;
+        let status = self
+            .registrar(&objects, &cluster)
+            .take_operation(&registration)
+            .await
+            .map_err(|error| api_status(&error))?;
         let status = serde_json::to_vec(&status).map_err(|error| Status::internal(error.to_string()))?.into();
         Ok(Response::new(v1::OperationStanding { status }))
     }
@@ -252,7 +255,7 @@ impl AgentService for Sessions {
         let v1::Offered { names, operations } = request.into_inner();
         let [names, operations] =
             [names, operations].map(|named| named.into_iter().map(|named| (named.namespace, named.name)).collect());
-        let kept = self.offers(&objects, &cluster).keep(&names, &operations).await;
+        let kept = self.registrar(&objects, &cluster).retain(&names, &operations).await;
         let let_go = kept.map_err(|error| api_status(&error))?;
         Ok(Response::new(v1::KeptOffers { let_go }))
     }

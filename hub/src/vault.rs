@@ -55,7 +55,7 @@ struct KeyedCipher {
 }
 
 /// A value's associated data: its store key and, if present, the data key's id.
-fn beside(key: &str, id: Option<&str>) -> Vec<u8> {
+fn associated_data(key: &str, id: Option<&str>) -> Vec<u8> {
     id.map_or_else(|| key.to_owned(), |id| format!("{key}\0{id}")).into_bytes()
 }
 
@@ -113,8 +113,9 @@ impl Vault {
         let KeyedCipher { id, cipher } = locks.first().ok_or_else(refused)?;
         let mut sealed = rand::random::<[u8; NONCE_BYTES]>().to_vec();
         let nonce = XNonce::try_from(sealed.as_slice()).map_err(|_| refused())?;
-        let text =
-            cipher.encrypt(&nonce, Payload { msg: plain, aad: &beside(key, Some(id)) }).map_err(|_| refused())?;
+        let text = cipher
+            .encrypt(&nonce, Payload { msg: plain, aad: &associated_data(key, Some(id)) })
+            .map_err(|_| refused())?;
         sealed.extend_from_slice(&text);
         Ok(written(&sealed, Some(id)).into_bytes())
     }
@@ -132,7 +133,7 @@ impl Vault {
         if written(&sealed, id).as_bytes() != stored {
             return Err(malformed());
         }
-        let beside = beside(key, id);
+        let beside = associated_data(key, id);
         let (nonce, text) = sealed.split_at_checked(NONCE_BYTES).ok_or_else(malformed)?;
         let nonce = XNonce::try_from(nonce).map_err(|_| malformed())?;
         let locks = self.locks();

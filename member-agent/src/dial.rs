@@ -22,7 +22,7 @@ use crate::denied::Denials;
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 /// Keepalive settings for detecting dead peers.
-const PING_EVERY: Duration = Duration::from_secs(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to other agents with this agent's identity.
@@ -84,7 +84,7 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, connect::Error> {
         .map_err(|source| connect::Error::Connect { address: address.to_owned(), source })?
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .http2_keep_alive_interval(PING_EVERY)
+        .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
     Ok(endpoint)
 }

@@ -19,7 +19,7 @@ use secrecy::{ExposeSecret, SecretString};
 pub use self::pod::{Joins, PodConfig, join_again, join_as_pod};
 
 pub use self::exchange::{Error, Joined};
-use self::exchange::{JoiningAgent, ask, settle};
+use self::exchange::{JoiningAgent, ask, persist_response};
 use crate::connect;
 
 /// Parameters of a join.
@@ -61,7 +61,7 @@ pub fn join(config: JoinConfig) -> BoxFuture<'static, Result<Joined, Error>> {
         if answer.hubs.is_empty() {
             answer.hubs.push(address);
         }
-        settle(newcomer, Some(token.pin()), None, answer)
+        persist_response(newcomer, Some(token.pin()), None, answer)
     }
     .boxed()
 }

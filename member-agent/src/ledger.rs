@@ -187,7 +187,7 @@ impl Ledger {
     ///
     /// # Errors
     /// If the database write fails.
-    pub fn met(&self, epoch: u64) -> Result<u64, Error> {
+    pub fn record_epoch(&self, epoch: u64) -> Result<u64, Error> {
         self.write("note epoch", |held| {
             let newer = (epoch > held.newest_epoch).then_some(Change::NewestEpoch(epoch));
             (held.newest_epoch.max(epoch), newer)
@@ -199,13 +199,13 @@ impl Ledger {
     ///
     /// # Errors
     /// If the database write fails.
-    pub fn assign(&self, offered: &Assignment, same_history: bool) -> Result<Acceptance, Error> {
+    pub fn assign(&self, incoming: &Assignment, same_history: bool) -> Result<Acceptance, Error> {
         self.write("assign", |held| {
-            let known = held.get(&offered.id).map(|entry| &*entry.assignment);
-            // Compare `withdrawn` too, so that an unassigned generation cannot be revived.
-            let content = known.map(|known| (known.generation, (&known.work, known.withdrawn)));
+            let known = held.get(&incoming.id).map(|entry| &*entry.assignment);
+            // Compare `unassigned` too, so that an unassigned generation cannot be revived.
+            let content = known.map(|known| (known.generation, (&known.work, known.unassigned)));
             let content = content.as_ref().map(|(generation, content)| (*generation, content));
-            let offer = (offered.generation, &(&offered.work, false));
+            let offer = (incoming.generation, &(&incoming.work, false));
             let decision = match content {
                 known if same_history => accept(known, offer),
                 known if known == Some(offer) => Acceptance::Duplicate,
@@ -214,10 +214,10 @@ impl Ledger {
             let is_put = match decision {
                 Acceptance::Accept => true,
                 // A secret may change without its assignment.
-                Acceptance::Duplicate => known.is_some_and(|known| known.secrets != offered.secrets),
+                Acceptance::Duplicate => known.is_some_and(|known| known.secrets != incoming.secrets),
                 Acceptance::Stale | Acceptance::Contradiction => false,
             };
-            (decision, is_put.then(|| Change::Assign(offered.clone())))
+            (decision, is_put.then(|| Change::Assign(incoming.clone())))
         })
     }
 
@@ -225,13 +225,13 @@ impl Ledger {
     ///
     /// # Errors
     /// If the database write fails.
-    pub fn withdraw(&self, id: &str, generation: u64) -> Result<(), Error> {
+    pub fn unassign(&self, id: &str, generation: u64) -> Result<(), Error> {
         self.write("withdraw", |held| {
             let known = held.get(id).map(|entry| &*entry.assignment);
             let known = known.filter(|known| known.generation <= generation);
-            let is_news = |known: &&Assignment| !known.withdrawn || known.generation < generation;
-            let withdrawn = known.filter(is_news).map(|known| Assignment { generation, ..as_unassigned(known) });
-            ((), withdrawn.map(Change::Assign))
+            let is_changed = |known: &&Assignment| !known.unassigned || known.generation < generation;
+            let unassigned = known.filter(is_changed).map(|known| Assignment { generation, ..as_unassigned(known) });
+            ((), unassigned.map(Change::Assign))
         })
     }
 
@@ -243,7 +243,7 @@ impl Ledger {
         self.write("note position", |held| {
             let held_now = held.all().map(|entry| &*entry.assignment);
             let gone = held_now
-                .filter(|known| !known.withdrawn && mentioned.is_some_and(|mentioned| !mentioned.contains(&known.id)));
+                .filter(|known| !known.unassigned && mentioned.is_some_and(|mentioned| !mentioned.contains(&known.id)));
             let gone = gone.map(|known| Change::Assign(as_unassigned(known)));
             // Hubs repeat the position every few seconds; an idle agent should not write to disk.
             ((), gone.chain((held.position != position).then_some(Change::Position(position))).collect::<Vec<_>>())
@@ -272,14 +272,15 @@ impl Ledger {
     #[must_use]
     pub fn wanted(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
         let (held, caches) = (self.held(), caches_of(namespace, name));
-        let found = held.beginning(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.withdrawn);
+        let found =
+            held.with_prefix(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.unassigned);
         found.max_by_key(|assignment| assignment.generation).map(|assignment| assignment.work.dataset().clone())
     }
 
     /// Returns the active assignments with this id prefix, with their latest reports.
     #[must_use]
-    pub fn beginning(&self, with: &str) -> Vec<Entry> {
-        self.held().beginning(with).filter(|entry| !entry.assignment.withdrawn).cloned().collect()
+    pub fn with_prefix(&self, with: &str) -> Vec<Entry> {
+        self.held().with_prefix(with).filter(|entry| !entry.assignment.unassigned).cloned().collect()
     }
 
     /// Removes an unassigned entry after cleanup, unless it has been reassigned.
@@ -289,7 +290,7 @@ impl Ledger {
     pub fn forget(&self, id: &str, generation: u64) -> Result<(), Error> {
         self.write("forget", |held| {
             let known = held.get(id).map(|entry| &entry.assignment);
-            let is_over = known.is_some_and(|known| known.withdrawn && known.generation == generation);
+            let is_over = known.is_some_and(|known| known.unassigned && known.generation == generation);
             ((), is_over.then(|| Change::Forget(id.to_owned())))
         })
     }
@@ -303,7 +304,7 @@ impl Ledger {
         let now = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
         self.write("report", |held| {
             let is_asked =
-                |entry: &&Entry| (entry.assignment.generation, entry.assignment.withdrawn) == (generation, false);
+                |entry: &&Entry| (entry.assignment.generation, entry.assignment.unassigned) == (generation, false);
             let Some(entry) = held.get(id).filter(is_asked) else { return ((), None) };
             let last = entry.last_report.as_deref();
             if last.is_some_and(|last| (last.generation, &last.report) == (generation, report)) {
@@ -359,7 +360,7 @@ impl Ledger {
 }
 
 fn as_unassigned(known: &Assignment) -> Assignment {
-    Assignment { withdrawn: true, ..known.clone() }
+    Assignment { unassigned: true, ..known.clone() }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The member agent: it holds one cluster's desired state and makes it so (④ ⑤ ⑦ on the path).
+//! The member agent: it stores and reconciles one cluster's desired state (④ ⑤ ⑦ on the path).
 //!
 //! ```text
 //! hub ⇄ uplink → ledger → reconciler(gather → plan → apply → report) → ledger → uplink ⇄ hub
@@ -11,27 +11,27 @@
 //! | [`connect`] | one TLS connection to one hub | |
 //! | [`listener`] | where other agents reach this one | 1 for each connection |
 //! | [`dial`] | connections to other agents |  |
-//! | [`denied`] | whose certificates are not accepted any more | |
-//! | [`nodes`] | the other machines of the cluster: their orders, their reports | 1 for each node |
+//! | [`denied`] | the certificate deny list | |
+//! | [`nodes`] | the other machines of the cluster: their assignments and reports | 1 for each node |
 //! | [`workers`] | which nodes keep a dataset for the cluster | |
-//! | [`share`] | ranges of cached files asked of, and served to, the other nodes | |
+//! | [`share`] | exchanges ranges of cached files with the other nodes | |
 //! | [`relay`] | sources served to, and read through, other agents | |
 //! | [`uplink`] | keeps a session with some hub: desired state into the ledger, reports out of it | 1 |
-//! | [`ledger`] | what was asked for and what came of it, on disk before anything else happens | |
+//! | [`ledger`] | durable assignments and reports | |
 //! | [`blocks`] | moves manifest blocks to and from the hub | |
-//! | [`rates`] | what the transfers may take of links, as leases of the hub | |
+//! | [`rates`] | bandwidth leases from the hub | |
 //! | `memory` | divides the memory limit | |
 //! | [`engines`] | runs external cache engines on this node | 1 for each |
 //! | [`mounts`] | keeps the mount processes running, and answers them | 1 and one for each mount |
-//! | [`processes`] | has jobs and scripts run over datasets on this machine | |
-//! | `control_group` | keeps what the agent starts to a share of the machine, and alive after it | |
+//! | [`processes`] | runs jobs and scripts on datasets on this machine | |
+//! | `control_group` | cgroups that limit child processes and let them outlive the agent | |
 //! | [`volumes`] | datasets that pods of this machine read | 1 for each |
-//! | [`csi`] | answers the kubelet that asks for them | 1 |
+//! | [`csi`] | the CSI driver | 1 |
 //! | [`reconciler`] | compares the ledger with what runs and starts, stops, cleans up | 1 and one for each work |
 //! | [`reads`] | serves files without a mount: to the hub, over S3 and over a local socket | 1 and one for each connection |
 //! | [`metrics`] | answers Prometheus | 1 and one for each scrape |
-//! | [`platform`] | the machine: node name, cache tiers, room | |
-//! | [`run`] | puts all of it together, for `up` and for `member run` | 1 (what the agent says of itself) |
+//! | [`platform`] | the machine: node name, cache tiers, free space | |
+//! | [`run`] | puts all of it together, for `up` and for `member run` | 1 (the agent's own report) |
 //!
 //! Invariants: nothing is acted on before it is in the ledger, nothing is reported that is not; the hub's absence stops
 //! nothing that was already asked for; all state is in the data directory, so that several agents in one process do not

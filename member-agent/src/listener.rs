@@ -34,9 +34,9 @@ use crate::dial::Dialler;
 use crate::relay::ReverseConnections;
 
 /// Initial redial backoff.
-const DIAL_FIRST: Duration = Duration::from_millis(500);
+const INITIAL_DIAL_DELAY: Duration = Duration::from_millis(500);
 /// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
-const DIAL_LONGEST: Duration = Duration::from_secs(10);
+const MAX_DIAL_DELAY: Duration = Duration::from_secs(10);
 /// Connection limit: each node of the cluster, twice while it reconnects, plus some peers.
 const MAX_CONNECTIONS: usize = 1024;
 /// Concurrent requests per connection. Each buffers at most two 1 MiB chunks.
@@ -197,20 +197,20 @@ pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &
     let identity = Identity::Cluster { name: cluster.to_owned() };
     let guard = Arc::new(handler.guard.clone());
     let handler: Arc<dyn RequestHandler> = Arc::new(handler.clone());
-    let mut pause = DIAL_FIRST;
+    let mut pause = INITIAL_DIAL_DELAY;
     loop {
         let answered = async {
             let stream = dialler.dial(address, &identity, ALPN_REVERSE).await?;
             reverse::answer(stream, operation, guard.clone(), handler.clone()).await
         };
         match answered.await {
-            Ok(true) => pause = DIAL_FIRST,
+            Ok(true) => pause = INITIAL_DIAL_DELAY,
             Ok(false) => tracing::debug!(cluster, operation, "the reverse connection was not expected"),
             Err(error) => tracing::debug!(cluster, operation, %error, "cannot dial the agent that reads the data"),
         }
         // Jitter, so that agents that failed together do not retry together.
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-        pause = (pause * 2).min(DIAL_LONGEST);
+        pause = (pause * 2).min(MAX_DIAL_DELAY);
     }
 }
 

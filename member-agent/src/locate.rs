@@ -13,7 +13,7 @@ use crate::ledger::Secrets;
 /// Why an endpoint cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("open {uri}: the value of option \"{option}\" (secret {secret}) did not come with the work")]
+    #[error("open {uri}: the value of option \"{option}\" (secret {secret}) is missing from the assignment")]
     NoSecret { uri: String, option: String, secret: String },
     #[error("open {uri}: invalid path in the dataset")]
     Path {

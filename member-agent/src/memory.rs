@@ -21,12 +21,12 @@ pub struct MemoryLimit(u64);
 
 impl MemoryLimit {
     /// The minimum at which every component can buffer one request.
-    pub const LEAST: u64 = 192 * MIB;
+    pub const MIN: u64 = 192 * MIB;
 
-    /// Returns `None` if `bytes` is below [`MemoryLimit::LEAST`].
+    /// Returns `None` if `bytes` is below [`MemoryLimit::MIN`].
     #[must_use]
     pub fn new(bytes: u64) -> Option<Self> {
-        (bytes >= Self::LEAST).then_some(Self(bytes))
+        (bytes >= Self::MIN).then_some(Self(bytes))
     }
 
     fn shares(self, shares: u64) -> u64 {
@@ -54,7 +54,7 @@ impl MemoryLimit {
     }
 
     /// Bytes that each of [`COPIES`] copies may have in flight.
-    pub(crate) fn of_a_copy(self) -> u64 {
+    pub(crate) fn bytes_per_copy(self) -> u64 {
         self.shares(7) / COPIES as u64
     }
 }
@@ -76,10 +76,10 @@ mod tests {
 
     #[test]
     fn budgets_fit_the_limit_and_each_allows_one_request() {
-        for limit in [MemoryLimit::LEAST, MemoryLimit::LEAST + 1, 250 * MIB, 640 * MIB, 3 << 30, 1 << 40] {
+        for limit in [MemoryLimit::MIN, MemoryLimit::MIN + 1, 250 * MIB, 640 * MIB, 3 << 30, 1 << 40] {
             let memory = MemoryLimit::new(limit).unwrap();
             let InFlight { parts, asked, pieces } = memory.in_flight();
-            let (served, relayed, copy) = (memory.served(), memory.relayed(), memory.of_a_copy());
+            let (served, relayed, copy) = (memory.served(), memory.relayed(), memory.bytes_per_copy());
             assert!(
                 u64::from(parts) * PART_BYTES >= RANGE_BYTES && asked > 0 && pieces > 0 && served > 0 && relayed > 0
             );
@@ -92,6 +92,6 @@ mod tests {
                 + COPIES as u64 * copy;
             assert!(all + PROGRAM <= limit, "{all} of {limit}");
         }
-        assert_eq!(MemoryLimit::new(MemoryLimit::LEAST - 1), None);
+        assert_eq!(MemoryLimit::new(MemoryLimit::MIN - 1), None);
     }
 }

@@ -66,9 +66,9 @@ impl Sources {
     }
 
     fn assignments(&self, scrape: &mut Scrape) {
-        let entries = self.ledger.beginning("");
+        let entries = self.ledger.with_prefix("");
         let (mut all, mut failing) = (BTreeMap::<&str, u64>::new(), BTreeMap::<&str, u64>::new());
-        for entry in entries.iter().filter(|entry| !entry.assignment.withdrawn) {
+        for entry in entries.iter().filter(|entry| !entry.assignment.unassigned) {
             // Every id begins with the kind of its work.
             let kind = entry.assignment.id.split('/').next().unwrap_or_default();
             let fails = entry.last_report.as_ref().is_some_and(|stored| has_problem(&stored.report));

@@ -46,9 +46,9 @@ const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for a process's hello message.
 const HELLO: Duration = Duration::from_secs(20);
 /// Initial restart backoff.
-const PAUSE_FIRST: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum restart backoff.
-const PAUSE_LONGEST: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// Unmount timeout.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -127,7 +127,7 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("take away the mount at {directory}: it is still there")]
+    #[error("unmount {directory}: it is still mounted")]
     StillThere { directory: String },
 }
 
@@ -191,14 +191,14 @@ impl Mounts {
                     }
                     Err(error) => {
                         tracing::warn!(%error, "a mount process could not connect");
-                        tokio::time::sleep(PAUSE_FIRST).await;
+                        tokio::time::sleep(INITIAL_BACKOFF).await;
                     }
                 },
             }
         }
         connections.shutdown().await;
-        let mut keepers = std::mem::take(&mut *self.tasks());
-        keepers.shutdown().await;
+        let mut supervisors = std::mem::take(&mut *self.tasks());
+        supervisors.shutdown().await;
     }
 
     async fn connection(&self, socket: UnixSeqpacket) {
@@ -240,7 +240,7 @@ impl Mounts {
 
     /// Creates a mount or switches its version, and returns a watch on its status.
     #[must_use]
-    pub fn want(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
+    pub fn set_desired(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
         if let Some(entry) = entries.get(&desired.id) {
             if entry.slot.show(&desired.shows) {
@@ -264,7 +264,7 @@ impl Mounts {
         tasks.spawn(async move {
             tokio::select! {
                 () = cancel.cancelled() => {}
-                () = supervisor.keep() => {}
+                () = supervisor.supervise() => {}
             }
         });
         state
@@ -381,14 +381,14 @@ struct MountSupervisor {
 }
 
 impl MountSupervisor {
-    async fn keep(self) {
+    async fn supervise(self) {
         let mut slot = self.slot.state();
-        let mut pause = PAUSE_FIRST;
+        let mut pause = INITIAL_BACKOFF;
         loop {
             self.await_reconnect(&mut slot).await;
             let now = slot.borrow_and_update().clone();
             if now.process.is_some() {
-                pause = PAUSE_FIRST;
+                pause = INITIAL_BACKOFF;
                 self.publish(now, None);
                 if slot.changed().await.is_err() {
                     return;
@@ -399,12 +399,12 @@ impl MountSupervisor {
             let ended = self.attempt(&mut slot, &mut connected).await;
             if connected {
                 // The process started successfully, so reset the backoff.
-                pause = PAUSE_FIRST;
+                pause = INITIAL_BACKOFF;
             }
             let problem = ended.err().map(|error| error.to_string());
             self.publish(slot.borrow().clone(), problem);
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_LONGEST);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -415,8 +415,8 @@ impl MountSupervisor {
         while slot.borrow().process.is_none() {
             let problem = match claim::is_served(&self.shared.data_dir, &self.slot.id) {
                 Ok(false) => return,
-                Ok(true) => "its process lives, but has not come back to the agent".to_owned(),
-                Err(error) => format!("whether its process lives cannot be seen: {error}"),
+                Ok(true) => "its process is running, but has not reconnected to the agent".to_owned(),
+                Err(error) => format!("cannot check whether its process is running: {error}"),
             };
             if tokio::time::Instant::now() > late {
                 self.publish(slot.borrow().clone(), Some(problem));

@@ -200,7 +200,7 @@ impl Nodes {
 
     /// Whether a node has a session.
     #[must_use]
-    pub fn is_here(&self, node: &str) -> bool {
+    pub fn is_connected(&self, node: &str) -> bool {
         self.table().nodes.contains_key(node)
     }
 
@@ -212,13 +212,13 @@ impl Nodes {
         if !matches!(own, Report::Cache(_) | Report::Load(_)) {
             return ledger.report(id, generation, &own);
         }
-        let _guard = self.turn();
+        let _guard = self.lock_merges();
         self.table().own.insert(id.to_owned(), (generation, own));
         self.write_merged_report(ledger, id)
     }
 
     /// Serializes merges, so that an older one cannot overwrite a newer one.
-    fn turn(&self) -> MutexGuard<'_, ()> {
+    fn lock_merges(&self) -> MutexGuard<'_, ()> {
         self.shared.reporting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -247,8 +247,8 @@ impl Nodes {
         while written.changed().await.is_ok() {
             let now = written.borrow_and_update().clone();
             let before = std::mem::replace(&mut self.table().written, now.clone());
-            let news = now.into_iter().filter(|(id, text)| before.get(id) != Some(text)).map(|(id, _)| id).collect();
-            if let Err(error) = self.remerge_reports(news).await {
+            let changes = now.into_iter().filter(|(id, text)| before.get(id) != Some(text)).map(|(id, _)| id).collect();
+            if let Err(error) = self.remerge_reports(changes).await {
                 tracing::error!(error = &error as &dyn std::error::Error, "failed to note writes by pods");
             }
         }
@@ -289,7 +289,7 @@ impl Nodes {
         self.shared.changed.send_modify(|changes| *changes += 1);
         let nodes = self.clone();
         let remerge_reports = move |ledger: &Ledger| {
-            let _guard = nodes.turn();
+            let _guard = nodes.lock_merges();
             ids.iter().try_for_each(|id| nodes.write_merged_report(ledger, id))
         };
         self.shared.ledger.call(remerge_reports).await
@@ -357,8 +357,8 @@ mod tests {
     fn load_is_done_when_all_workers_are_done() {
         let node = |name: &str, leads| Node { name: name.into(), capacity_bytes: 1, leads, ..Node::default() };
         let [own, a, b] = [node("own", true), node("a", false), node("b", false)];
-        let says = |phase, idle| LoadReport { phase, idle, root: "r".into(), ..LoadReport::default() };
-        let (done, idle) = (says(LoadPhase::Done, false), says(LoadPhase::Loading, true));
+        let load_report = |phase, idle| LoadReport { phase, idle, root: "r".into(), ..LoadReport::default() };
+        let (done, idle) = (load_report(LoadPhase::Done, false), load_report(LoadPhase::Loading, true));
         let mut table = Table::default();
         let mut receive = |node: &str, load: &LoadReport| {
             let stored = StoredReport { generation: 2, sequence: 0, report: Report::Load(load.clone()) };

@@ -32,7 +32,7 @@ use crate::control_group;
 /// Parent of the job directories, in the data directory.
 const FOLDER: &str = "processes";
 /// Supervisor stop timeout: the job's grace period plus a margin.
-const STOP_WITHIN: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Poll interval while waiting for a supervisor.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -80,7 +80,7 @@ impl Processes {
     ///
     /// # Errors
     /// If the job cannot run on a bare host, or on disk errors.
-    pub fn look(&self, work: &ProcessWork) -> Result<ProcessReport, Problem> {
+    pub fn reconcile(&self, work: &ProcessWork) -> Result<ProcessReport, Problem> {
         let failed = |error: io::Error| {
             let message = format!("monitor process {}: {}", work.name, chain(&error));
             Problem { reason: "Internal".to_owned(), message, retrying: true }
@@ -98,12 +98,12 @@ impl Processes {
             fs::remove_file(folder.join(PAUSE)).map_err(failed)?;
         }
         // Check liveness before the result: the job may finish in between.
-        let lives = lives(&folder).map_err(failed)?;
+        let alive = is_alive(&folder).map_err(failed)?;
         let runs = runs(&folder);
         if let Some(end) = ended(&folder).map_err(failed)? {
             return Ok(end);
         }
-        if !lives && !self.ending.load(Ordering::Relaxed) {
+        if !alive && !self.ending.load(Ordering::Relaxed) {
             self.start(&folder).map_err(failed)?;
         }
         let phase = if runs > 0 { ProcessPhase::Running } else { ProcessPhase::Waiting };
@@ -122,8 +122,8 @@ impl Processes {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let mut child = std::os::unix::process::CommandExt::process_group(&mut command, 0).spawn()?;
         // Wait until the supervisor takes the lock or exits, so that the next reconcile does not start another.
-        let late = Instant::now() + STOP_WITHIN;
-        while !lives(folder)? && child.try_wait()?.is_none() && Instant::now() < late {
+        let late = Instant::now() + STOP_TIMEOUT;
+        while !is_alive(folder)? && child.try_wait()?.is_none() && Instant::now() < late {
             std::thread::sleep(POLL_INTERVAL);
         }
         // Reap the child.
@@ -167,7 +167,7 @@ impl Processes {
     pub fn interrupt(&self) {
         self.ending.store(true, Ordering::Relaxed);
         let folders = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        let alive: Vec<PathBuf> = folders.filter(|folder| lives(folder).unwrap_or(false)).collect();
+        let alive: Vec<PathBuf> = folders.filter(|folder| is_alive(folder).unwrap_or(false)).collect();
         // Signal all jobs first, so that their grace periods overlap.
         let result: Vec<io::Result<()>> = alive.iter().map(|folder| ask_to_stop(folder, Stop::Interrupted)).collect();
         for (folder, result) in alive.iter().zip(result) {
@@ -179,7 +179,7 @@ impl Processes {
 }
 
 /// Whether the supervisor or any of its descendants is alive.
-fn lives(folder: &Path) -> io::Result<bool> {
+fn is_alive(folder: &Path) -> io::Result<bool> {
     is_locked(&folder.join(ALIVE))
 }
 
@@ -196,8 +196,8 @@ fn ask_to_stop(folder: &Path, stop: Stop) -> io::Result<()> {
 
 fn stop(folder: &Path, why: Stop) -> io::Result<()> {
     ask_to_stop(folder, why)?;
-    let late = Instant::now() + STOP_WITHIN;
-    while lives(folder)? {
+    let late = Instant::now() + STOP_TIMEOUT;
+    while is_alive(folder)? {
         if Instant::now() >= late {
             return Err(io::Error::new(
                 io::ErrorKind::TimedOut,

@@ -42,7 +42,7 @@ pub async fn run(ledger: Ledger, mut runner: Runner, cancel: CancellationToken) 
             () = cancel.cancelled() => break,
             // The first tick fires immediately.
             _ = tick.tick() => Due::All,
-            due = runner.one_ended() => due,
+            due = runner.next_exit() => due,
             ids = &mut rotated => {
                 rotated.set(rotation.changed());
                 runner.restart(&ids);

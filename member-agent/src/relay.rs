@@ -20,4 +20,4 @@ mod wire;
 pub use backend::RelayBackend;
 pub use exported::ExportedBackend;
 pub use reverse::ReverseConnections;
-pub use serve::{Claims, Given, Relays};
+pub use serve::{Claims, Relays, StaticExports};

@@ -52,7 +52,7 @@ use crate::reads::{self, Files};
 use crate::reconciler;
 use crate::reconciler::apply::Runner;
 use crate::reconciler::work::{self, WorkContext};
-use crate::relay::{Claims, Given, Relays, ReverseConnections};
+use crate::relay::{Claims, Relays, ReverseConnections, StaticExports};
 use crate::share::{RangeServer, Sharing};
 use crate::stores::Stores;
 use crate::uplink::{Logs, Uplink, UplinkState};
@@ -62,7 +62,7 @@ use crate::workers::Workers;
 /// How long startup waits for the previous agent to release the directory lock.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// Refresh interval of the agent report.
-const PROFILE_EVERY: Duration = Duration::from_secs(10);
+const PROFILE_INTERVAL: Duration = Duration::from_secs(10);
 /// Default staging limit per writable mount: 10 GiB.
 pub const STAGING_BYTES: u64 = 10 << 30;
 /// Shutdown timeout: the reconciler's timeout plus a margin.
@@ -290,9 +290,9 @@ impl Agent {
             let gives = claims.as_ref().map(|claims| claims.given.clone());
             let is_machine = agent.node.is_some() && agent.reads.is_none();
             let given = match claims {
-                Some(claims) => Given::Claims(claims),
-                None if is_machine => Given::Folders(folder.clone(), engines.clone()),
-                None => Given::Nothing,
+                Some(claims) => StaticExports::Claims(claims),
+                None if is_machine => StaticExports::Folders(folder.clone(), engines.clone()),
+                None => StaticExports::Nothing,
             };
             let relays = Relays::new(memory.relayed(), given);
             let gate = kubernetes.as_ref().and_then(Kubernetes::gate);
@@ -530,7 +530,7 @@ impl Profile {
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
-                () = tokio::time::sleep(PROFILE_EVERY) => {}
+                () = tokio::time::sleep(PROFILE_INTERVAL) => {}
                 Ok(()) = changed.changed() => {}
                 Ok(()) = noted.changed() => {}
                 Ok(()) = engine_data.changed() => {}

@@ -29,8 +29,8 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 pub use self::backend::NodesBackend;
-pub(crate) use self::client::SILENT_FOR;
 pub use self::client::Sharing;
+pub(crate) use self::client::UNRESPONSIVE_BACKOFF;
 
 /// Bytes per response message.
 const CHUNK: usize = 1 << 20;
@@ -92,7 +92,7 @@ impl ShareService for RangeServer {
         }
         let asked = request.into_inner();
         let path = RelativePath::parse(&asked.path).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let root = asked.root.parse().map_err(|_| Status::invalid_argument("the root is none"))?;
+        let root = asked.root.parse().map_err(|_| Status::invalid_argument("the root is invalid"))?;
         let tag = Some(asked.tag).filter(|tag| !tag.is_empty());
         let (uid, offset, length) = (asked.uid, asked.offset, asked.length);
         let range = SharedRange { uid, root, path, digest: None, tag, offset, length };

@@ -30,7 +30,7 @@ use crate::connect;
 /// Retry interval while another agent holds this cluster's session.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(30);
 /// Consecutive conflicts after which `CONFLICT_PAUSE` applies.
-const PATIENT_AFTER: u32 = 4;
+const CONFLICTS_BEFORE_PAUSE: u32 = 4;
 /// Retry interval after the certificate is rejected.
 const REVOKED_PAUSE: Duration = Duration::from_secs(60);
 /// A session that lasts this long resets the backoff.
@@ -121,7 +121,7 @@ impl Uplink {
                 tracing::error!(
                     hub = address,
                     error,
-                    "this agent's certificate is not accepted; the cache goes on serving. \
+                    "this agent's certificate is not accepted; the cache keeps serving. \
                     To join again: {}",
                     rejoin::instructions(self)
                 );
@@ -138,7 +138,7 @@ impl Uplink {
                 );
                 self.state.send_replace(UplinkState::Conflict { message });
                 // The other agent may be shutting down, so retry quickly at first.
-                if failures < PATIENT_AFTER {
+                if failures < CONFLICTS_BEFORE_PAUSE {
                     backoff::after(failures, rand::random())
                 } else {
                     backoff::spread(CONFLICT_PAUSE, rand::random())
@@ -147,7 +147,7 @@ impl Uplink {
             _ => {
                 tracing::warn!(hub = address, error, "no session with the hub");
                 // Hubs with a new authority cannot explain themselves: the handshake fails. Logged less and less often.
-                if failures >= PATIENT_AFTER && failures.is_power_of_two() && renew::has_expired(self) {
+                if failures >= CONFLICTS_BEFORE_PAUSE && failures.is_power_of_two() && renew::has_expired(self) {
                     tracing::warn!(
                         "the certificate has expired and will be renewed when a hub answers. Only if the hubs' \
                          authority was replaced meanwhile: {}",

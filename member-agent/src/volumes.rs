@@ -69,7 +69,7 @@ pub enum Error {
         #[source]
         source: serde_json::Error,
     },
-    #[error("this agent is none of a pod that reads by itself")]
+    #[error("this agent is not a sidecar")]
     NoPod,
     #[error("the agent is shutting down")]
     Ending,
@@ -254,7 +254,7 @@ impl Volumes {
                     let backing = work.map(|(work, _)| Backing::of(&work, writable)).unwrap_or_default();
                     let volume =
                         Volume { mount: uuid::Uuid::new_v4().to_string(), dataset, directory, writable, backing };
-                    self.note(Some(&volume)).await?;
+                    self.persist_staged(Some(&volume)).await?;
                     self.follow(volume)
                 }
             }
@@ -300,7 +300,7 @@ impl Volumes {
             }
         }
         self.remove_mount(&volume).await?;
-        self.note(None).await
+        self.persist_staged(None).await
     }
 
     async fn remove_mount(&self, volume: &Volume) -> Result<(), Error> {
@@ -346,7 +346,7 @@ impl Volumes {
     }
 
     /// Persists the staged volumes plus `new`.
-    async fn note(&self, new: Option<&Volume>) -> Result<(), Error> {
+    async fn persist_staged(&self, new: Option<&Volume>) -> Result<(), Error> {
         let all: Vec<Volume> = self.staged().values().map(|staged| &staged.volume).chain(new).cloned().collect();
         let file = self.shared.file.clone();
         let write = move || {
@@ -394,7 +394,7 @@ struct VolumeReconciler {
 }
 
 /// A mount's content and status.
-type Shown = Option<(MountContent, watch::Receiver<MountState>)>;
+type MountView = Option<(MountContent, watch::Receiver<MountState>)>;
 
 impl VolumeReconciler {
     async fn run(self) {
@@ -417,14 +417,14 @@ impl VolumeReconciler {
                     _ = changes.changed() => break,
                     () = after(again) => break,
                     Some(Ok(())) = async { Some(engine.as_mut()?.state.changed().await) } => break,
-                    now = news(&mut shown) => self.publish(now),
+                    now = next_change(&mut shown) => self.publish(now),
                 }
             }
         }
     }
 
     /// Mounts the cache's current or most recent version. An unassigned dataset stays mounted while it is in use.
-    async fn update(&self, shown: &mut Shown, engine: Option<&mut Attachment>) -> Result<(), String> {
+    async fn update(&self, shown: &mut MountView, engine: Option<&mut Attachment>) -> Result<(), String> {
         let Volume { dataset, mount, directory, writable, backing } = &self.volume;
         let serving = engine.map(|engine| engine.state.borrow_and_update().serving.clone());
         match (backing, serving) {
@@ -459,7 +459,7 @@ impl VolumeReconciler {
         self.apply(shown, shows).await
     }
 
-    async fn apply(&self, shown: &mut Shown, shows: MountContent) -> Result<(), String> {
+    async fn apply(&self, shown: &mut MountView, shows: MountContent) -> Result<(), String> {
         let Volume { dataset, mount, .. } = &self.volume;
         if shown.as_ref().is_some_and(|(now, _)| *now == shows) {
             return Ok(());
@@ -467,7 +467,7 @@ impl VolumeReconciler {
         if let MountContent::Version(root, _) = shows {
             blocks::pull(&self.shared.link, &self.shared.blocks, root).await.map_err(|error| chain(&error))?;
         }
-        let mut state = self.shared.mounts.want(&DesiredMount {
+        let mut state = self.shared.mounts.set_desired(&DesiredMount {
             id: mount.clone(),
             uid: dataset.uid.clone(),
             source: self.volume.source(),
@@ -503,7 +503,7 @@ async fn after(pause: Option<Duration>) {
 }
 
 /// Waits for the mount's next status change.
-async fn news(shown: &mut Shown) -> MountState {
+async fn next_change(shown: &mut MountView) -> MountState {
     if let Some((_, state)) = shown
         && state.changed().await.is_ok()
     {

@@ -43,7 +43,7 @@ impl Workers {
     }
 
     /// Records a dataset's placement constraints.
-    pub fn want(&self, cache: &CacheWork) {
+    pub fn set_desired(&self, cache: &CacheWork) {
         self.requirements(&cache.dataset.uid, WorkerRequirements::of(cache));
     }
 
@@ -131,8 +131,8 @@ impl Workers {
     #[must_use]
     pub fn count(&self, uid: &str) -> usize {
         let requirements = self.requirements_of(uid);
-        let most = requirements.replicas.unwrap_or(usize::MAX);
-        share::candidates(&self.nodes.borrow(), uid, &requirements).take(most).count()
+        let max = requirements.replicas.unwrap_or(usize::MAX);
+        share::candidates(&self.nodes.borrow(), uid, &requirements).take(max).count()
     }
 
     /// Whether this node is a worker for the dataset.
@@ -189,7 +189,7 @@ impl Workers {
 
     /// The pod that exports the PVC directory `NAMESPACE/CLAIM/DIR`.
     #[must_use]
-    pub fn giving(&self, folder: &str) -> Option<Node> {
+    pub fn exporter_of(&self, folder: &str) -> Option<Node> {
         self.nodes.borrow().iter().find(|node| node.claims.contains(folder)).cloned()
     }
 

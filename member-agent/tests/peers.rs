@@ -140,7 +140,7 @@ async fn read(cache: &NodeCache, request: &fluvial_engine::CacheRequest) -> Resu
             }
             filling.fill(0, size as u64).await?;
         }
-        Contents::Through(_) => panic!("there is room"),
+        Contents::Uncached(_) => panic!("there is room"),
     }
     Ok(found)
 }

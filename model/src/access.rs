@@ -182,7 +182,8 @@ impl Policy {
             ActionTarget::Resource { namespace, .. } => namespace,
             ActionTarget::Path(_) => "",
         };
-        let allowing = self.given(who, inside).find(|(_, _, rules)| rules.iter().any(|rule| rule.allows(action)));
+        let allowing =
+            self.applicable_bindings(who, inside).find(|(_, _, rules)| rules.iter().any(|rule| rule.allows(action)));
         match allowing {
             Some((namespace, binding, _)) => {
                 Ok(Allowed::Binding { namespace: namespace.to_owned(), name: binding.name.clone() })
@@ -193,11 +194,11 @@ impl Policy {
 
     /// All rules that apply to `who` in a namespace, or at cluster scope if the namespace is empty.
     pub fn rules<'a>(&'a self, who: UserInfo<'a>, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
-        self.given(who, namespace).flat_map(|(_, _, rules)| rules)
+        self.applicable_bindings(who, namespace).flat_map(|(_, _, rules)| rules)
     }
 
     /// The bindings that apply to `who` in a namespace: ClusterRoleBindings first, then RoleBindings.
-    fn given<'a>(
+    fn applicable_bindings<'a>(
         &'a self,
         who: UserInfo<'a>,
         namespace: &'a str,

@@ -25,7 +25,7 @@ pub const MAX_RECORDS: u64 = 1_000_000;
 pub const MAX_AGE_SECONDS: i64 = 90 * 24 * 3600;
 /// The pruning interval, in records. A pass removes at most twice this many, so the log shrinks faster than it grows
 /// and the delay to a write is bounded.
-pub const PRUNE_EVERY: u64 = 1000;
+pub const PRUNE_INTERVAL: u64 = 1000;
 
 /// A buffer of entries to append. Similar entries are aggregated, which bounds the cost of a flood of denials.
 ///
@@ -47,7 +47,7 @@ impl EntryBuffer {
     pub fn put(&mut self, entry: Entry) {
         let entry = entry.bounded();
         let Entry { user, verb, api_group, resource, namespace, name, code, .. } = &entry;
-        let (waiting, most, exact, caller) = if user.is_empty() {
+        let (waiting, max, exact, caller) = if user.is_empty() {
             let host = entry.address.rsplit_once(':').map_or(entry.address.as_str(), |(host, _)| host);
             let exact = format!("{host} {code} {verb}");
             (&mut self.unauthenticated, UNAUTHENTICATED_ENTRIES, exact.clone(), exact)
@@ -55,14 +55,14 @@ impl EntryBuffer {
             let exact = format!("{user} {code} {verb} {api_group} {resource} {namespace} {name}");
             (&mut self.known, AUTHENTICATED_ENTRIES, exact, format!("{user} {code}"))
         };
-        let has_room = |key: &String, most: usize| waiting.contains_key(key) || waiting.len() < most;
-        let (key, entry) = if has_room(&exact, most) {
+        let has_room = |key: &String, max: usize| waiting.contains_key(key) || waiting.len() < max;
+        let (key, entry) = if has_room(&exact, max) {
             (exact, entry)
-        } else if has_room(&caller, most * 2) {
+        } else if has_room(&caller, max * 2) {
             let user = entry.user.clone();
-            (caller, Entry { user, code: entry.code, ..entry.of_several() })
+            (caller, Entry { user, code: entry.code, ..entry.aggregated() })
         } else {
-            (String::new(), entry.of_several())
+            (String::new(), entry.aggregated())
         };
         match waiting.get_mut(&key) {
             Some(like) => {
@@ -76,8 +76,8 @@ impl EntryBuffer {
     /// Removes up to the given numbers of authenticated and unauthenticated entries, in key order.
     pub fn take(&mut self, known: usize, unauthenticated: usize) -> Vec<Entry> {
         let mut taken = Vec::new();
-        for (waiting, most) in [(&mut self.known, known), (&mut self.unauthenticated, unauthenticated)] {
-            for _ in 0..most {
+        for (waiting, max) in [(&mut self.known, known), (&mut self.unauthenticated, unauthenticated)] {
+            for _ in 0..max {
                 let Some((_, entry)) = waiting.pop_first() else { break };
                 taken.push(entry);
             }

@@ -47,7 +47,7 @@ impl Transfer {
 }
 
 /// The Links between two clusters, with their names. Transfers within a cluster use none.
-pub fn on_way<'a>(
+pub fn links_between<'a>(
     links: &'a BTreeMap<String, Link>,
     clusters: &'a BTreeMap<String, Cluster>,
     from: &'a str,
@@ -69,7 +69,7 @@ pub fn closed(
     to: &str,
     now: Timestamp,
 ) -> Option<String> {
-    on_way(links, clusters, from, to).find_map(|(name, link)| match link.spec.carries(now) {
+    links_between(links, clusters, from, to).find_map(|(name, link)| match link.spec.capacity_at(now) {
         LinkCapacity::Upto(_) => None,
         LinkCapacity::NothingUntil(Some(then)) => Some(format!("link {name} carries nothing until {then}")),
         LinkCapacity::NothingUntil(None) => Some(format!("link {name} carries nothing")),
@@ -84,13 +84,13 @@ pub fn shares(
     transfers: &[Transfer],
     now: Timestamp,
 ) -> Vec<Option<u64>> {
-    let cap = |link: &Link| match link.spec.carries(now) {
+    let cap = |link: &Link| match link.spec.capacity_at(now) {
         LinkCapacity::Upto(cap) => cap,
         // Transfers still on a closed Link are about to be paused.
         LinkCapacity::NothingUntil(_) => Some(MIN_BANDWIDTH),
     };
     let caps = |transfer: &Transfer| -> Vec<(String, u64)> {
-        on_way(links, clusters, &transfer.from, &transfer.to)
+        links_between(links, clusters, &transfer.from, &transfer.to)
             .filter_map(|(name, link)| Some((name.to_owned(), cap(link)?)))
             .collect()
     };
@@ -133,7 +133,7 @@ pub fn forecast(
     to: &str,
     bytes: u64,
 ) -> Forecast {
-    let way = || on_way(links, clusters, from, to);
+    let way = || links_between(links, clusters, from, to);
     let caps = way().filter_map(|(name, link)| Some((link.spec.highest_cap()?, name)));
     let prices = way().filter_map(|(name, link)| Some((link.spec.egress_price_per_gb?, name)));
     let mut forecast = Forecast::default();
@@ -293,7 +293,7 @@ mod tests {
             prop_assert_eq!(shares.len(), transfers.len());
             let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
             for (transfer, share) in transfers.iter().zip(&shares) {
-                let capped = on_way(&links, &clusters, &transfer.from, &transfer.to)
+                let capped = links_between(&links, &clusters, &transfer.from, &transfer.to)
                     .filter(|(_, link)| link.spec.bandwidth_bytes_per_second.is_some());
                 let capped: Vec<_> = capped.map(|(name, _)| name).collect();
                 prop_assert_eq!(share.is_some(), !capped.is_empty());

@@ -20,16 +20,16 @@ pub fn refuse(status: &mut OperationStatus, message: &str, now: Timestamp) {
 /// # Errors
 /// A user-facing message if the month's budget would be exceeded.
 pub fn charge(quota: &Quota, cost: f64, now: Timestamp) -> Result<Option<QuotaStatus>, String> {
-    let Some(most) = quota.spec.monthly_cost.filter(|_| cost > 0.0) else { return Ok(None) };
+    let Some(max) = quota.spec.monthly_cost.filter(|_| cost > 0.0) else { return Ok(None) };
     // For example, `2026-12` from `2026-12-31T…Z`.
     let month: String = now.to_string().chars().take(7).collect();
     let known = quota.status.clone().unwrap_or_default();
     let spent = if known.month == month { known.cost } else { 0.0 };
-    if spent + cost > most {
+    if spent + cost > max {
         return Err(format!(
-            "it would cost {cost:.2}, and quota \"{}\" has {:.2} left of {most:.2} for {month}",
+            "it would cost {cost:.2}, and quota \"{}\" has {:.2} left of {max:.2} for {month}",
             quota.metadata.name,
-            (most - spent).max(0.0)
+            (max - spent).max(0.0)
         ));
     }
     Ok(Some(QuotaStatus { month, cost: spent + cost, ..known }))

@@ -10,7 +10,7 @@ use crate::manifest::BlockHash;
 /// Length of the digest that identifies an event; enough to avoid collisions among a few hundred.
 const DIGEST: usize = 16;
 /// Maximum length of an event's type.
-const LONGEST_TYPE: usize = 256;
+const MAX_TYPE: usize = 256;
 
 /// One event.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ fn event(attribute: impl Fn(&str) -> Option<String>) -> Result<CloudEvent, Event
         return Err(EventError::Attribute { attribute: "specversion", expected: "1.0" });
     }
     let (source, id, kind) = (given("source")?, given("id")?, given("type")?);
-    if kind.len() > LONGEST_TYPE {
+    if kind.len() > MAX_TYPE {
         return Err(EventError::Attribute { attribute: "type", expected: "no longer than 256 bytes" });
     }
     let digest = BlockHash::of(format!("{} {source}{id}", source.len()).as_bytes()).to_string();

@@ -40,13 +40,13 @@ pub struct QueuedOperation<'a> {
 }
 
 /// Why `own` cannot start yet; `None` if it can. `running` has one item per occupied slot, `others` are the other
-/// queued operations, and `most` gives each resource's limit.
+/// queued operations, and `max` gives each resource's limit.
 #[must_use]
 pub fn queue_reason<'a>(
     own: QueuedOperation<'a>,
     running: impl IntoIterator<Item = SlotPool<'a>>,
     others: Vec<QueuedOperation<'a>>,
-    most: impl Fn(SlotPool<'a>) -> Option<u32>,
+    max: impl Fn(SlotPool<'a>) -> Option<u32>,
 ) -> Option<String> {
     let uid = own.uid;
     let mut taken: BTreeMap<SlotPool<'a>, u32> = BTreeMap::new();
@@ -57,13 +57,12 @@ pub fn queue_reason<'a>(
     queue.push(own);
     queue.sort_by_key(|waiting| (Reverse(waiting.priority), waiting.created, waiting.uid));
     for waiting in queue {
-        let is_full =
-            |host: &&SlotPool<'a>| most(**host).is_some_and(|most| taken.get(*host).is_some_and(|n| *n >= most));
+        let is_full = |host: &&SlotPool<'a>| max(**host).is_some_and(|max| taken.get(*host).is_some_and(|n| *n >= max));
         let full = waiting.hosts.iter().find(is_full).copied();
         if waiting.uid == uid {
             return full.map(|host| {
-                let most = most(host).unwrap_or_default();
-                format!("waiting for a slot to run: {host} takes {most} at once, and others are running or go first")
+                let max = max(host).unwrap_or_default();
+                format!("waiting for a slot to run: {host} takes {max} at once, and others are running or go first")
             });
         }
         if full.is_none() {
@@ -90,14 +89,14 @@ mod tests {
 
     #[test]
     fn higher_priority_goes_first_and_blocked_operations_are_overtaken() {
-        let most = |host| (host == SlotPool::Cluster("a") || host == SlotPool::Cluster("b")).then_some(1);
+        let max = |host| (host == SlotPool::Cluster("a") || host == SlotPool::Cluster("b")).then_some(1);
         let (low, high) = (waiting("1", 0, &["a"]), waiting("2", 5, &["a"]));
-        let why = queue_reason(low.clone(), [], vec![high.clone()], most).unwrap();
+        let why = queue_reason(low.clone(), [], vec![high.clone()], max).unwrap();
         assert!(why.contains("cluster a takes 1 at once"), "{why}");
-        assert_eq!(queue_reason(high, [], vec![low.clone()], most), None);
+        assert_eq!(queue_reason(high, [], vec![low.clone()], max), None);
         let stuck = waiting("3", 9, &["a", "b"]);
         assert_eq!(
-            queue_reason(low, [SlotPool::Cluster("b")], vec![stuck], most),
+            queue_reason(low, [SlotPool::Cluster("b")], vec![stuck], max),
             None,
             "it waits for b, and keeps no place at a"
         );
@@ -108,7 +107,7 @@ mod tests {
         #[test]
         fn slots_are_never_exceeded_or_left_idle(
             drawn in prop::collection::vec((0..3_i32, prop::sample::subsequence(NAMES.to_vec(), 1..=3)), 1..20),
-            most in 1..4_u32,
+            max in 1..4_u32,
         ) {
             let uids: Vec<String> = (0..drawn.len()).map(|n| format!("{n:02}")).collect();
             let mut left: Vec<QueuedOperation<'_>> =
@@ -117,15 +116,15 @@ mod tests {
             loop {
                 let may_begin = |own: &QueuedOperation<'_>| {
                     let others = left.iter().filter(|other| other.uid != own.uid).cloned().collect();
-                    queue_reason(own.clone(), running.iter().copied(), others, |_| Some(most)).is_none()
+                    queue_reason(own.clone(), running.iter().copied(), others, |_| Some(max)).is_none()
                 };
                 let Some(next) = left.iter().position(may_begin) else { break };
                 running.extend(left.remove(next).hosts);
             }
             let taken = |host: &SlotPool<'_>| u32::try_from(running.iter().filter(|it| *it == host).count()).unwrap();
-            prop_assert!(running.iter().all(|host| taken(host) <= most));
+            prop_assert!(running.iter().all(|host| taken(host) <= max));
             for waiting in &left {
-                prop_assert!(waiting.hosts.iter().any(|host| taken(host) == most), "{waiting:?} waits for nothing");
+                prop_assert!(waiting.hosts.iter().any(|host| taken(host) == max), "{waiting:?} waits for nothing");
             }
         }
     }

@@ -125,7 +125,7 @@ pub fn transfer(from: &mut Dataset, to: &mut Dataset) -> Result<(), Refusal> {
     let is_fit = sources(from) == sources(to)
         && to.metadata.name != from.metadata.name
         && to.metadata.deletion_timestamp.is_none()
-        && crate::offer::cluster_of(to).is_none()
+        && crate::registration::cluster_of(to).is_none()
         && to.status.as_ref().is_none_or(|status| status.homes.is_empty() && status.operation_ref.is_empty());
     if !is_fit {
         return Err(Refusal::UnfitRecipient(to.metadata.name.clone()));

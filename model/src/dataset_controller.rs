@@ -22,7 +22,7 @@ use crate::kinds::{
 use crate::meta::ConditionStatus;
 use crate::report::{CachePhase, CacheReport, Report, ScanReport};
 use crate::uri::Uri;
-use crate::{offer, route};
+use crate::{registration, route};
 
 mod context;
 mod mountable;
@@ -43,7 +43,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     if inputs.dataset.metadata.deletion_timestamp.is_some() {
         return next;
     }
-    writes::notice(inputs, &mut next.status);
+    writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
     scan(inputs, &mut next);
     homes(inputs, &mut next);
@@ -191,8 +191,9 @@ fn is_unreadable(status: &DatasetStatus) -> bool {
 /// since the same path on another machine is different data. A registered dataset is scanned by the cluster that
 /// registered it.
 fn scanners(inputs: &Inputs<'_>) -> Vec<String> {
-    let brought_by = offer::cluster_of(inputs.dataset).map(|cluster| BTreeSet::from([cluster.to_owned()]));
-    let owners = brought_by.unwrap_or_else(|| route::owners(&route::mount_endpoints(inputs.dataset), inputs.storages));
+    let registered_by = registration::cluster_of(inputs.dataset).map(|cluster| BTreeSet::from([cluster.to_owned()]));
+    let owners =
+        registered_by.unwrap_or_else(|| route::owners(&route::mount_endpoints(inputs.dataset), inputs.storages));
     let known = inputs.dataset.status.as_ref().and_then(|s| s.source_cluster.clone());
     let mut order: Vec<String> = known.into_iter().filter(|name| owners.is_empty() || owners.contains(name)).collect();
     if owners.is_empty() {
@@ -257,21 +258,21 @@ struct DesiredCache {
 /// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
 fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
     let engines = next.status.engines.clone();
-    let mut wanted: BTreeMap<&str, DesiredCache> =
+    let mut desired: BTreeMap<&str, DesiredCache> =
         engines.iter().map(|engine| (engine.cluster.as_str(), DesiredCache::default())).collect();
     // Writable mounts read directly from the source and need no cache.
     for mount in mountable::live(inputs).filter(|mount| !writes::wanted(inputs, mount)) {
-        wanted.entry(&mount.spec.cluster).or_default();
+        desired.entry(&mount.spec.cluster).or_default();
     }
-    if let Some(cluster) = offer::cluster_of(inputs.dataset)
+    if let Some(cluster) = registration::cluster_of(inputs.dataset)
         && !inputs.dataset.spec.runtimes.is_empty()
         && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
     {
-        wanted.entry(cluster).or_default().limits = Limits::of(&inputs.dataset.spec);
+        desired.entry(cluster).or_default().limits = Limits::of(&inputs.dataset.spec);
     }
     for (placement, decision) in inputs.placements {
         for cluster in &decision.clusters {
-            let DesiredCache { paths, pinned, placed, .. } = wanted.entry(cluster).or_default();
+            let DesiredCache { paths, pinned, placed, .. } = desired.entry(cluster).or_default();
             *placed = true;
             // An empty list of paths is "all", which swallows every other list.
             if placement.spec.paths.is_empty() {
@@ -283,7 +284,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
     }
     let dataset = Dataset { status: Some(next.status.clone()), ..inputs.dataset.clone() };
     let sources = route::sources(&dataset, inputs.storages);
-    for (cluster, DesiredCache { paths, pinned, placed, limits }) in wanted {
+    for (cluster, DesiredCache { paths, pinned, placed, limits }) in desired {
         let mut location = CacheLocation::new(
             &dataset.metadata.namespace,
             &format!("{}.{cluster}", dataset.metadata.name),
@@ -320,8 +321,8 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                     paths: if all { Vec::new() } else { paths.into_iter().collect() },
                     pinned,
                     on_demand: !placed,
-                    own: offer::cluster_of(inputs.dataset) == Some(cluster),
-                    adopted: !placed && offer::is_adopted(inputs.dataset, cluster),
+                    own: registration::cluster_of(inputs.dataset) == Some(cluster),
+                    adopted: !placed && registration::is_adopted(inputs.dataset, cluster),
                     replicas,
                     worker_nodes,
                     quota_bytes,
@@ -359,7 +360,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a fraction for people")]
+#[allow(clippy::cast_precision_loss, reason = "the fraction is only displayed")]
 fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
     match whole {
         // A dataset of empty files is cached whole once its cache says so.
@@ -412,7 +413,7 @@ pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> 
 
 /// Formats bytes in binary units, as Fluid does: `1.50GiB`.
 #[must_use]
-#[allow(clippy::cast_precision_loss, reason = "a figure for people")]
+#[allow(clippy::cast_precision_loss, reason = "the number is only displayed")]
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let mut value = bytes as f64;

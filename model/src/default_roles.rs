@@ -11,7 +11,7 @@
 //! | `fluvial:metrics` | a ClusterRoleBinding | scraping `/metrics` |
 //! | `system:discovery`, `system:basic-user`, `system:query` | everybody | what there is, what one may do, questions to the catalog |
 //!
-//! Invariant: nobody gets anything of a fleet by these but what `system:authenticated` is given here.
+//! Invariant: by default, users have only the permissions bound to `system:authenticated` here.
 
 use crate::access::{AUTHENTICATED, MASTERS, PolicyRule, RBAC_GROUP, RoleRef, Subject, ungranted};
 use crate::kinds::{

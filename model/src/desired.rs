@@ -334,14 +334,14 @@ pub enum Work {
 impl Work {
     /// The underlying work, whether paused or not.
     #[must_use]
-    pub fn itself(&self) -> &Self {
+    pub fn underlying(&self) -> &Self {
         if let Self::Paused(work) = self { &work.paused } else { self }
     }
 
     /// The uid of the operation that this work belongs to, if any.
     #[must_use]
     pub fn operation(&self) -> Option<&str> {
-        match self.itself() {
+        match self.underlying() {
             Self::Migrate(w) | Self::Restore(RestoreWork { copy: w, .. }) => Some(&w.operation),
             Self::Serve(w) => Some(&w.operation),
             Self::Backup(w) => Some(&w.operation),
@@ -404,7 +404,7 @@ impl Work {
     /// The sources of a dataset that the work reads, unless another agent reads them for it.
     #[must_use]
     pub fn sources(&self) -> &[Endpoint] {
-        match self.itself() {
+        match self.underlying() {
             Self::Scan(w) => &w.sources,
             Self::Cache(w) => &w.sources,
             Self::Migrate(w) if w.relay.is_none() => &w.sources,
@@ -416,7 +416,7 @@ impl Work {
 
     /// Every endpoint that the work opens, [`Self::sources`] first.
     pub fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
-        let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.itself() {
+        let (others, target): (&[Endpoint], Option<&Endpoint>) = match self.underlying() {
             Self::Cache(w) => (&w.homes, None),
             Self::Mount(w) => (&w.homes, None),
             Self::Migrate(w) => (&[], Some(&w.target)),

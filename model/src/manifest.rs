@@ -19,7 +19,7 @@ pub mod diff;
 mod entry;
 pub mod hash;
 pub mod path;
-pub mod rank;
+pub mod preorder;
 pub mod read;
 
 pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};

@@ -195,8 +195,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
         return finish(inputs, status, OperationPhase::Complete, "DryRun", "planned only: nothing was copied");
     }
     let cost = status.plan.as_ref().and_then(|plan| plan.cost).unwrap_or_default();
-    if let Some(most) = inputs.operation.spec.max_cost.filter(|most| cost > *most) {
-        return fail(status, OVER_BUDGET, format!("estimated cost {cost:.2} exceeds the limit of {most:.2}"));
+    if let Some(max) = inputs.operation.spec.max_cost.filter(|max| cost > *max) {
+        return fail(status, OVER_BUDGET, format!("estimated cost {cost:.2} exceeds the limit of {max:.2}"));
     }
     if let Some(why) = closed(inputs, &status) {
         status.operation.set_queued(why);
@@ -350,7 +350,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, wo
         // Keep the failure reason until the copy is removed.
         _ if work.cancel && !stop => keep(status, true),
         phase => {
-            doing(phase, stop).clone_into(&mut status.operation.reason);
+            phase_reason(phase, stop).clone_into(&mut status.operation.reason);
             let problem = inputs.not_served.filter(|_| !stop).or(problem);
             status.operation.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
             keep(status, stop)
@@ -359,7 +359,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, wo
 }
 
 /// Maps the agent's phase to a status reason.
-pub(crate) const fn doing(phase: MigratePhase, stop: bool) -> &'static str {
+pub(crate) const fn phase_reason(phase: MigratePhase, stop: bool) -> &'static str {
     match phase {
         _ if stop => "Cancelling",
         MigratePhase::Planning => "Planning",

@@ -126,16 +126,16 @@ fn qualified_text(text: &str) -> bool {
 /// `text` with everything that could break a line or a terminal escaped, cut to a length that suits an error message.
 #[must_use]
 pub fn printable(text: &str) -> String {
-    const MOST: usize = 120;
+    const MAX_LENGTH: usize = 120;
     let mut out = String::new();
-    for c in text.chars().take(MOST) {
+    for c in text.chars().take(MAX_LENGTH) {
         if c.is_control() {
             let _ = write!(out, "{}", c.escape_default());
         } else {
             out.push(c);
         }
     }
-    if text.chars().nth(MOST).is_some() {
+    if text.chars().nth(MAX_LENGTH).is_some() {
         out.push('…');
     }
     out

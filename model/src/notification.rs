@@ -28,7 +28,7 @@ pub struct ChangedObject {
 pub enum NotificationError {
     #[error("expected an S3 notification: an object with \"Records\", or with \"detail\" as sent by EventBridge")]
     Form,
-    #[error("{at} must be a text")]
+    #[error("{at} must be a string")]
     Missing { at: String },
     #[error("{at} is not percent-encoded UTF-8: \"{text}\"")]
     Encoding { at: String, text: String },
@@ -166,7 +166,7 @@ mod tests {
             assert_eq!(changed_objects(&message), Err(NotificationError::Form), "{message}");
         }
         let missing = changed_objects(&json!({ "Records": [record("b", "x"), { "s3": {} }] })).unwrap_err();
-        assert_eq!(missing.to_string(), "Records[1].s3.bucket.name must be a text");
+        assert_eq!(missing.to_string(), "Records[1].s3.bucket.name must be a string");
         for key in ["%", "%4", "%zz", "%ff", "%+1"] {
             let error = changed_objects(&json!({ "Records": [record("b", key)] })).unwrap_err();
             assert!(error.to_string().starts_with("Records[0].s3.object.key is not percent-encoded"), "{key}: {error}");

@@ -22,19 +22,19 @@ pub struct Decision {
 }
 
 impl Decision {
-    /// At most `most` reasons, with rejected clusters first because users ask about those. The entry `*` counts the
+    /// At most `max` reasons, with rejected clusters first because users ask about those. The entry `*` counts the
     /// omitted ones.
     #[must_use]
-    pub fn top_reasons(&self, most: usize) -> BTreeMap<String, String> {
-        if self.reasons.len() <= most {
+    pub fn top_reasons(&self, max: usize) -> BTreeMap<String, String> {
+        if self.reasons.len() <= max {
             return self.reasons.clone();
         }
         let is_chosen = |name: &&String| self.clusters.binary_search(name).is_ok();
         let (chosen, other): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
-        let named = other.iter().chain(&chosen).take(most).map(|name| ((*name).clone(), self.reasons[*name].clone()));
+        let named = other.iter().chain(&chosen).take(max).map(|name| ((*name).clone(), self.reasons[*name].clone()));
         let mut reported: BTreeMap<String, String> = named.collect();
-        let beside = chosen.len() - most.saturating_sub(other.len()).min(chosen.len());
-        let silent = other.len().saturating_sub(most);
+        let beside = chosen.len() - max.saturating_sub(other.len()).min(chosen.len());
+        let silent = other.len().saturating_sub(max);
         reported.insert("*".to_owned(), format!("{beside} more clusters are chosen, {silent} more are not"));
         reported
     }
@@ -50,7 +50,7 @@ pub struct Failover {
 
 impl Failover {
     /// When the grace period for the cluster's current state ends; may be in the past.
-    fn settled(&self, cluster: &Cluster) -> Timestamp {
+    fn grace_period_end(&self, cluster: &Cluster) -> Timestamp {
         let since = cluster.status.as_ref().and_then(|status| status.state_since);
         since.and_then(|since| since.checked_add(self.after).ok()).unwrap_or(Timestamp::MIN)
     }
@@ -86,15 +86,16 @@ pub fn place<'a>(
             None => fitting.push(cluster),
         }
     }
-    let wanted = choice.count.map_or(fitting.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
+    let desired = choice.count.map_or(fitting.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
     if let Some(failover) = &failover {
         fitting.retain(|cluster| {
-            let is_lost = cluster.state() == ClusterState::Unreachable && failover.settled(cluster) <= failover.now;
+            let is_lost =
+                cluster.state() == ClusterState::Unreachable && failover.grace_period_end(cluster) <= failover.now;
             if is_lost {
-                let reason = "keeps what it holds, but is Unreachable for long: another cluster takes its place";
+                let reason = "keeps what it holds, but has been Unreachable too long: another cluster takes its place";
                 decision.keep(cluster, reason.to_owned());
             } else if cluster.state() == ClusterState::Unreachable {
-                decision.ask_again(failover.settled(cluster));
+                decision.ask_again(failover.grace_period_end(cluster));
             }
             !is_lost
         });
@@ -102,23 +103,23 @@ pub fn place<'a>(
     let spread_label = spread_label(&choice.spread_by);
     for (place, (cluster, domain)) in ranked(fitting, spread_label, &previous).into_iter().enumerate() {
         let holds = previous.contains(cluster.metadata.name.as_str());
-        if place < wanted {
+        if place < desired {
             let reason = chosen_reason(cluster, spread_label, domain, holds);
             decision.keep(cluster, reason);
             continue;
         }
         match &failover {
-            Some(failover) if holds && failover.settled(cluster) > failover.now => {
-                decision.ask_again(failover.settled(cluster));
+            Some(failover) if holds && failover.grace_period_end(cluster) > failover.now => {
+                decision.ask_again(failover.grace_period_end(cluster));
                 let reason = format!(
-                    "keeps what it holds until it has been {} for {:#}, although {wanted} others are enough",
+                    "keeps what it holds until it has been {} for {:#}, although {desired} others are enough",
                     cluster.state().as_str(),
                     failover.after
                 );
                 decision.keep(cluster, reason);
             }
             _ => {
-                let reason = format!("not chosen: fits, but {wanted} of {} are enough", wanted + 1);
+                let reason = format!("not chosen: fits, but {desired} of {} are enough", desired + 1);
                 decision.reasons.insert(cluster.metadata.name.clone(), reason);
             }
         }
@@ -185,7 +186,7 @@ fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str, holds: bo
         reason.push_str(", holds it already");
     }
     if cluster.state() != ClusterState::Ready {
-        reason.push_str(&format!(", although it is {}: nothing is taken away on suspicion", cluster.state().as_str()));
+        reason.push_str(&format!(", although it is {}: a suspected failure removes nothing", cluster.state().as_str()));
     }
     reason
 }

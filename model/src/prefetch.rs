@@ -16,7 +16,7 @@ use crate::dependency::DependencyState;
 use crate::desired::{DatasetKey, LoadWork};
 use crate::kinds::dataload::{ClusterLoad, DataLoadStatus, LoadTier};
 use crate::kinds::{DataLoad, Dataset, OperationPhase, Progress};
-use crate::offer;
+use crate::registration;
 use crate::report::{CacheReport, LoadPhase, LoadReport};
 
 /// The inputs for reconciling a load.
@@ -109,7 +109,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         inputs.caches.iter().filter(|(cluster, _)| spec.cluster.is_empty() || **cluster == spec.cluster).collect();
     if holders.is_empty() {
         let message = match spec.cluster.as_str() {
-            "" => "no cluster holds the dataset: place it by a Placement, or mount it".to_owned(),
+            "" => "no cluster holds the dataset: create a Placement, or mount it".to_owned(),
             cluster => format!("cluster {cluster} does not hold the dataset: place it there, or mount it"),
         };
         let dry = spec.dry_run;
@@ -130,7 +130,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         root: root.clone(),
         paths: inputs.operation.paths(),
         page_cache: spec.tier == LoadTier::PageCache,
-        adopted: offer::is_adopted(dataset, cluster),
+        adopted: registration::is_adopted(dataset, cluster),
     };
     let assignments: BTreeMap<String, LoadWork> =
         holders.into_iter().map(|holder| (holder.0.clone(), work(holder))).collect();

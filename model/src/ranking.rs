@@ -75,7 +75,7 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
             room_bytes: cache.map_or(0, |cache| cache.capacity_bytes.saturating_sub(cache.used_bytes)),
             ..Candidate::default()
         };
-        judge(inputs, &sources, refused(name), known)
+        evaluate(inputs, &sources, refused(name), known)
     };
     let mut all: Vec<Candidate> = inputs.clusters.iter().map(candidate).collect();
     all.sort_by(|a, b| {
@@ -90,7 +90,7 @@ pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
 }
 
 /// Evaluates whether and how a cluster can fetch the missing data.
-fn judge(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mut candidate: Candidate) -> Candidate {
+fn evaluate(inputs: &Inputs<'_>, sources: &[Source], refused: Option<String>, mut candidate: Candidate) -> Candidate {
     candidate.fits = refused.is_none();
     candidate.reasons.extend(refused);
     if candidate.missing_bytes == 0 {

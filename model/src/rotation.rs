@@ -182,13 +182,13 @@ pub fn step(
             if !waiting.is_empty() {
                 return Step::Wait(waiting);
             }
-            settle(key, rotation, hubs, resealed, now)
+            handle_grace_period(key, rotation, hubs, resealed, now)
         }
     }
 }
 
 /// Handles the grace period once every hub uses the new key.
-fn settle(
+fn handle_grace_period(
     key: SharedKey,
     rotation: &Rotation,
     hubs: &BTreeMap<u64, Option<HubKeyState>>,

@@ -18,7 +18,7 @@ pub use crate::endpoint::mount_endpoints;
 use crate::endpoint::secrets;
 use crate::kinds::{Cluster, ClusterState, Dataset, HomeState, Storage};
 use crate::uri::Uri;
-use crate::{dialect, offer};
+use crate::{dialect, registration};
 
 /// Somewhere that a whole version of the dataset can be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,8 +88,8 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<S
     let endpoints = mount_endpoints(dataset);
     if !endpoints.is_empty() && engines().next().is_none() {
         let cluster = status.source_cluster;
-        let is_somebodys = offer::cluster_of(dataset).is_some() || !owners(&endpoints, storages).is_empty();
-        let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_somebodys;
+        let is_registered = registration::cluster_of(dataset).is_some() || !owners(&endpoints, storages).is_empty();
+        let maybe_shared = endpoints.iter().any(|e| e.uri.is_local()) && !is_registered;
         found.push(Source { endpoints, cluster, root: None, maybe_shared, what: "the dataset's mounts".to_owned() });
     }
     found
@@ -194,7 +194,7 @@ pub fn choose(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, 
             }
         }
     }
-    let target_ready = clusters.get(target_cluster).is_some_and(is_there);
+    let target_ready = clusters.get(target_cluster).is_some_and(is_available);
     // An agent with the same mounts as the source's agent can read the source directly.
     let machine = |cluster: &str| clusters.get(cluster).and_then(|c| c.status.as_ref()).map(|s| s.machine.as_str());
     let same_machine = |source: &Source| {
@@ -264,7 +264,7 @@ pub fn by_any(
     Err(refused)
 }
 
-fn is_there(cluster: &Cluster) -> bool {
+fn is_available(cluster: &Cluster) -> bool {
     let leaving = cluster.metadata.deletion_timestamp.is_some();
     !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)
 }
@@ -277,7 +277,7 @@ fn relay_plan(source: &Source, target: &str, through: &str) -> String {
 fn relay(source: &Source, target: &str, clusters: &BTreeMap<String, Cluster>) -> Result<Relay, Option<String>> {
     let owner = source.cluster.as_deref().filter(|owner| *owner != target).ok_or(None)?;
     let plan = || relay_plan(source, target, owner);
-    clusters.get(owner).filter(|cluster| is_there(cluster)).ok_or(None)?;
+    clusters.get(owner).filter(|cluster| is_available(cluster)).ok_or(None)?;
     let address = address(owner, clusters);
     if address.is_empty() && self::address(target, clusters).is_empty() {
         return Err(Some(format!("{}: neither listens: run one of them with --listen and --advertise", plan())));

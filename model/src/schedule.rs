@@ -78,7 +78,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     if inputs.cancel {
         next.cancel = active.iter().map(|&name| name.into()).collect();
         if active.is_empty() && inputs.status.phase != OperationPhase::Cancelled {
-            next.status.finish(OperationPhase::Cancelled, "Cancelled", "it runs no more", inputs.now);
+            next.status.finish(OperationPhase::Cancelled, "Cancelled", "no further runs are scheduled", inputs.now);
         } else if active.is_empty() {
             next.status.clone_from(inputs.status);
         }
@@ -155,7 +155,7 @@ fn by_clock(inputs: &Inputs<'_>, schedule: &str, runs: &mut RunsStatus) -> Optio
     let clockwork = CronSchedule::read(schedule, &trigger.time_zone).ok()?;
     let due = clockwork.last(inputs.now).filter(|due| *due > decided);
     let deadline = trigger.starting_deadline_seconds.map(i64::from);
-    let late = due.filter(|due| deadline.is_some_and(|most| inputs.now.duration_since(*due).as_secs() > most));
+    let late = due.filter(|due| deadline.is_some_and(|max| inputs.now.duration_since(*due).as_secs() > max));
     if late.is_some() {
         runs.decided_time = late;
     }

@@ -43,7 +43,7 @@ pub fn children(schema: &mut Map<String, Value>) -> Vec<&mut Value> {
     found
 }
 
-/// Takes away what OpenAPI 3.0 and `kubectl explain` do not understand.
+/// Removes what OpenAPI 3.0 and `kubectl explain` do not understand.
 pub fn openapi(schema: &mut Value) {
     let Value::Object(fields) = schema else { return };
     for key in ["$schema", "title", "definitions", "components"] {

@@ -128,19 +128,19 @@ pub fn assign_exclusive_nodes(nodes: &mut [Node], before: &[Node], by_dataset: &
         before.iter().filter_map(|node| Some((node.name.as_str(), node.only.as_deref()?))).collect();
     for uid in had.values().copied().collect::<BTreeSet<_>>() {
         if let Some(requirements) = by_dataset.get(uid).filter(|requirements| requirements.exclusive) {
-            give(nodes, uid, requirements, |node| had.get(node.name.as_str()) == Some(&uid));
+            assign_nodes(nodes, uid, requirements, |node| had.get(node.name.as_str()) == Some(&uid));
         }
     }
     for (uid, requirements) in by_dataset.iter().filter(|(_, requirements)| requirements.exclusive) {
         if nodes.iter().all(|node| node.only.is_some()) {
             return;
         }
-        give(nodes, uid, requirements, |_| true);
+        assign_nodes(nodes, uid, requirements, |_| true);
     }
 }
 
 /// Assigns free, eligible nodes to a dataset up to its replica count.
-fn give(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements, may: impl Fn(&Node) -> bool) {
+fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements, may: impl Fn(&Node) -> bool) {
     let has = nodes.iter().filter(|node| node.only.as_deref() == Some(uid)).count();
     let lacks = requirements.replicas.map(|replicas| replicas.saturating_sub(has));
     let free: Vec<Node> = nodes.iter().filter(|node| node.only.is_none() && may(node)).cloned().collect();

@@ -151,7 +151,7 @@ fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut known: Ste
     known.message.clone_from(&status.message);
     let limit = step.timeout_seconds.zip(known.started_time);
     let is_late =
-        limit.is_some_and(|(seconds, began)| inputs.now.duration_since(began).as_secs() >= i64::from(seconds));
+        limit.is_some_and(|(seconds, started)| inputs.now.duration_since(started).as_secs() >= i64::from(seconds));
     match status.phase {
         OperationPhase::Complete => ended(known, StepPhase::Complete, status.message),
         OperationPhase::Cancelled if is_stopped(inputs.flow) => ended(known, StepPhase::Cancelled, status.message),
@@ -187,7 +187,7 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatu
     let went_well = before.iter().all(|phase| matches!(phase, StepPhase::Complete | StepPhase::Skipped));
     match step.run_when.unwrap_or_default() {
         RunWhen::Complete if !went_well => {
-            return ended(known, StepPhase::Omitted, "what it depends on did not end well");
+            return ended(known, StepPhase::Omitted, "a step that it depends on did not succeed");
         }
         RunWhen::Failed if went_well => {
             return ended(known, StepPhase::Skipped, "nothing has failed");
@@ -206,12 +206,12 @@ fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatu
                 let message = format!("its condition on {} does not hold", condition.value);
                 return ended(known, StepPhase::Skipped, message);
             }
-            Err(missing) => return ended(known, StepPhase::Failed, format!("nothing is known of ${{{missing}}}")),
+            Err(missing) => return ended(known, StepPhase::Failed, format!("there is no value for ${{{missing}}}")),
         }
     }
     let mut spec = match fill(&Value::Object(step.spec.0.clone()), &lookup) {
         Ok(spec) => spec,
-        Err(missing) => return ended(known, StepPhase::Failed, format!("nothing is known of ${{{missing}}}")),
+        Err(missing) => return ended(known, StepPhase::Failed, format!("there is no value for ${{{missing}}}")),
     };
     if flow.spec.dry_run {
         spec["dryRun"] = json!(true);
@@ -296,7 +296,7 @@ fn sum_up(inputs: &Inputs<'_>, status: &mut DataFlowStatus) {
             "Cancelled",
             format!("stopped before {}", named(StepPhase::Cancelled).join(", ")),
         ),
-        None => (OperationPhase::Complete, "Flown", format!("all {all} steps have ended well")),
+        None => (OperationPhase::Complete, "Flown", format!("all {all} steps have succeeded")),
     };
     status.operation.finish(phase, reason, &message, inputs.now);
 }

@@ -3,7 +3,7 @@
 //! Invariants: records depend only on the Raft log, so all replicas have the same chain; sequence numbers have no gaps;
 //! pruning leaves a checkpoint (see `fluvial_model::audit`).
 
-use fluvial_model::audit::{Entry, Hash, Head, MAX_AGE_SECONDS, MAX_RECORDS, PRUNE_EVERY, Record};
+use fluvial_model::audit::{Entry, Hash, Head, MAX_AGE_SECONDS, MAX_RECORDS, PRUNE_INTERVAL, Record};
 use fluvial_model::manifest::Digest;
 use jiff::{SignedDuration, Timestamp};
 use rusqlite::{Connection, OptionalExtension as _, Row, params};
@@ -63,7 +63,7 @@ pub fn append(db: &Connection, revision: u64, entries: Vec<Entry>) -> rusqlite::
     for entry in entries {
         let time = entry.time;
         head = insert(db, &Record::after(&head, revision, entry))?;
-        if head.sequence.is_multiple_of(PRUNE_EVERY)
+        if head.sequence.is_multiple_of(PRUNE_INTERVAL)
             && let Some(last) = prune(db, head.sequence, time)?
         {
             head = insert(db, &Record::after(&head, revision, Record::checkpoint(&last, time)))?;
@@ -101,7 +101,7 @@ fn insert(db: &Connection, record: &Record) -> rusqlite::Result<Head> {
     Ok(record.head())
 }
 
-/// Prunes up to twice [`PRUNE_EVERY`] records that exceed the age or count limit. Returns the last one pruned.
+/// Prunes up to twice [`PRUNE_INTERVAL`] records that exceed the age or count limit. Returns the last one pruned.
 fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Option<Head>> {
     let too_many = newest.saturating_sub(MAX_RECORDS);
     let oldest_kept = now.checked_sub(SignedDuration::from_secs(MAX_AGE_SECONDS)).unwrap_or(Timestamp::MIN);
@@ -109,7 +109,7 @@ fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Optio
     {
         let mut oldest =
             db.prepare_cached("SELECT sequence, time, hash FROM fv_row_audit ORDER BY sequence LIMIT ?1")?;
-        let mut rows = oldest.query([signed(PRUNE_EVERY * 2)])?;
+        let mut rows = oldest.query([signed(PRUNE_INTERVAL * 2)])?;
         while let Some(row) = rows.next()? {
             let (sequence, time): (i64, String) = (row.get(0)?, row.get(1)?);
             let sequence = unsigned(sequence);
@@ -206,18 +206,18 @@ mod tests {
     #[test]
     fn pruning_keeps_the_chain_verifiable() {
         let db = catalog();
-        let every = i64::try_from(PRUNE_EVERY).unwrap();
+        let every = i64::try_from(PRUNE_INTERVAL).unwrap();
         append(&db, 1, (0..every / 2).map(entry).collect()).unwrap();
         let noted = head(&db).unwrap();
         // Three months later the first half has expired, but pruning waits for enough new records.
         append(&db, 2, (0..every / 2).map(|at| entry(MAX_AGE_SECONDS + every + at)).collect()).unwrap();
         let records = read(&db);
-        assert_eq!(records.first().unwrap().sequence, PRUNE_EVERY / 2 + 1);
+        assert_eq!(records.first().unwrap().sequence, PRUNE_INTERVAL / 2 + 1);
         let last = records.last().unwrap();
-        assert_eq!((last.sequence, last.entry.verb.as_str()), (PRUNE_EVERY + 1, "checkpoint"));
+        assert_eq!((last.sequence, last.entry.verb.as_str()), (PRUNE_INTERVAL + 1, "checkpoint"));
         assert_eq!(verify(&db, Some(noted)), Ok(last.head()));
         // Deleting records beyond the checkpoint is detected.
-        db.execute("DELETE FROM fv_row_audit WHERE sequence <= ?1", [signed(PRUNE_EVERY / 2 + 1)]).unwrap();
-        assert_eq!(verify(&db, None), Err(Fault::NoCheckpoint { first: PRUNE_EVERY / 2 + 2 }));
+        db.execute("DELETE FROM fv_row_audit WHERE sequence <= ?1", [signed(PRUNE_INTERVAL / 2 + 1)]).unwrap();
+        assert_eq!(verify(&db, None), Err(Fault::NoCheckpoint { first: PRUNE_INTERVAL / 2 + 2 }));
     }
 }

@@ -70,21 +70,21 @@ pub struct Worker {
 }
 
 /// Marks a write as in progress until dropped.
-pub struct Working<'a>(&'a Worker);
+pub struct WriteGuard<'a>(&'a Worker);
 
 impl Worker {
     /// Marks the start of a write.
-    pub fn begin(&self) -> Working<'_> {
+    pub fn begin(&self) -> WriteGuard<'_> {
         self.turn.fetch_add(1, Ordering::Relaxed);
-        Working(self)
+        WriteGuard(self)
     }
 
-    fn under_way(&self) -> Option<u64> {
+    fn in_progress(&self) -> Option<u64> {
         Some(self.turn.load(Ordering::Relaxed)).filter(|turn| turn % 2 == 1)
     }
 }
 
-impl Drop for Working<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         self.0.turn.fetch_add(1, Ordering::Relaxed);
     }
@@ -145,7 +145,7 @@ impl Health {
 
     /// Whether nothing is being written.
     pub fn is_idle(&self) -> bool {
-        self.log.under_way().is_none() && self.machine.under_way().is_none()
+        self.log.in_progress().is_none() && self.machine.in_progress().is_none()
     }
 }
 
@@ -160,7 +160,7 @@ pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
         ticks.tick().await;
         let workers = [("the log", &health.log), ("the catalog", &health.machine)];
         for ((what, worker), (turn, count)) in workers.into_iter().zip(&mut seen) {
-            let now = worker.under_way();
+            let now = worker.in_progress();
             *count = if now.is_some() && now == *turn { *count + 1 } else { 0 };
             *turn = now;
             if *count >= looks {

@@ -93,7 +93,7 @@ impl Catalog {
                 return Err(MachineError::Lost { path });
             }
             if newest.is_some() {
-                tracing::info!(path = %path.display(), "the catalog was not closed cleanly, so it is made again");
+                tracing::info!(path = %path.display(), "the catalog was not closed cleanly, so it is rebuilt");
                 generation += 1;
             }
         }
@@ -111,7 +111,7 @@ impl Catalog {
             Err(error) => Err(error.to_string()),
         };
         if let Err(reason) = sealed {
-            tracing::info!(reason, "the catalog was not closed cleanly: it will be made again");
+            tracing::info!(reason, "the catalog was not closed cleanly: it will be rebuilt");
         }
     }
 
@@ -444,7 +444,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if !force && !self.snapshots.due(at, bytes) {
             return None;
         }
-        if !force && !self.snapshots.has_room(bytes) {
+        if !force && !self.snapshots.has_space(bytes) {
             return None;
         }
         Some(SnapshotBuilder::new(&path, Arc::clone(&self.snapshots), Arc::clone(&self.shared.health)))

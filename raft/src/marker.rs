@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 /// Recovery advice for a node with a corrupt log.
-pub const REPLACE: &str = "this hub must not vote with what it cannot trust: remove it from the federation (`fluvial hub remove`) and let a new one join, under a new id and in an empty directory";
+pub const REPLACE: &str = "this hub must not vote with damaged state: remove it from the federation (`fluvial hub remove`) and let a new one join, under a new id and in an empty directory";
 
 const FILE: &str = "node.json";
 

@@ -33,7 +33,7 @@ const CALLS: usize = 4;
 const RETRY: Duration = Duration::from_millis(20);
 
 /// The outcome of one proposal.
-pub enum Fate {
+pub enum ProposalOutcome {
     Applied(Applied),
     /// Certainly not appended.
     NotLeader,
@@ -46,16 +46,16 @@ pub fn queue() -> (Proposals, mpsc::Receiver<Proposal>) {
 }
 
 /// Writes on this node, if it leads.
-pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) -> Vec<Fate> {
+pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) -> Vec<ProposalOutcome> {
     let count = commands.len();
     let deadline = Instant::now() + limit;
-    let unknown = |reason: &str| Fate::Unknown(reason.to_owned());
+    let unknown = |reason: &str| ProposalOutcome::Unknown(reason.to_owned());
     let mut fates = Vec::with_capacity(count);
     let mut answers = match tokio::time::timeout_at(deadline, raft.client_write_many(commands)).await {
         Ok(Ok(answers)) => answers,
         Ok(Err(error)) => {
             let reason = format!("the node has stopped: {error}");
-            fates.resize_with(count, || Fate::Unknown(reason.clone()));
+            fates.resize_with(count, || ProposalOutcome::Unknown(reason.clone()));
             return fates;
         }
         Err(_) => {
@@ -65,9 +65,9 @@ pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) ->
     };
     while fates.len() < count {
         fates.push(match tokio::time::timeout_at(deadline, answers.next()).await {
-            Ok(Some(Ok(Ok(written)))) => Fate::Applied(written.response),
-            Ok(Some(Ok(Err(error)))) => fate_of(error),
-            Ok(Some(Err(error))) => Fate::Unknown(format!("the node has stopped: {error}")),
+            Ok(Some(Ok(Ok(written)))) => ProposalOutcome::Applied(written.response),
+            Ok(Some(Ok(Err(error)))) => outcome_of(error),
+            Ok(Some(Err(error))) => ProposalOutcome::Unknown(format!("the node has stopped: {error}")),
             Ok(None) => unknown("the node has stopped"),
             Err(_) => unknown("no majority confirmed the write in time"),
         });
@@ -75,13 +75,13 @@ pub async fn write_here(raft: &Raft, commands: Vec<Command>, limit: Duration) ->
     fates
 }
 
-fn fate_of(error: ClientWriteError<TypeConfig>) -> Fate {
+fn outcome_of(error: ClientWriteError<TypeConfig>) -> ProposalOutcome {
     match error {
-        ClientWriteError::ForwardToLeader(_) => Fate::NotLeader,
+        ClientWriteError::ForwardToLeader(_) => ProposalOutcome::NotLeader,
         ClientWriteError::LogEntryDiscarded(_) => {
-            Fate::Unknown("the leader changed while the write was being replicated".into())
+            ProposalOutcome::Unknown("the leader changed while the write was being replicated".into())
         }
-        other => Fate::Unknown(other.to_string()),
+        other => ProposalOutcome::Unknown(other.to_string()),
     }
 }
 
@@ -96,10 +96,10 @@ pub async fn propose(inner: &Inner, command: Command) -> Result<Applied, StoreEr
         let left = deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, inner.raft.client_write(command.clone())).await {
             Ok(Ok(written)) => return Ok(written.data),
-            Ok(Err(error)) => match error.into_api_error().map(fate_of) {
-                Some(Fate::NotLeader) => pause(deadline).await?,
-                Some(Fate::Unknown(reason)) => return Err(StoreError::UnknownOutcome { reason }),
-                Some(Fate::Applied(applied)) => return Ok(applied),
+            Ok(Err(error)) => match error.into_api_error().map(outcome_of) {
+                Some(ProposalOutcome::NotLeader) => pause(deadline).await?,
+                Some(ProposalOutcome::Unknown(reason)) => return Err(StoreError::UnknownOutcome { reason }),
+                Some(ProposalOutcome::Applied(applied)) => return Ok(applied),
                 None => return Err(StoreError::UnknownOutcome { reason: "the node has stopped".into() }),
             },
             Err(_) => {
@@ -194,13 +194,13 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
         let mut again = Vec::new();
         for (proposal, fate) in batch.into_iter().zip(fates) {
             let answer = match fate {
-                Fate::Applied(applied) => Ok(applied),
-                Fate::Unknown(_) if known_bug!(RetryUnknown) => {
+                ProposalOutcome::Applied(applied) => Ok(applied),
+                ProposalOutcome::Unknown(_) if known_bug!(RetryUnknown) => {
                     again.push(proposal);
                     continue;
                 }
-                Fate::Unknown(reason) => Err(StoreError::UnknownOutcome { reason }),
-                Fate::NotLeader => {
+                ProposalOutcome::Unknown(reason) => Err(StoreError::UnknownOutcome { reason }),
+                ProposalOutcome::NotLeader => {
                     again.push(proposal);
                     continue;
                 }
@@ -224,41 +224,41 @@ fn fail(batch: Vec<Proposal>, reason: &str) {
     }
 }
 
-async fn send(inner: &Inner, leader: u64, commands: Vec<Command>, deadline: Instant) -> Vec<Fate> {
+async fn send(inner: &Inner, leader: u64, commands: Vec<Command>, deadline: Instant) -> Vec<ProposalOutcome> {
     use v1::peer_propose_result::Result as In;
     let count = commands.len();
-    let all = |fate: &dyn Fn() -> Fate| (0..count).map(|_| fate()).collect::<Vec<Fate>>();
-    let Some(address) = inner.address_of(leader) else { return all(&|| Fate::NotLeader) };
+    let all = |fate: &dyn Fn() -> ProposalOutcome| (0..count).map(|_| fate()).collect::<Vec<ProposalOutcome>>();
+    let Some(address) = inner.address_of(leader) else { return all(&|| ProposalOutcome::NotLeader) };
     let Ok(Ok(mut client)) = tokio::time::timeout_at(deadline, inner.peers.client(leader, &address)).await else {
-        return all(&|| Fate::NotLeader);
+        return all(&|| ProposalOutcome::NotLeader);
     };
     let message = v1::PeerProposeRequest { commands: commands.into_iter().map(|command| command.0).collect() };
     let call = client.propose(inner.peers.request(leader, message));
     match tokio::time::timeout_at(deadline, call).await {
         Ok(Ok(response)) => {
             let results = response.into_inner().results;
-            let mut fates: Vec<Fate> = results
+            let mut fates: Vec<ProposalOutcome> = results
                 .into_iter()
                 .map(|result| match result.result {
                     Some(In::Applied(applied)) => match applied_in(applied) {
-                        Ok(applied) => Fate::Applied(applied),
-                        Err(error) => Fate::Unknown(error.to_string()),
+                        Ok(applied) => ProposalOutcome::Applied(applied),
+                        Err(error) => ProposalOutcome::Unknown(error.to_string()),
                     },
-                    Some(In::NotLeader(_)) => Fate::NotLeader,
-                    Some(In::Unknown(reason)) => Fate::Unknown(reason),
-                    None => Fate::Unknown("the leader's response is empty".into()),
+                    Some(In::NotLeader(_)) => ProposalOutcome::NotLeader,
+                    Some(In::Unknown(reason)) => ProposalOutcome::Unknown(reason),
+                    None => ProposalOutcome::Unknown("the leader's response is empty".into()),
                 })
                 .collect();
-            fates.resize_with(count, || Fate::Unknown("the leader's response is too short".into()));
+            fates.resize_with(count, || ProposalOutcome::Unknown("the leader's response is too short".into()));
             fates
         }
         Ok(Err(status)) => {
             inner.peers.forget(leader);
             if never_sent(&status) {
-                return all(&|| Fate::NotLeader);
+                return all(&|| ProposalOutcome::NotLeader);
             }
-            all(&|| Fate::Unknown(format!("the leader was lost: {}", status.message())))
+            all(&|| ProposalOutcome::Unknown(format!("the leader was lost: {}", status.message())))
         }
-        Err(_) => all(&|| Fate::Unknown("the leader did not answer in time".into())),
+        Err(_) => all(&|| ProposalOutcome::Unknown("the leader did not answer in time".into())),
     }
 }

@@ -198,11 +198,11 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
 /// All events under `prefix` after `after`, if the history has few of these keys.
 fn few_events(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Result<Option<Vec<Event>>> {
     let Some(end) = prefix_end(prefix) else { return Ok(None) };
-    let most = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
+    let max = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
     let found: i64 = db
         .prepare_cached("SELECT count(*) FROM (SELECT 1 FROM fv_history WHERE key >= ?1 AND key < ?2 LIMIT ?3)")?
-        .query_row(params![prefix.as_bytes(), end, most], |row| row.get(0))?;
-    if found >= most {
+        .query_row(params![prefix.as_bytes(), end, max], |row| row.get(0))?;
+    if found >= max {
         return Ok(None);
     }
     let sql = format!(

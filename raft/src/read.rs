@@ -35,7 +35,7 @@ pub fn queue() -> (Reads, mpsc::Receiver<Waiting>) {
 pub async fn confirm_here(raft: &Raft) -> Result<Option<u64>, String> {
     #[cfg(debug_assertions)]
     if known_bug!(ReadWithoutQuorum) {
-        return Ok(believed_index(raft));
+        return Ok(unconfirmed_read_index(raft));
     }
     match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(linearizer) => Ok(Some(linearizer.read_log_id().index())),
@@ -125,7 +125,7 @@ async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
 
 /// The read index that a presumed leader would return without confirming its leadership.
 #[cfg(debug_assertions)]
-fn believed_index(raft: &Raft) -> Option<u64> {
+fn unconfirmed_read_index(raft: &Raft) -> Option<u64> {
     use openraft::async_runtime::watch::WatchReceiver as _;
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();

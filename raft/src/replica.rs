@@ -27,7 +27,7 @@ use crate::watch::{LocalWatch, Shared};
 use crate::{audit_log, query};
 
 /// Changes between checks of the history's size: 1% of the default retention.
-const TRIM_EVERY: usize = 1000;
+const TRIM_INTERVAL: usize = 1000;
 /// Holds audit records during a resync until all have arrived.
 const AUDIT_TABLE: &str = "CREATE TABLE IF NOT EXISTS fv_filling (revision INTEGER PRIMARY KEY, entries BLOB NOT NULL)";
 /// The file name prefix of catalogs being resynced.
@@ -301,7 +301,7 @@ impl Open {
         state.revision = state.revision.max(upto.0);
         self.untrimmed += events.len();
         let mut compacted = forget.map_or(0, |forget| forget.0.min(state.revision));
-        if self.untrimmed >= TRIM_EVERY {
+        if self.untrimmed >= TRIM_INTERVAL {
             self.untrimmed = 0;
             compacted = compacted.max(oldest_kept(&txn, history)?.unwrap_or(0));
         }

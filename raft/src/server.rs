@@ -116,7 +116,7 @@ impl PeerServer {
         let meta = SnapshotMeta { last_log_id: header.last_log_id.map(log_id_in), last_membership: membership };
         let vote = vote_in(header.vote, "PeerSnapshotHeader").map_err(malformed)?;
         // Three copies exist at once: received, retained and installed.
-        if !self.inner.snapshots.has_room(header.bytes.saturating_mul(3)) {
+        if !self.inner.snapshots.has_space(header.bytes.saturating_mul(3)) {
             return Err(Status::resource_exhausted("this node's disk has no room for the snapshot"));
         }
         let mut file = self.inner.snapshots.incoming().map_err(disk)?;
@@ -246,7 +246,7 @@ impl PeerService for PeerServer {
         &self,
         request: Request<v1::PeerProposeRequest>,
     ) -> Result<Response<v1::PeerProposeResponse>, Status> {
-        use crate::propose::{Fate, write_here};
+        use crate::propose::{ProposalOutcome, write_here};
         use v1::peer_propose_result::Result as Out;
         let raft = self.check(&request)?;
         let commands = request.into_inner().commands.into_iter().map(Command).collect();
@@ -255,9 +255,9 @@ impl PeerService for PeerServer {
             .into_iter()
             .map(|fate| v1::PeerProposeResult {
                 result: Some(match fate {
-                    Fate::Applied(applied) => Out::Applied(applied_out(applied)),
-                    Fate::NotLeader => Out::NotLeader(true),
-                    Fate::Unknown(reason) => Out::Unknown(reason),
+                    ProposalOutcome::Applied(applied) => Out::Applied(applied_out(applied)),
+                    ProposalOutcome::NotLeader => Out::NotLeader(true),
+                    ProposalOutcome::Unknown(reason) => Out::Unknown(reason),
                 }),
             })
             .collect();

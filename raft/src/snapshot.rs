@@ -70,12 +70,12 @@ pub fn free_bytes(dir: &Path) -> Option<u64> {
 
 /// A retained snapshot, as described by its file name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Kept {
+struct RetainedSnapshot {
     entries: u64,
     crc32c: u32,
 }
 
-impl Kept {
+impl RetainedSnapshot {
     fn name(&self) -> String {
         format!("snapshot-{}-{:08x}.db", self.entries, self.crc32c)
     }
@@ -90,7 +90,7 @@ impl Kept {
 pub struct Snapshots {
     dir: PathBuf,
     after: u64,
-    current: Mutex<Option<Kept>>,
+    current: Mutex<Option<RetainedSnapshot>>,
     /// Someone asked for a snapshot now.
     forced: AtomicBool,
     /// Whether the lack of space has been logged.
@@ -102,13 +102,13 @@ pub struct Snapshots {
 impl Snapshots {
     /// Finds the newest intact snapshot in `dir` and removes leftovers from crashes.
     pub fn open(dir: &Path, after: u64) -> io::Result<Self> {
-        let mut kept: Vec<(Kept, PathBuf)> = Vec::new();
+        let mut kept: Vec<(RetainedSnapshot, PathBuf)> = Vec::new();
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with("incoming-") {
                 std::fs::remove_file(entry.path())?;
-            } else if let Some(found) = Kept::parse(&name) {
+            } else if let Some(found) = RetainedSnapshot::parse(&name) {
                 kept.push((found, entry.path()));
             }
         }
@@ -166,7 +166,7 @@ impl Snapshots {
     }
 
     /// Whether the disk has space for `bytes` plus concurrent writes. If not, the log keeps growing without compaction.
-    pub fn has_room(&self, bytes: u64) -> bool {
+    pub fn has_space(&self, bytes: u64) -> bool {
         let Some(free) = free_bytes(&self.dir) else { return true };
         let enough = free >= bytes.saturating_add(SPARE_BYTES);
         if !enough && !self.warned.swap(true, Ordering::Relaxed) {
@@ -178,7 +178,7 @@ impl Snapshots {
         enough
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Kept>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Option<RetainedSnapshot>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -189,7 +189,7 @@ impl Snapshots {
 
     /// Saves a copy of `snapshot`, described by `meta`, as the current snapshot.
     pub fn keep(&self, meta: &SnapshotMeta, snapshot: &SnapshotFile) -> io::Result<()> {
-        let kept = Kept { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c: snapshot.crc32c };
+        let kept = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c: snapshot.crc32c };
         if self.lock().as_ref() == Some(&kept) {
             return Ok(());
         }
@@ -198,7 +198,7 @@ impl Snapshots {
         self.make_current(file, kept)
     }
 
-    fn make_current(&self, file: tempfile::NamedTempFile, kept: Kept) -> io::Result<()> {
+    fn make_current(&self, file: tempfile::NamedTempFile, kept: RetainedSnapshot) -> io::Result<()> {
         if !known_bug!(SnapshotNotSynced) {
             file.as_file().sync_all()?;
         }
@@ -272,7 +272,7 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
     }
     file.rewind()?;
     let (bytes, crc32c) = copy(file.as_file_mut(), None)?;
-    let kept = Kept { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c };
+    let kept = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c };
     let open = file.reopen()?;
     snapshots.make_current(file, kept)?;
     seen!(Built { at: meta.last_log_id.map(Into::into) });

@@ -58,7 +58,7 @@ const STALLED: Duration = Duration::from_secs(1);
 /// For so long a peer may be silent before that is logged: a restart, or a busy moment.
 const SILENT: Duration = Duration::from_secs(3);
 
-/// How often it is said that a peer cannot be understood.
+/// The interval between protocol mismatch warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -87,14 +87,14 @@ pub struct Peers {
     pub cluster: String,
     connector: Arc<dyn PeerConnector>,
     channels: Mutex<HashMap<u64, (String, Channel)>>,
-    /// When it was last said that a peer speaks another protocol.
+    /// The time of the last protocol mismatch warning.
     last_warning: Mutex<Option<std::time::Instant>>,
     /// Peers that do not answer.
-    silent: Mutex<HashMap<u64, Silence>>,
+    silent: Mutex<HashMap<u64, UnresponsivePeer>>,
 }
 
 /// A peer that does not answer.
-struct Silence {
+struct UnresponsivePeer {
     since: std::time::Instant,
     is_logged: bool,
 }
@@ -159,8 +159,9 @@ impl Peers {
                 }
             }
             Err(reason) => {
-                let silence =
-                    silent.entry(id).or_insert_with(|| Silence { since: std::time::Instant::now(), is_logged: false });
+                let silence = silent
+                    .entry(id)
+                    .or_insert_with(|| UnresponsivePeer { since: std::time::Instant::now(), is_logged: false });
                 if !silence.is_logged && silence.since.elapsed() >= SILENT {
                     silence.is_logged = true;
                     tracing::warn!(node = id, %reason, "the peer is unreachable; retrying with back-off");
@@ -248,7 +249,7 @@ impl PeerNetwork {
         RPCError::Unreachable(Unreachable::new(status))
     }
 
-    fn late(&self, what: &str) -> RPCError<TypeConfig> {
+    fn timeout_error(&self, what: &str) -> RPCError<TypeConfig> {
         RPCError::Unreachable(Unreachable::from_string(format!("node {} did not answer {what} in time", self.id)))
     }
 
@@ -266,7 +267,7 @@ impl PeerNetwork {
             let client = self.client().await?;
             call(client).await.map_err(|status| self.failed(&status)).map(tonic::Response::into_inner)
         };
-        let outcome = tokio::time::timeout(limit, whole).await.unwrap_or_else(|_| Err(self.late(what)));
+        let outcome = tokio::time::timeout(limit, whole).await.unwrap_or_else(|_| Err(self.timeout_error(what)));
         self.peers.log_contact(self.id, outcome.as_ref().map(drop).map_err(|error| error as &dyn std::fmt::Display));
         outcome
     }
@@ -313,7 +314,7 @@ impl PeerNetwork {
                         Err(_) if !late => late = true,
                         Err(_) => {
                             self.peers.forget(self.id);
-                            return Some((Err(self.late("log entries")), None));
+                            return Some((Err(self.timeout_error("log entries")), None));
                         }
                     }
                 }

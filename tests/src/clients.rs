@@ -26,7 +26,7 @@ const LINKS: &str = "/apis/fluvial.io/v1alpha1/links";
 const JSON: &str = "application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 /// Request timeout. Short relative to a fault, so that clients make many calls during one.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Reconnect delay.
 const REST: Duration = Duration::from_millis(100);
 /// Delay between a client's calls.
@@ -219,14 +219,14 @@ enum Answer {
 
 async fn ask(shared: &Shared, connection: &mut Option<Connection>, address: &str, asked: Call) -> Result<Answer> {
     if connection.is_none() {
-        let opened = timeout(PATIENCE, Connection::open(address, &shared.tls, Protocol::Http1)).await;
+        let opened = timeout(TIMEOUT, Connection::open(address, &shared.tls, Protocol::Http1)).await;
         *connection = opened.ok().and_then(Result::ok);
     }
     let Some(open) = connection else {
         tokio::time::sleep(REST).await;
         return Ok(Answer::NotSent);
     };
-    let reply = timeout(PATIENCE, open.call(asked)).await.context("no answer")??;
+    let reply = timeout(TIMEOUT, open.call(asked)).await.context("no answer")??;
     match reply.status {
         StatusCode::OK => {
             let (value, revision) = register(&serde_json::from_slice(&reply.body)?)?;
@@ -327,8 +327,8 @@ async fn watch_once(
 ) -> Result<()> {
     use http_body_util::BodyExt as _;
     let path = format!("{LINKS}?watch=true&resourceVersion={last}");
-    let mut connection = timeout(PATIENCE, Connection::open(address, &shared.tls, Protocol::Http1)).await??;
-    let answer = timeout(PATIENCE, connection.begin(call(Method::GET, path, JSON, None))).await??;
+    let mut connection = timeout(TIMEOUT, Connection::open(address, &shared.tls, Protocol::Http1)).await??;
+    let answer = timeout(TIMEOUT, connection.begin(call(Method::GET, path, JSON, None))).await??;
     ensure!(answer.status() == StatusCode::OK, "a watch is answered with {}", answer.status());
     let mut body = answer.into_body();
     let mut rest = Vec::new();

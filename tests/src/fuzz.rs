@@ -55,9 +55,9 @@ pub fn run(target: &str, corpus: &[&[u8]], parse: impl Fn(&[u8])) {
     let mut made = 0_u64;
     while made < corpus.len() as u64 || Instant::now() < ends {
         let input = input(corpus, seed, made);
-        let began = Instant::now();
+        let started = Instant::now();
         let outcome = catch_unwind(AssertUnwindSafe(|| parse(&input)));
-        let took = began.elapsed();
+        let took = started.elapsed();
         if outcome.is_err() || took > SLOW {
             let text = String::from_utf8_lossy(&input).into_owned();
             let hex: String = input.iter().take(2048).map(|byte| format!("{byte:02x}")).collect();

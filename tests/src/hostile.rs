@@ -86,8 +86,8 @@ impl WellBehavedClient {
         let running = tokio::spawn(async move {
             let mut calls = Vec::new();
             while stopped.try_recv().is_err() {
-                let began = Instant::now();
-                calls.push(honest(&address, &tls).await.map(|()| began.elapsed()));
+                let started = Instant::now();
+                calls.push(honest(&address, &tls).await.map(|()| started.elapsed()));
                 tokio::time::sleep(EVERY).await;
             }
             calls

@@ -357,7 +357,7 @@ fn envelope(message: FromAgent) -> v1::AgentMessage {
 async fn send(out: &mpsc::Sender<v1::AgentMessage>, message: FromAgent) -> Result<()> {
     tokio::time::timeout(SILENCE, out.send(envelope(message)))
         .await
-        .map_err(|_| anyhow!("the hub takes no messages"))??;
+        .map_err(|_| anyhow!("the hub is not accepting messages"))??;
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Maximum size of an HTTP header block.
-const MOST_HEAD: usize = 64 << 10;
+const MAX_HEAD: usize = 64 << 10;
 /// Read timeout for the store and the client.
 const SILENCE: Duration = Duration::from_secs(60);
 /// The pause between the pieces of a slow answer.
@@ -132,7 +132,7 @@ fn head(stream: &mut TcpStream) -> io::Result<(Vec<u8>, Vec<u8>)> {
             return Ok((bytes, rest));
         }
         let read = stream.read(&mut buffer)?;
-        if read == 0 || bytes.len() > MOST_HEAD {
+        if read == 0 || bytes.len() > MAX_HEAD {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         bytes.extend_from_slice(&buffer[..read]);

@@ -143,7 +143,7 @@ const ALLOWED_CYCLES: &[&str] = &[
 ];
 
 /// A file that has grown past this holds more than one idea.
-const MOST_LINES: usize = 700;
+const MAX_LINES: usize = 700;
 
 // --- the checks ---------------------------------------------------------------------------------------------------
 
@@ -163,8 +163,8 @@ fn forbidden<'a>(drawn: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<Str
 fn untidy(name: &str, text: &str) -> Vec<String> {
     let mut faults = Vec::new();
     let lines = text.lines().count();
-    if lines > MOST_LINES {
-        faults.push(format!("{name}: {lines} lines, more than {MOST_LINES}: move one idea out"));
+    if lines > MAX_LINES {
+        faults.push(format!("{name}: {lines} lines, more than {MAX_LINES}: move one idea out"));
     }
     // A file of a single line says all that a header could.
     let code = text.trim_start();
@@ -319,7 +319,7 @@ fn source_files_are_tidy() {
 
 #[test]
 fn an_untidy_file_is_named_with_each_of_its_faults() {
-    let long = format!("fn main() {{}}\n{}", "\n".repeat(MOST_LINES));
+    let long = format!("fn main() {{}}\n{}", "\n".repeat(MAX_LINES));
     assert_eq!(
         untidy("a.rs", &long),
         ["a.rs: 701 lines, more than 700: move one idea out", "a.rs: begins without a `//!` header that says its job"]

@@ -63,13 +63,13 @@ fn audit_log_lists_changes_and_detects_tampering() {
 
     let head = api.fluvial(&["audit", "head"]).unwrap();
     let head = head.trim();
-    assert!(api.fluvial(&["audit", "verify"]).unwrap().contains("are whole"));
-    assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are whole"));
+    assert!(api.fluvial(&["audit", "verify"]).unwrap().contains("are intact"));
+    assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are intact"));
 
     // The edits accumulate; verification reports the earliest in the log.
     let last: u64 = head.split(':').next().unwrap().parse().unwrap();
     forge(&mut federation, "DELETE FROM fv_row_audit WHERE sequence = 2", false);
-    assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are whole"), "it is made again");
+    assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are intact"), "it is made again");
     forge(&mut federation, &format!("DELETE FROM fv_row_audit WHERE sequence = {last}"), true);
     let output = api.fluvial(&["audit", "verify", "--head", head]).unwrap_err();
     assert!(
@@ -102,7 +102,7 @@ fn audit_log_is_identical_on_all_hubs_across_leader_changes() {
         });
     }
     let output = wait_for(DEADLINE, "the trail is whole", || federation.api.fluvial(&["audit", "verify"]));
-    assert!(output.contains("are whole"), "{output}");
+    assert!(output.contains("are intact"), "{output}");
     let head = federation.api.fluvial(&["audit", "head"]).unwrap();
     let (sequence, hash) = head.trim().split_once(':').unwrap();
     let question = federation.folder().join("question.json");

@@ -163,7 +163,7 @@ fn certificates_renew_at_half_life_without_disruption() {
         [federation.hub_dir(1), federation.member_dir("a")].map(|folder| fs::read(folder.join("cert.pem")).unwrap())
     };
     let mut last = now(&federation);
-    let began = Instant::now();
+    let started = Instant::now();
     // Two rounds of renewal outlast the original certificates.
     for round in 0..2 {
         let [hub, agent] = wait_for(DEADLINE, "new certificates", || {
@@ -175,7 +175,7 @@ fn certificates_renew_at_half_life_without_disruption() {
         assert_eq!(api.path_dataset(&dataset, &source)["status"]["files"], 20);
         assert_eq!(api.get("cluster", "a").unwrap()["status"]["state"], "Ready");
     }
-    assert!(began.elapsed() > Duration::from_secs(8), "a certificate is not renewed long before half its life");
+    assert!(started.elapsed() > Duration::from_secs(8), "a certificate is not renewed long before half its life");
     // A restart uses the renewed certificate.
     federation.kill_member("a");
     federation.run_member("a");

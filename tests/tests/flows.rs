@@ -139,7 +139,7 @@ fn training_example_flow_runs_end_to_end() {
     let ended = api.fluvial(&["op", "wait", "training", "--timeout", "120s"]);
     let steps = api.fluvial(&["flow", "get", "training"]).unwrap();
     ended.unwrap_or_else(|error| panic!("{error}\n{steps}\n{:?}", api.fluvial(&["op", "logs", "training-train"])));
-    assert!(steps.contains("all 5 steps have ended well"), "{steps}");
+    assert!(steps.contains("all 5 steps have succeeded"), "{steps}");
 
     // "the cat" is there three times, "on the" and "the mat" twice.
     let model = minio.get_object("lab", "models/pairs.json");

@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 /// Maximum latency of the legitimate client. The goal is one second on a dedicated machine, but tests share two cores.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum memory growth of the hub.
 const GROWTH: u64 = 64 << 20;
 /// Timeout for any response.
@@ -58,7 +58,7 @@ impl Target {
     async fn survives(&self, what: &str, neighbour: WellBehavedClient) {
         let process = self.federation.hub_process(1);
         let grown = resident(process).saturating_sub(self.before);
-        let (slowest, calls) = neighbour.stop(PATIENCE).await.unwrap_or_else(|error| panic!("{what}: {error:#}"));
+        let (slowest, calls) = neighbour.stop(TIMEOUT).await.unwrap_or_else(|error| panic!("{what}: {error:#}"));
         eprintln!("{what}: {} MB more, {calls} honest calls, the slowest {slowest:?}", grown >> 20);
         assert!(grown <= GROWTH, "{what}: the hub took {grown} bytes");
         // Allow for the hub's transient query and snapshot files.
@@ -284,14 +284,14 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
     let mut slow = tls_from(source(2), &target.address, tls, Protocol::Http1).await.unwrap();
     let slow_head = tokio::spawn(async move {
         // One byte a second, until the connection ends.
-        let began = Instant::now();
+        let started = Instant::now();
         for byte in b"GET /version HTTP/1.1\r\nx: ".iter().chain(std::iter::repeat(&b'a')) {
             let over = slow.write_all(&[*byte]).await.is_err();
             let output = timeout(Duration::from_secs(1), slow.read(&mut [0; 1024])).await;
             if over || output.is_ok_and(|read| !read.is_ok_and(|count| count > 0)) {
-                return began.elapsed();
+                return started.elapsed();
             }
-            assert!(began.elapsed() < LIMIT, "a byte a second is read for ever");
+            assert!(started.elapsed() < LIMIT, "a byte a second is read for ever");
         }
         unreachable!("the loop has no end")
     });
@@ -361,18 +361,18 @@ async fn large_bodies_queue_for_a_permit() {
         })
         .collect();
     let process = target.federation.hub_process(1);
-    let mut most = 0;
+    let mut max = 0;
     let mut answers = Vec::new();
     for sender in senders {
         while !sender.is_finished() {
-            most = most.max(resident(process));
+            max = max.max(resident(process));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         answers.extend(sender.await.unwrap());
     }
-    let (slowest, _) = neighbour.stop(PATIENCE).await.unwrap();
-    eprintln!("large bodies: at most {} MB more, the slowest honest call {slowest:?}", (most - target.before) >> 20);
-    assert!(most - target.before < 150 << 20, "the hub took {} MB", (most - target.before) >> 20);
+    let (slowest, _) = neighbour.stop(TIMEOUT).await.unwrap();
+    eprintln!("large bodies: at most {} MB more, the slowest honest call {slowest:?}", (max - target.before) >> 20);
+    assert!(max - target.before < 150 << 20, "the hub took {} MB", (max - target.before) >> 20);
     assert!(answers.iter().all(|code| matches!(code, 400 | 422 | 429)), "{answers:?}");
     assert!(answers.len() >= 16 && answers.iter().any(|code| *code != 429), "{answers:?}");
 }

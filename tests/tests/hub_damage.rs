@@ -41,7 +41,7 @@ const DAMAGE: [Damage; 7] = [
         mark[5] ^= 1;
         std::fs::write(store.join("log.mark"), mark).unwrap();
     }),
-    ("the marker is no JSON", |store| std::fs::write(store.join("node.json"), b"{\"node\":").unwrap()),
+    ("the marker is not valid JSON", |store| std::fs::write(store.join("node.json"), b"{\"node\":").unwrap()),
     ("the replica is gone", |store| std::fs::remove_dir_all(store).unwrap()),
 ];
 

@@ -51,8 +51,8 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         // Any later snapshot is at least as new as the dead hub's log. Once one is this much newer, the entries that
         // hub lacks are purged: 50 are kept, and they are purged 256 at a time.
         let since = snapshot(federation, leader).max(snapshot(federation, other));
-        let made = |federation: &Federation, least: u64, clients: &Clients| {
-            while snapshot(federation, leader).min(snapshot(federation, other)) < least {
+        let made = |federation: &Federation, min: u64, clients: &Clients| {
+            while snapshot(federation, leader).min(snapshot(federation, other)) < min {
                 more(federation, clients, "writes that it misses");
             }
             snapshot(federation, leader).max(snapshot(federation, other))

@@ -127,7 +127,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     callers.end();
     // The administrator cannot lock himself out by mistake.
     let refused = federation.api.fluvial(&["hub", "rotate", "authority", "--finish"]).unwrap_err();
-    assert!(refused.contains("your own certificate is of the authority that is to go"), "{refused}");
+    assert!(refused.contains("your own certificate is from the CA that is being retired"), "{refused}");
     let kubeconfig = federation.folder().join("renewed.kubeconfig");
     let file = kubeconfig.to_str().unwrap();
     federation.api.fluvial(&["user", "create", "root2", "--group", "system:masters", "-f", file]).unwrap();

@@ -34,7 +34,7 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     let steps = api.fluvial(&["flow", "get", "training"]).unwrap();
     let log = api.fluvial(&["op", "logs", "training-train"]);
     ended.unwrap_or_else(|error| panic!("{error}\n{steps}\n{log:?}"));
-    assert!(steps.contains("all 5 steps have ended well"), "{steps}");
+    assert!(steps.contains("all 5 steps have succeeded"), "{steps}");
 
     let log = log.unwrap();
     assert!(log.contains("books/one 10 words") && log.contains("letters/two 6 words"), "{log}");

@@ -344,7 +344,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     prying["volumes"] = json!([{ "name": "machine", "hostPath": { "path": "/" } }]);
     bed.cluster.create(&own(&prying).to_string()).unwrap();
     let refused = bed.cluster.wait_until("dataprocess", "own", "/status/phase", |phase| phase == "Failed");
-    assert!(refused["status"]["message"].to_string().contains("have nothing of their machine"), "{refused}");
+    assert!(refused["status"]["message"].to_string().contains("may not access their host"), "{refused}");
     bed.cluster.kubectl(&["delete", "dataprocess", "own"]).unwrap();
     bed.cluster.create(&own(&script).to_string()).unwrap();
     wait_for(LONG, "a process of the cluster to be complete", || match bed.cluster.get("dataprocess", "own") {
@@ -401,7 +401,7 @@ fn reads_a_claim(bed: &Installation) {
     // The agent's service account cannot run anything else.
     let agent = "--as=system:serviceaccount:fluvial-system:fluvial-member";
     let other = bed.cluster.kubectl(&["create", "deployment", "other", "--image=other", agent]).unwrap_err();
-    assert!(other.contains("the agent may have its own image run"), "{other}");
+    assert!(other.contains("the agent may run only its own image"), "{other}");
     bed.cluster.kubectl(&["create", "deployment", "other", "--image=other", "--replicas=0"]).unwrap();
     let other = bed.cluster.kubectl(&["delete", "deployment", "other", agent]).unwrap_err();
     assert!(other.contains("the agent changes no Deployment but its own"), "{other}");

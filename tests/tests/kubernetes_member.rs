@@ -296,7 +296,7 @@ fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let why = ended("datamigrate", "again", "Failed");
     assert!(why.contains("s3://theirs/set"), "{why}");
     cluster.apply(&migrate("folder", outside("file:///somewhere"))).unwrap();
-    assert!(ended("datamigrate", "folder", "Failed").contains("make a Storage of it"));
+    assert!(ended("datamigrate", "folder", "Failed").contains("create a Storage for it"));
     let backup = object("DataBackup", "backup", json!({ "dataset": "set", "backupPath": "local:///backups" }));
     cluster.apply(&backup.to_string()).unwrap();
     assert!(ended("databackup", "backup", "Failed").contains("BackupRepository"));

@@ -69,7 +69,7 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     let output = api.fluvial(&["migrate", "one", "--to", "s3", "--dry-run"]).unwrap();
     assert!(output.contains("At least:   3 s") && output.contains("link egress carries"), "{output}");
 
-    let began = Instant::now();
+    let started = Instant::now();
     api.begin_migration("one", "one", "s3");
     api.begin_migration("two", "two", "s3");
     let mut together = false;
@@ -77,13 +77,13 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
         let [(one, one_ended), (two, two_ended)] = copied(api);
         // Slack: one file ahead each, saved-up burst, and the full cap used until the second migration is accounted
         // for.
-        let most = cap * u64::try_from(began.elapsed().as_millis()).unwrap() / 1000 + 6 * MIB;
-        assert!(one + two <= most, "{one} and {two} bytes are more than {most}");
+        let max = cap * u64::try_from(started.elapsed().as_millis()).unwrap() / 1000 + 6 * MIB;
+        assert!(one + two <= max, "{one} and {two} bytes are more than {max}");
         together |= [one, two].iter().all(|bytes| (1..FILES * MIB).contains(bytes));
         if one_ended && two_ended { Ok(()) } else { Err((one, two)) }
     });
-    let least = 2.0 * 3.0 * 0.9;
-    assert!(began.elapsed().as_secs_f64() >= least, "{:?} for six seconds' worth of bytes", began.elapsed());
+    let min = 2.0 * 3.0 * 0.9;
+    assert!(started.elapsed().as_secs_f64() >= min, "{:?} for six seconds' worth of bytes", started.elapsed());
     assert!(together, "both ran at the same time");
     // Scheduling now finds a local copy in each cluster, with no transfer over the link.
     let suited = api.fluvial(&["schedule", "explain", "one", "-o", "json"]).unwrap();
@@ -103,7 +103,7 @@ fn raising_link_bandwidth_speeds_up_running_migrations() {
     let capped = |cap: u64| json!({ "from": "onprem", "to": "cloud", "bandwidthBytesPerSecond": cap });
     // At one MiB per second the two take two minutes.
     link(api, "thin", &capped(MIB)).unwrap();
-    let began = Instant::now();
+    let started = Instant::now();
     api.begin_migration("one", "one", "s3");
     api.begin_migration("two", "two", "s3");
     wait_for(DEADLINE, "both to have begun", || {
@@ -115,7 +115,7 @@ fn raising_link_bandwidth_speeds_up_running_migrations() {
 
     api.complete("one");
     api.complete("two");
-    assert!(began.elapsed() < Duration::from_secs(60), "{:?}: nothing was sped up", began.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(60), "{:?}: nothing was sped up", started.elapsed());
     let starts = api.query("select count(*) as n from operations where phase = 'Complete'").unwrap();
     assert_eq!(starts, json!([{ "n": 2 }]));
 }

@@ -208,7 +208,7 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
 
     disk.set_read_only(true);
     assert!(read("read-only") == contents, "read beside a read-only disk");
-    let rested = || federation.log("member-m").matches("the tier is left alone").count();
+    let rested = || federation.log("member-m").matches("the tier is skipped").count();
     let before = rested();
     assert!(before > 0, "nothing was written to it");
     disk.set_read_only(false);
@@ -237,8 +237,8 @@ fn memory_is_bounded_while_a_large_file_is_cached() {
     memory_of_64_readers(2 << 30, "3Gi");
 }
 
-/// Runs 64 readers on a sparse file of `size` bytes, with a tier of size `room`.
-fn memory_of_64_readers(size: u64, room: &str) {
+/// Runs 64 readers on a sparse file of `size` bytes, with a tier of size `capacity`.
+fn memory_of_64_readers(size: u64, capacity: &str) {
     let mut federation = Federation::start(1, &[]);
     let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();
@@ -250,7 +250,7 @@ fn memory_of_64_readers(size: u64, room: &str) {
         file.write_all_at(&mark.to_le_bytes(), *mark).unwrap();
     }
     drop(file);
-    let tier = format!("SSD={}:{room}", federation.folder().join("tier").display());
+    let tier = format!("SSD={}:{capacity}", federation.folder().join("tier").display());
     federation.member_arguments =
         ["--tier", &tier, "--memory", &format!("{}Mi", AGENT_PEAK >> 20)].map(str::to_owned).into();
     federation.add_member("m");
@@ -304,11 +304,11 @@ fn verify_for_ever(directory: &Path, files: &[Vec<u8>], seed: u64, stop: &Atomic
     }
 }
 
-/// Mounts the bucket `data`, with all the agent's files, including a tier of size `room`, on a disk of `mib` MiB.
-fn mounted_from_a_disk(minio: &Minio, mib: u64, room: &str) -> (Federation, Disk, Mounted) {
+/// Mounts the bucket `data`, with all the agent's files, including a tier of size `capacity`, on a disk of `mib` MiB.
+fn mounted_from_a_disk(minio: &Minio, mib: u64, capacity: &str) -> (Federation, Disk, Mounted) {
     let mut federation = Federation::start(1, &[]);
     let disk = Disk::new(federation.folder().join("disk"), federation.member_dir("m"), mib);
-    federation.member_arguments = vec!["--tier".to_owned(), format!("SSD={}/tier:{room}", disk.text())];
+    federation.member_arguments = vec!["--tier".to_owned(), format!("SSD={}/tier:{capacity}", disk.text())];
     federation.add_member("m");
     federation.api.s3_dataset("set", "data", minio);
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));

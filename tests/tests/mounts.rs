@@ -352,7 +352,7 @@ fn mount_process_that_reconnects_late_is_not_replaced() {
     });
     signal(process[0], Signal::SIGCONT);
 
-    assert_eq!(late["message"], "Mount: its process lives, but has not come back to the agent");
+    assert_eq!(late["message"], "Mount: its process is running, but has not reconnected to the agent");
     stands(&federation.api, "it again", |status| status["phase"] == "Mounted" && status["process"] == process[0]);
     readers.go_on(50);
     readers.end();

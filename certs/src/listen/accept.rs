@@ -126,7 +126,7 @@ impl Acceptor {
     }
 
     fn spawn(&self, socket: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
-        let Some(stranger) = self.unauthenticated.enter(address.ip()) else {
+        let Some(unauthenticated_slot) = self.unauthenticated.enter(address.ip()) else {
             return debug!(%address, "too many connections from this address have not shown credentials");
         };
         let (guard, handler) = (self.guard.clone(), self.handler.clone());
@@ -135,16 +135,16 @@ impl Acceptor {
             let _permit = permit;
             let stream = tokio::select! {
                 () = ending.soon.cancelled() => return,
-                () = stranger.displaced() => return debug!(%address, "handshake dropped: made room for another connection"),
-                done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &guard, &handshakes, &stranger))) => match done {
+                () = unauthenticated_slot.displaced() => return debug!(%address, "handshake dropped: made room for another connection"),
+                done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &guard, &handshakes, &unauthenticated_slot))) => match done {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(error)) => return debug!(%address, %error, "handshake failed"),
                     Err(_) => return debug!(%address, "handshake took too long"),
                 },
             };
             let Some(peer) = identify(&stream, address, &guard) else { return };
-            let stranger = peer.verified.is_none().then_some(stranger);
-            let connection = Connection { stream, peer, guard, handler, ending, tasks, stranger };
+            let unauthenticated_slot = peer.verified.is_none().then_some(unauthenticated_slot);
+            let connection = Connection { stream, peer, guard, handler, ending, tasks, unauthenticated_slot };
             if connection.is_reverse() { Box::pin(connection.hand_over()).await } else { Box::pin(connection.run()).await }
         });
     }
@@ -156,13 +156,13 @@ async fn handshake(
     socket: Stream,
     guard: &Guard,
     handshakes: &Semaphore,
-    stranger: &UnauthenticatedSlot,
+    unauthenticated_slot: &UnauthenticatedSlot,
 ) -> io::Result<Box<TlsStream<Stream>>> {
     socket.set_nodelay(true)?;
     // Wait for the ClientHello without a permit, so that a silent client blocks nobody.
     let started = LazyConfigAcceptor::new(ClientHello::default(), socket).await?;
     // Take the per-address permit first, so that a stalling address holds only a few global permits.
-    let _own = stranger.permit().await;
+    let _own = unauthenticated_slot.permit().await;
     let _permit = handshakes.acquire().await.map_err(io::Error::other)?;
     let stream = tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(guard.credentials.server_config())).await;
     stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(|stream| Box::new(TlsStream::Server(stream)))

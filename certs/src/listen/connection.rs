@@ -21,12 +21,12 @@ use super::unauthenticated::UnauthenticatedSlot;
 use crate::identity::Verified;
 
 /// The HTTP/2 keep-alive interval. With the timeout, a dead connection is closed after 50 s.
-const PING_EVERY: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// The lifetime of a connection without a certificate: enough for a join or a probe. Authenticating by token lifts it.
-const ANONYMOUS_LIFE: Duration = Duration::from_secs(60);
+const ANONYMOUS_LIFETIME: Duration = Duration::from_secs(60);
 /// The lifetime of a connection whose certificate was already revoked: enough to return the error.
-const REVOKED_LIFE: Duration = Duration::from_secs(5);
+const REVOKED_LIFETIME: Duration = Duration::from_secs(5);
 /// A connection stops accepting requests before its certificate expires: by a tenth of the remaining time, at most by
 /// this.
 const MAX_DRAIN_BEFORE_EXPIRY: Duration = Duration::from_secs(30);
@@ -58,13 +58,13 @@ pub(super) struct Connection {
     pub(super) ending: ShutdownSignals,
     pub(super) tasks: TaskTracker,
     /// Set if the peer has no certificate. Such a connection can be evicted by newer ones.
-    pub(super) stranger: Option<UnauthenticatedSlot>,
+    pub(super) unauthenticated_slot: Option<UnauthenticatedSlot>,
 }
 
 impl Connection {
     /// Serves requests until either side closes the connection, or it expires or is revoked.
     pub(super) async fn run(self) {
-        let Self { stream, peer, guard, handler, ending, tasks, stranger } = self;
+        let Self { stream, peer, guard, handler, ending, tasks, unauthenticated_slot } = self;
         // Streams of this connection end with it, whoever ends it.
         let life = ending.now.child_token();
         let _end_streams = life.clone().drop_guard();
@@ -79,8 +79,8 @@ impl Connection {
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
         let mut over = std::pin::pin!(must_end(&peer, &guard));
         let mut displaced = std::pin::pin!(async {
-            match &stranger {
-                Some(stranger) => stranger.displaced().await,
+            match &unauthenticated_slot {
+                Some(unauthenticated_slot) => unauthenticated_slot.displaced().await,
                 None => std::future::pending().await,
             }
             if peer.known.load(Ordering::Relaxed) {
@@ -91,7 +91,7 @@ impl Connection {
         let mut leaving = std::pin::pin!(async {
             tokio::select! {
                 () = ending.soon.cancelled() => {}
-                () = aging(&peer) => {}
+                () = renewal_due(&peer) => {}
             }
         });
         let mut finishing = false;
@@ -111,7 +111,7 @@ impl Connection {
                     cut = Some(Box::pin(tokio::time::sleep(CLOSE_GRACE)));
                 }
                 () = async { if let Some(cut) = cut.as_mut() { cut.await } }, if cut.is_some() => return,
-                () = displaced.as_mut() => return debug!(address = %peer.address, "connection made way for another"),
+                () = displaced.as_mut() => return debug!(address = %peer.address, "connection evicted to admit another"),
                 () = life.cancelled() => return,
                 () = leaving.as_mut(), if !finishing => {
                     finishing = true;
@@ -125,7 +125,7 @@ impl Connection {
 /// Resolves, with the reason, when the connection must be closed.
 pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
     let Some(verified) = &peer.verified else {
-        tokio::time::sleep(ANONYMOUS_LIFE).await;
+        tokio::time::sleep(ANONYMOUS_LIFETIME).await;
         if peer.known.load(Ordering::Relaxed) {
             // Each request is authenticated again, and keep-alive pings detect a dead peer.
             std::future::pending::<()>().await;
@@ -133,7 +133,7 @@ pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
         return "connections without a certificate are short-lived";
     };
     if guard.denied.check(verified).is_err() {
-        tokio::time::sleep(REVOKED_LIFE).await;
+        tokio::time::sleep(REVOKED_LIFETIME).await;
         return "its certificate was revoked before";
     }
     let mut changed = guard.denied_changed.clone();
@@ -160,7 +160,7 @@ pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
 }
 
 /// Resolves when the peer should reconnect with a newer certificate. Running requests continue.
-async fn aging(peer: &Peer) {
+async fn renewal_due(peer: &Peer) {
     match &peer.verified {
         Some(verified) => {
             let left = time_left(verified);
@@ -180,7 +180,7 @@ fn builder(limits: Limits, executor: TrackedExecutor) -> Builder<TrackedExecutor
     builder
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING_EVERY)
+        .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .max_header_list_size(MAX_HEADERS)
         .initial_stream_window_size(limits.stream_window)

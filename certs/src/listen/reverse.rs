@@ -26,7 +26,7 @@ use super::handler::{Answer, Guard, Limits, Peer, RequestHandler};
 use crate::tls::ALPN_REVERSE;
 
 /// The timeout for the dialler to send the purpose.
-const PURPOSE_WITHIN: Duration = Duration::from_secs(10);
+const PURPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the first request. The accepting side sends it at once, or closes the connection.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The buffer size per side and direction.
@@ -43,7 +43,7 @@ impl Connection {
     pub(super) async fn hand_over(mut self) {
         let address = self.peer.address;
         let carried = async {
-            let purpose = tokio::time::timeout(PURPOSE_WITHIN, purpose(&mut self.stream)).await;
+            let purpose = tokio::time::timeout(PURPOSE_TIMEOUT, purpose(&mut self.stream)).await;
             let Ok(Ok(purpose)) = purpose else { return "peer did not state in time what the connection is for" };
             if self.peer.verified.as_ref().is_none_or(|verified| self.guard.denied.check(verified).is_err()) {
                 return "peer certificate was revoked, or none was presented";
@@ -99,11 +99,12 @@ pub async fn answer(
         stream.write_all(&word).await?;
         stream.flush().await
     };
-    tokio::time::timeout(PURPOSE_WITHIN, reported).await??;
+    tokio::time::timeout(PURPOSE_TIMEOUT, reported).await??;
     let asked = Arc::new(AtomicBool::new(false));
     let ending = ShutdownSignals { soon: CancellationToken::new(), now: CancellationToken::new() };
     let handler = Arc::new(RequestTracker { handler, asked: asked.clone() });
-    let connection = Connection { stream, peer, guard, handler, ending, tasks: TaskTracker::new(), stranger: None };
+    let connection =
+        Connection { stream, peer, guard, handler, ending, tasks: TaskTracker::new(), unauthenticated_slot: None };
     let never_asked = async {
         tokio::time::sleep(FIRST_REQUEST_TIMEOUT).await;
         if asked.load(Ordering::Relaxed) {

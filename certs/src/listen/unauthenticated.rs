@@ -142,9 +142,10 @@ mod tests {
     fn only_the_oldest_connections_are_evicted() {
         let all = Arc::new(UnauthenticatedConnections::default());
         let there: Vec<_> = (0..MAX + 10).map(|number| all.enter(address(number)).unwrap()).collect();
-        let displaced = there.iter().filter(|stranger| stranger.displaced.is_cancelled()).count();
+        let displaced =
+            there.iter().filter(|unauthenticated_slot| unauthenticated_slot.displaced.is_cancelled()).count();
         assert_eq!(displaced, 10);
-        assert!(there[..10].iter().all(|stranger| stranger.displaced.is_cancelled()));
+        assert!(there[..10].iter().all(|unauthenticated_slot| unauthenticated_slot.displaced.is_cancelled()));
         drop(there);
         assert!(all.inner().addresses.is_empty() && all.inner().present.is_empty());
     }

@@ -73,7 +73,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         found.extend(documents::load(file)?);
     }
     if found.is_empty() {
-        bail!("there is no document in what was given: nothing to apply");
+        bail!("the input contains no document: nothing to apply");
     }
     let client = client::connect(kubeconfig).await?;
     apply(&client, arguments.namespace.of(&client), found, arguments.dry_run, output::print).await
@@ -89,24 +89,25 @@ pub(crate) async fn apply(
 ) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let found =
-        found.into_iter().map(|(at, body)| understood(&kinds, namespace, at, body)).collect::<Result<Vec<_>>>()?;
+        found.into_iter().map(|(at, body)| parse_document(&kinds, namespace, at, body)).collect::<Result<Vec<_>>>()?;
     let mut outcomes = Vec::new();
     for (position, document) in found.iter().enumerate() {
-        outcomes.push(tried(client, document, &found[..position], &found).await?);
+        outcomes.push(dry_run_document(client, document, &found[..position], &found).await?);
     }
     for (document, would) in found.iter().zip(outcomes) {
         let shown = document.kind.object(&document.name);
         if dry_run {
             report(&format!("{shown} {} (dry run)", would.as_str()))?;
         } else {
-            let done = bring(client, document, &[]).await.with_context(|| format!("{}: {shown}", document.at))?;
+            let done =
+                create_or_patch(client, document, &[]).await.with_context(|| format!("{}: {shown}", document.at))?;
             report(&format!("{shown} {}", done.as_str()))?;
         }
     }
     Ok(())
 }
 
-fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value) -> Result<Document<'a>> {
+fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value) -> Result<Document<'a>> {
     let text = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
     let (api_version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
     for (field, value) in [("apiVersion", &api_version), ("kind", &kind), ("metadata.name", &name)] {
@@ -155,14 +156,14 @@ fn understood<'a>(kinds: &'a Kinds, namespace: &str, at: String, mut body: Value
 
 /// Dry-runs a document. It may refer to objects that earlier documents will create; an operation also to those of
 /// later ones.
-async fn tried(
+async fn dry_run_document(
     client: &Client,
     document: &Document<'_>,
     earlier: &[Document<'_>],
     all: &[Document<'_>],
 ) -> Result<Done> {
     const DRY_RUN: (&str, &str) = ("dryRun", "All");
-    match bring(client, document, &[DRY_RUN, client::REQUIRE_REFERENCES]).await {
+    match create_or_patch(client, document, &[DRY_RUN, client::REQUIRE_REFERENCES]).await {
         Ok(done) => Ok(done),
         Err(error) => {
             let status = error.downcast_ref::<Failure>().and_then(|failure| match failure {
@@ -173,7 +174,7 @@ async fn tried(
                 return Ok(Done::Created);
             }
             if status.is_some_and(|status| waits_for(status, document, all))
-                && let Ok(done) = bring(client, document, &[DRY_RUN]).await
+                && let Ok(done) = create_or_patch(client, document, &[DRY_RUN]).await
             {
                 return Ok(done);
             }
@@ -185,11 +186,11 @@ async fn tried(
 
 /// Whether the error is only about missing objects that earlier documents will create.
 fn waits_for(status: &Status, document: &Document<'_>, earlier: &[Document<'_>]) -> bool {
-    let made =
+    let created =
         |kind: &str, name: &str| earlier.iter().any(|e| e.kind.kind.eq_ignore_ascii_case(kind) && e.name == name);
     let Some(details) = &status.details else { return false };
     if status.code == 404 {
-        return details.kind == "namespaces" && made("Namespace", &document.namespace);
+        return details.kind == "namespaces" && created("Namespace", &document.namespace);
     }
     let promised =
         |text: &str| earlier.iter().any(|e| text.starts_with(&format!("no {} named {};", e.kind.kind, e.name)));
@@ -198,7 +199,7 @@ fn waits_for(status: &Status, document: &Document<'_>, earlier: &[Document<'_>])
 }
 
 /// Creates or patches the object.
-async fn bring(client: &Client, document: &Document<'_>, query: &[(&str, &str)]) -> Result<Done> {
+async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&str, &str)]) -> Result<Done> {
     let one = document.kind.one(&document.namespace, &document.name)?;
     for _ in 0..ROUNDS {
         let live = match client::get(client, &one, JSON).await {
@@ -226,22 +227,22 @@ async fn bring(client: &Client, document: &Document<'_>, query: &[(&str, &str)])
             Err(failure) => return Err(failure.into()),
         }
     }
-    bail!("the object is being created and deleted again and again by someone else: try again")
+    bail!("the object is being repeatedly created and deleted by another client: try again")
 }
 
-/// The three-way merge patch from `live` to `wanted`. It sets changed fields and removes previously applied ones that
+/// The three-way merge patch from `live` to `desired`. It sets changed fields and removes previously applied ones that
 /// are now absent.
-fn patch(kind: &Kind, live: &Value, wanted: &Value) -> Value {
-    let mut wanted = wanted.clone();
+fn patch(kind: &Kind, live: &Value, desired: &Value) -> Value {
+    let mut desired = desired.clone();
     let before = if kind.is_secret() {
-        plain_into_data(&mut wanted);
+        plain_into_data(&mut desired);
         json!({ "data": live.get("data") })
     } else {
         let noted = live.pointer("/metadata/annotations").and_then(|a| a.get(LAST_APPLIED)).and_then(Value::as_str);
         noted.and_then(|text| serde_json::from_str(text).ok()).unwrap_or(Value::Null)
     };
     let mut patch = Map::new();
-    differences(&before, live, &wanted, &mut patch);
+    differences(&before, live, &desired, &mut patch);
     Value::Object(patch)
 }
 
@@ -258,10 +259,10 @@ fn plain_into_data(secret: &mut Value) {
     }
 }
 
-/// Adds to a merge patch what `wanted` changes in `live`, and removes what `before` had and `wanted` lacks.
-pub(super) fn differences(before: &Value, live: &Value, wanted: &Value, patch: &mut Map<String, Value>) {
-    let Some(wanted) = wanted.as_object() else { return };
-    for (key, value) in wanted {
+/// Adds to a merge patch what `desired` changes in `live`, and removes what `before` had and `desired` lacks.
+pub(super) fn differences(before: &Value, live: &Value, desired: &Value, patch: &mut Map<String, Value>) {
+    let Some(desired) = desired.as_object() else { return };
+    for (key, value) in desired {
         let held = live.get(key);
         let was = before.get(key).unwrap_or(&Value::Null);
         match (held, value) {
@@ -283,7 +284,7 @@ pub(super) fn differences(before: &Value, live: &Value, wanted: &Value, patch: &
         }
     }
     for key in before.as_object().into_iter().flat_map(Map::keys) {
-        if !wanted.contains_key(key) && live.get(key).is_some() {
+        if !desired.contains_key(key) && live.get(key).is_some() {
             patch.insert(key.clone(), Value::Null);
         }
     }
@@ -312,9 +313,9 @@ mod tests {
             "metadata": { "annotations": { LAST_APPLIED: noted } },
             "spec": { "old": 1, "same": 2, "of the hub": 3, "kept": { "x": 1, "y": 2 } },
         });
-        let wanted = json!({ "spec": { "same": 2, "new": [1], "kept": {}, "empty": {}, "none": [] } });
+        let desired = json!({ "spec": { "same": 2, "new": [1], "kept": {}, "empty": {}, "none": [] } });
         assert_eq!(
-            patch(&kind("Thing"), &live, &wanted),
+            patch(&kind("Thing"), &live, &desired),
             json!({ "spec": { "new": [1], "kept": { "x": null }, "old": null } })
         );
         assert_eq!(patch(&kind("Thing"), &json!({ "spec": { "a": 1 } }), &json!({ "spec": { "a": 1 } })), json!({}));
@@ -323,8 +324,8 @@ mod tests {
     #[test]
     fn a_secrets_data_is_replaced_as_a_whole() {
         let live = json!({ "data": { "a": "YQ==", "b": "Yg==" } });
-        let wanted = json!({ "stringData": { "a": "a", "c": "c" } });
-        assert_eq!(patch(&kind("Secret"), &live, &wanted), json!({ "data": { "c": "Yw==", "b": null } }));
+        let desired = json!({ "stringData": { "a": "a", "c": "c" } });
+        assert_eq!(patch(&kind("Secret"), &live, &desired), json!({ "data": { "c": "Yw==", "b": null } }));
         assert_eq!(patch(&kind("Secret"), &live, &json!({ "stringData": { "a": "a", "b": "b" } })), json!({}));
     }
 }

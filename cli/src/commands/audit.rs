@@ -111,7 +111,7 @@ async fn verify(client: &Client, head: Option<Head>) -> Result<()> {
         }
     }
     let head = verifier.end()?;
-    output::print(&format!("{count} records are whole, up to {head}"))
+    output::print(&format!("{count} records are intact, up to {head}"))
 }
 
 /// A row of the view `audit`.

@@ -131,6 +131,6 @@ async fn create<R: Resource>(
         Some(name) => request.meta_mut().name.clone_from(name),
         None => request.meta_mut().generate_name = format!("{dataset}-"),
     }
-    let (name, made) = operation::make(client, &request).await?;
-    operation::begun(client, (&R::INFO, &namespace, &name), &made, begin).await
+    let (name, created) = operation::make(client, &request).await?;
+    operation::report_created(client, (&R::INFO, &namespace, &name), &created, begin).await
 }

@@ -55,7 +55,7 @@ pub(crate) enum Command {
     S3(s3::Arguments),
     /// Let users or groups read a dataset and mount it read-only. Without --with or --with-group, show who may.
     Share(share::Arguments),
-    /// Take back what `share` granted.
+    /// Revoke what `share` granted.
     Unshare(share::Arguments),
     /// Replace the sources of a dataset, their options, or their credentials.
     SetSource(change::SetSource),
@@ -213,8 +213,8 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     let object = dataset.to_value().context("writing the dataset as JSON")?;
     in_path("namespace", namespace)?;
     let path = objects::path(&Dataset::INFO, namespace, None);
-    let made = options::create_with(client, &path, &object, &secret).await?;
-    Dataset::from_value(&made).context("reading the hub's response")
+    let created = options::create_with(client, &path, &object, &secret).await?;
+    Dataset::from_value(&created).context("reading the hub's response")
 }
 
 #[cfg(test)]

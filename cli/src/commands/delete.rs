@@ -88,7 +88,7 @@ pub(crate) async fn gone(client: &Client, path: &str, object: &Value, within: Du
             Ok(now) if uid(&now) != uid(object) => return Ok(()),
             Ok(now) => last = now,
             Err(failure) if failure.is_not_found() => return Ok(()),
-            Err(failure) if failure.may_pass() && Instant::now() < deadline => {}
+            Err(failure) if failure.is_transient() && Instant::now() < deadline => {}
             Err(failure) => return Err(failure.into()),
         }
         if Instant::now() >= deadline {

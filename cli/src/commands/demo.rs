@@ -58,7 +58,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let named = arguments.source.as_deref().map(named_source).transpose()?;
-    let (data_dir, temporary) = place(arguments.data_dir)?;
+    let (data_dir, temporary) = output_directory(arguments.data_dir)?;
     let source = match named.or_else(cargo_packages) {
         Some(source) => source,
         None => own_files(&data_dir.join("source"))?,
@@ -103,7 +103,7 @@ fn own_files(folder: &Path) -> Result<PathBuf> {
 }
 
 /// Where to write, and the guard that removes it.
-fn place(named: Option<PathBuf>) -> Result<(PathBuf, Option<tempfile::TempDir>)> {
+fn output_directory(named: Option<PathBuf>) -> Result<(PathBuf, Option<tempfile::TempDir>)> {
     let Some(named) = named else {
         let temporary = tempfile::Builder::new().prefix("fluvial-demo-").tempdir().context("making a folder")?;
         return Ok((temporary.path().to_owned(), Some(temporary)));
@@ -131,7 +131,7 @@ async fn perform(source: &Path, data_dir: &Path) -> Result<()> {
 }
 
 async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpoint, source: &Path) -> Result<()> {
-    show.step("two clusters join, each by a token of its own: onprem and cloud")?;
+    show.step("two clusters join, each with its own token: onprem and cloud")?;
     for name in [ONPREM, CLOUD] {
         federation.add_member(name).await?;
     }
@@ -139,7 +139,7 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
     make_storages(&client, source, endpoint).await?;
     show.done(&format!("onprem has the store {DISK}, cloud has {STORE} at {}", endpoint.url()))?;
 
-    show.step(&format!("the dataset \"{DATASET}\" is what lies in {}", source.display()))?;
+    show.step(&format!("the dataset \"{DATASET}\" is created from {}", source.display()))?;
     let mount = Mount { mount_point: file_uri(source)?, path: "/".into(), ..Mount::default() };
     let request =
         dataset::CreateParams { name: DATASET.into(), mounts: vec![mount], ..dataset::CreateParams::default() };
@@ -160,8 +160,8 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
     let same = tokio::task::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
     show.done(&format!("{} files, {}, all the same", same.files, output::bytes(same.bytes)))?;
 
-    show.step("three questions to the catalog")?;
-    for sql in QUESTIONS {
+    show.step("three SQL queries on the catalog")?;
+    for sql in QUERIES {
         let answer = query::ask(&client, sql, query::Form::Table, "linearizable").await?;
         let answer = serde_json::from_slice(&answer).context("reading the hub's response")?;
         show.note(&format!("> {sql}"))?;
@@ -175,12 +175,12 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
     reported.iter().try_for_each(|line| show.note(line))?;
     show.done("its cache is emptied and its certificate revoked")?;
 
-    show.step("the dataset is still whole in the cloud")?;
+    show.step("the dataset is still complete in the cloud")?;
     let home = self::home(&client).await?;
     show.done(&format!("{} at {}", output::bytes(home.bytes), home.uri))
 }
 
-const QUESTIONS: [&str; 3] = [
+const QUERIES: [&str; 3] = [
     "select name, state, platform, agent_version from clusters order by name",
     "select 'home' as what, dataset, cluster, bytes, uri as at from homes union all \
      select 'cache', dataset, cluster, cached_bytes, engine from cache_locations",

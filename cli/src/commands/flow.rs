@@ -85,8 +85,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 // Generate a unique name, so that the same file can be run repeatedly.
                 flow.metadata.generate_name = format!("{}-", std::mem::take(&mut flow.metadata.name));
             }
-            let (name, made) = operation::make(&client, &flow).await?;
-            operation::begun(&client, (&DataFlow::INFO, &namespace, &name), &made, &begin).await
+            let (name, created) = operation::make(&client, &flow).await?;
+            operation::report_created(&client, (&DataFlow::INFO, &namespace, &name), &created, &begin).await
         }
         Command::Get { name, namespace, output } => show(&client, namespace.of(&client), &name, output).await,
         Command::Retry { name, namespace, wait, timeout } => {

@@ -197,7 +197,7 @@ async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
         match members(client).await {
             Ok(hubs) if !hubs.iter().any(|hub| hub.get("id").and_then(Value::as_u64) == Some(id)) => return Ok(()),
             Ok(_) => {}
-            Err(failure) if failure.may_pass() => {}
+            Err(failure) if failure.is_transient() => {}
             Err(failure) => return Err(failure.into()),
         }
         if Instant::now() >= deadline {

@@ -85,7 +85,7 @@ impl Options {
                  call"
             );
         }
-        let (way, profile) = (self.webhook_address.map(webhook::Way::Address), self.webhook_profile);
+        let (way, profile) = (self.webhook_address.map(webhook::WebhookEndpoint::Address), self.webhook_profile);
         let webhook = self.webhook.map(|listen| webhook::Config { listen, way, profile });
         let api_server = self.cluster_kubeconfig.map_or(ApiServer::InCluster, ApiServer::Kubeconfig);
         let service = if self.adopt { Service::Fluids } else { Service::Ours };

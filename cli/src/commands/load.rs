@@ -47,14 +47,14 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
-    let (name, made) = operation::make(&client, &new_operation(&namespace, &arguments)).await?;
+    let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)).await?;
     let named = (&DataLoad::INFO, namespace.as_str(), name.as_str());
     if arguments.dry_run {
         let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
         let status = serde_json::from_value(planned).context("reading the hub's response")?;
         return show_plan(&status, arguments.begin.output);
     }
-    operation::begun(&client, named, &made, &arguments.begin).await
+    operation::report_created(&client, named, &created, &arguments.begin).await
 }
 
 fn new_operation(namespace: &str, arguments: &Arguments) -> DataLoad {

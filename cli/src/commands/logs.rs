@@ -25,7 +25,7 @@ pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Resul
         }
     };
     while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame.context("the log breaks off")?.into_data() {
+        if let Ok(data) = frame.context("the log was interrupted")?.into_data() {
             output::write(&data)?;
         }
     }
@@ -36,13 +36,13 @@ pub(super) async fn print(client: &Client, process: &str, follow: bool) -> Resul
 pub(super) async fn follow_from_start(client: &Client, process: &str) -> Result<()> {
     loop {
         let status = match client::get(client, process, JSON).await {
-            Err(failure) if failure.may_pass() => Value::Null,
+            Err(failure) if failure.is_transient() => Value::Null,
             object => object?["status"].take(),
         };
         let ended = status["finishedTime"].is_string();
         if status["executor"].is_string() {
             match print(client, process, true).await {
-                Err(error) if !ended && error.downcast_ref().is_some_and(Failure::may_pass) => {}
+                Err(error) if !ended && error.downcast_ref().is_some_and(Failure::is_transient) => {}
                 printed => return printed,
             }
         } else if ended {

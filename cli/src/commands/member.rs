@@ -239,7 +239,7 @@ pub(super) async fn serve(config: AgentConfig) -> Result<()> {
         tokio::select! {
             () = &mut stop => break Ok(()),
             changed = state.changed() => if changed.is_err() {
-                break Err(anyhow!("the agent of cluster \"{cluster}\" ended by itself"));
+                break Err(anyhow!("the agent of cluster \"{cluster}\" exited unexpectedly"));
             },
         }
     };
@@ -275,7 +275,7 @@ mod tests {
             TierConfig { watermarks: Watermarks { high: 80, low: 60 }, ..expected("SSD", "/c", Some(1 << 30)) };
         assert_eq!(tier("SSD=/c:1Gi:80-60"), Ok(marked));
         for bad in ["SSD=/c:1Gi:60-80", "SSD=/c:1Gi:80-", "SSD=/c:1Gi:101-60", "SSD=/c:1Gi:80-0"] {
-            assert!(tier(bad).unwrap_err().contains("its marks"), "{bad}");
+            assert!(tier(bad).unwrap_err().contains("its watermarks"), "{bad}");
         }
         for bad in ["", "SSD", "TAPE=/t", "SSD=", "SSD=:1", "SSD=/c:", "SSD=/c:0", "SSD=/c:1.5Gi", "SSD=/c:99999999Ti"]
         {

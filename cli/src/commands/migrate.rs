@@ -111,16 +111,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         when: arguments.when,
         name: arguments.begin.name.clone().unwrap_or_default(),
     };
-    let made = create(&client, &namespace, &request).await?;
-    let name = made.metadata.name.clone();
+    let created = create(&client, &namespace, &request).await?;
+    let name = created.metadata.name.clone();
     if arguments.dry_run {
         let named = (&DataMigrate::INFO, namespace.as_str(), name.as_str());
         let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
         let planned = serde_json::from_value(planned).context("reading the hub's response")?;
         return show_plan(&planned, arguments.begin.output);
     }
-    let made = serde_json::to_value(&made).context("writing the operation")?;
-    operation::begun(&client, (&DataMigrate::INFO, &namespace, &name), &made, &arguments.begin).await
+    let created = serde_json::to_value(&created).context("writing the operation")?;
+    operation::report_created(&client, (&DataMigrate::INFO, &namespace, &name), &created, &arguments.begin).await
 }
 
 /// Creates a DataMigrate.
@@ -149,8 +149,8 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: &CreatePar
     if request.name.is_empty() {
         operation.metadata.generate_name = format!("{}-", request.dataset);
     }
-    let (_, made) = operation::make(client, &operation).await?;
-    DataMigrate::from_value(&made).context("reading the hub's response")
+    let (_, created) = operation::make(client, &operation).await?;
+    DataMigrate::from_value(&created).context("reading the hub's response")
 }
 
 /// Waits until a migration reaches a final phase.

@@ -238,7 +238,7 @@ async fn local_clusters(client: &Client, namespace: &str, dataset: &str) -> Resu
         Err(error) if client::is_forbidden(&error) => {
             let path = format!("{}/clusters", super::dataset::path(namespace, dataset)?);
             let answer = client::get(client, &client::with_query(&path, [("machine", machine.as_str())]), JSON).await;
-            return serde_json::from_value(answer?["items"].take()).context("reading the hub's answer");
+            return serde_json::from_value(answer?["items"].take()).context("reading the hub's response");
         }
         clusters => clusters?,
     };
@@ -259,7 +259,7 @@ async fn best_cluster(client: &Client, namespace: &str, dataset: &str, mut names
             location => location?,
         };
         let cached = location.and_then(|location| location.status).map_or(0, |status| status.cached_bytes);
-        if best.as_ref().is_none_or(|(most, _)| cached > *most) {
+        if best.as_ref().is_none_or(|(max, _)| cached > *max) {
             best = Some((cached, name));
         }
     }
@@ -326,7 +326,7 @@ async fn until_gone(directory: &Path, limit: Duration) -> Result<()> {
     let resolved = mounts::named(directory).unwrap_or_else(|_| directory.to_owned());
     while mounted_at(&resolved).context("reading the mount table")?.is_some_and(|line| line.fs_type == FS_TYPE) {
         if Instant::now() >= deadline {
-            bail!("{} is still mounted after {limit:?}: its agent may be away", directory.display());
+            bail!("{} is still mounted after {limit:?}: its agent may be disconnected", directory.display());
         }
         tokio::time::sleep(UNMOUNT_POLL_INTERVAL).await;
     }

@@ -81,9 +81,9 @@ pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<(S
     let object = request.to_value().context("writing the operation as JSON")?;
     let path =
         client::with_query(&objects::path(&R::INFO, &request.meta().namespace, None), [client::REQUIRE_REFERENCES]);
-    let made = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
-    let name = R::from_value(&made).context("reading the hub's response")?.meta().name.clone();
-    Ok((name, made))
+    let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    let name = R::from_value(&created).context("reading the hub's response")?.meta().name.clone();
+    Ok((name, created))
 }
 
 /// Waits for a dry run, deletes it, and returns its status.
@@ -101,7 +101,12 @@ pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Dura
 ///
 /// # Errors
 /// See [`wait`].
-pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin: &StartArgs) -> Result<()> {
+pub(crate) async fn report_created(
+    client: &Client,
+    named: Named<'_>,
+    created: &Value,
+    begin: &StartArgs,
+) -> Result<()> {
     let (info, namespace, name) = named;
     let table = begin.output == output::Form::Table;
     if table {
@@ -111,9 +116,9 @@ pub(crate) async fn begun(client: &Client, named: Named<'_>, made: &Value, begin
         return wait(client, named, begin.timeout, begin.output).await;
     }
     if !table {
-        return output::value(made, begin.output);
+        return output::value(created, begin.output);
     }
-    if made["spec"]["schedule"].as_str().is_some_and(|schedule| !schedule.is_empty()) {
+    if created["spec"]["schedule"].as_str().is_some_and(|schedule| !schedule.is_empty()) {
         eprintln!("see its runs: fluvial op list -n {namespace}");
     } else {
         eprintln!("to follow it, run: fluvial op wait {name} -n {namespace}");
@@ -167,7 +172,7 @@ pub(crate) async fn wait(
         status = ended => status?,
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.context("listening for Ctrl-C")?;
-            bail!("{}", goes_on(namespace, name, "interrupted while waiting"));
+            bail!("{}", still_running_message(namespace, name, "interrupted while waiting"));
         }
     };
     let ended = common_status(&status)?;
@@ -233,9 +238,9 @@ pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
     bail!("operation \"{name}\" is {}: {}: {}", status.phase.as_str(), status.reason, status.message)
 }
 
-fn goes_on(namespace: &str, name: &str, why: &str) -> String {
+fn still_running_message(namespace: &str, name: &str, why: &str) -> String {
     format!(
-        "operation \"{name}\": {why}; it goes on: follow it by `fluvial op wait {name} -n {namespace}`, or stop it by \
+        "operation \"{name}\": {why}; it continues: follow it with `fluvial op wait {name} -n {namespace}`, or stop it with \
          `fluvial op cancel {name} -n {namespace}`"
     )
 }
@@ -272,14 +277,14 @@ pub(crate) async fn follow(
                     break Ok(status);
                 }
             }
-            Err(failure) if failure.may_pass() => progress.show_error(&failure.to_string()),
+            Err(failure) if failure.is_transient() => progress.show_error(&failure.to_string()),
             Err(failure) if failure.is_not_found() => {
                 break Err(anyhow::anyhow!("operation \"{name}\" was deleted before it finished"));
             }
             Err(failure) => break Err(failure.into()),
         }
         if Instant::now() >= deadline {
-            break Err(anyhow::anyhow!(goes_on(
+            break Err(anyhow::anyhow!(still_running_message(
                 namespace,
                 name,
                 &format!("it has not ended within {within:?}{reason}")

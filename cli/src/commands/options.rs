@@ -235,8 +235,8 @@ pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, sec
     let trial = client::with_query(path, [("dryRun", "All")]);
     client::write(client, Method::POST, &trial, Some((JSON, object))).await?;
     secret.store(client).await?;
-    let made = match client::write(client, Method::POST, path, Some((JSON, object))).await {
-        Ok(made) => made,
+    let created = match client::write(client, Method::POST, path, Some((JSON, object))).await {
+        Ok(created) => created,
         Err(failure) => {
             // Keep the Secret if the outcome is unknown, since the object may have been created.
             if failure.code().is_some_and(|code| code != 504) && !secret.values.is_empty() {
@@ -245,8 +245,8 @@ pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, sec
             return Err(failure.into());
         }
     };
-    secret.set_owner(client, &made).await?;
-    Ok(made)
+    secret.set_owner(client, &created).await?;
+    Ok(created)
 }
 
 #[cfg(test)]

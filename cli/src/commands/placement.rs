@@ -163,8 +163,8 @@ async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -
 pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: PlacementSpec) -> Result<Placement> {
     let object = Placement::new(namespace, name, spec).to_value().context("writing it as JSON")?;
     let path = objects::path(&Placement::INFO, namespace, None);
-    let made = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
-    Placement::from_value(&made).context("reading the hub's response")
+    let created = client::write(client, Method::POST, &path, Some((JSON, &object))).await?;
+    Placement::from_value(&created).context("reading the hub's response")
 }
 
 /// Waits until the Placement was decided and every cache of the datasets that it names, in the clusters chosen, is
@@ -182,13 +182,13 @@ pub(crate) async fn filled(
     let deadline = Instant::now() + within;
     let mut waiting = WaitReason::new();
     loop {
-        let last = match look(client, namespace, &path).await {
+        let last = match cache_progress(client, namespace, &path).await {
             Ok(Ok(done)) => return Ok(done),
             Ok(Err(Incomplete::Failed(why))) if waiting.update(&why) >= FAILURE_GRACE => {
                 bail!("placement \"{name}\" was created but cannot be completed: {why}")
             }
             Ok(Err(Incomplete::Waiting(why) | Incomplete::Failed(why))) => why,
-            Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::may_pass) => error.to_string(),
+            Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::is_transient) => error.to_string(),
             Err(error) => return Err(error),
         };
         if Instant::now() >= deadline {
@@ -203,7 +203,7 @@ pub(crate) async fn filled(
 }
 
 /// The caches when all are filled, or what is missing.
-async fn look(
+async fn cache_progress(
     client: &Client,
     namespace: &str,
     path: &str,

@@ -76,10 +76,10 @@ pub(crate) fn supervise(arguments: &Supervise) -> Result<()> {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.begin.namespace.of(&client))?.to_owned();
-    let (name, made) = operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
+    let (name, created) = operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
     let named = (&DataProcess::INFO, namespace.as_str(), name.as_str());
     if !arguments.dry_run {
-        return operation::begun(&client, named, &made, &arguments.begin).await;
+        return operation::report_created(&client, named, &created, &arguments.begin).await;
     }
     let planned = operation::plan(&client, named, arguments.begin.timeout).await?;
     let value_of = |field: &str| planned.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();

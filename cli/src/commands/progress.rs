@@ -12,7 +12,7 @@ use crate::output;
 use crate::wait::WaitReason;
 
 /// The shortest time between two lines.
-const LINE_EVERY: Duration = Duration::from_secs(2);
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What the statuses of all kinds have in common.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -81,7 +81,7 @@ impl Progress {
     }
 
     fn line(&mut self, line: String) {
-        let due = self.last.as_ref().is_none_or(|(at, last)| at.elapsed() >= LINE_EVERY && *last != line);
+        let due = self.last.as_ref().is_none_or(|(at, last)| at.elapsed() >= LINE_INTERVAL && *last != line);
         if due {
             eprintln!("{line}");
             self.last = Some((Instant::now(), line));
@@ -102,7 +102,7 @@ fn rest(status: &CommonStatus) -> String {
     let mut parts = vec![step.to_owned()];
     let rate = status.progress.bytes_per_second;
     if rate >= 1.0 {
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate for people")]
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is only displayed")]
         parts.push(format!("{}/s", output::bytes(rate as u64)));
     }
     if let Some(eta) = status.progress.eta_seconds.filter(|eta| eta.is_finite() && *eta >= 0.0) {

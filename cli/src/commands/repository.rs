@@ -191,12 +191,12 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
         retention: (retention != Retention::default()).then_some(retention),
     };
     let object = BackupRepository::new("", name, spec).to_value().context("writing the repository as JSON")?;
-    let made =
+    let created =
         options::create_with(client, &objects::path(&BackupRepository::INFO, "", None), &object, &options_secret)
             .await?;
-    let made = BackupRepository::from_value(&made).context("reading the hub's response")?;
+    let created = BackupRepository::from_value(&created).context("reading the hub's response")?;
     if arguments.no_wait {
-        return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &made);
+        return arguments.print.print(&format!("backuprepository.fluvial.io/{name} created"), &created);
     }
     let mut waiting = WaitReason::new();
     let judge = |found: Option<BackupRepository>| {
@@ -219,8 +219,8 @@ async fn create(client: &Client, arguments: Create) -> Result<()> {
     let opened = Box::pin(objects::until(client, "", name, arguments.timeout, "opening the repository", judge));
     let status = interruptible(&format!("repository {name}"), opened).await?;
     let holds = output::count(status.snapshot_count, "snapshot", "snapshots");
-    let made = BackupRepository { status: Some(status), ..made };
-    arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &made)
+    let created = BackupRepository { status: Some(status), ..created };
+    arguments.print.print(&format!("backuprepository.fluvial.io/{name} created: {holds}"), &created)
 }
 
 /// A new, unique request ID.

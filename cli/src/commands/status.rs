@@ -118,7 +118,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
             Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await?,
             answer => answer?,
         };
-        let mut rows: Vec<Value> = serde_json::from_slice(&answer).context("reading the hub's answer")?;
+        let mut rows: Vec<Value> = serde_json::from_slice(&answer).context("reading the hub's response")?;
         if key == "unlisted" {
             for row in &mut rows {
                 let problem =
@@ -177,7 +177,7 @@ async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Dura
                 }
                 format!("{ready} of {wanted} hubs are ready")
             }
-            Err(error) if error.downcast_ref().is_some_and(Failure::may_pass) => error.to_string(),
+            Err(error) if error.downcast_ref().is_some_and(Failure::is_transient) => error.to_string(),
             Err(error) => return Err(error),
         };
         ensure!(Instant::now() < deadline, "after {timeout:?}: {reason}");

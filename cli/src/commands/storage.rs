@@ -68,7 +68,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     };
     let options = arguments.options.sorted()?;
     let client = client::connect(kubeconfig).await?;
-    let made = create(&client, &arguments.name, spec, options).await?;
+    let created = create(&client, &arguments.name, spec, options).await?;
     let name = &arguments.name;
     if !arguments.no_check {
         match check(&client, name).await {
@@ -85,7 +85,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             Err(error) => eprintln!("warning: not checked: {error:#}; to try again: fluvial storage check {name}"),
         }
     }
-    arguments.print.print(&format!("storage.fluvial.io/{name} created"), &made)
+    arguments.print.print(&format!("storage.fluvial.io/{name} created"), &created)
 }
 
 /// Why the Storage's agent cannot write to it, if it cannot.
@@ -112,6 +112,6 @@ pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, optio
     let spec = StorageSpec { options: options.plain, encrypt_options: secret.references(true), ..spec };
     let storage = Storage::new("", name, spec).to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);
-    let made = options::create_with(client, &path, &storage, &secret).await?;
-    Storage::from_value(&made).context("reading the hub's response")
+    let created = options::create_with(client, &path, &storage, &secret).await?;
+    Storage::from_value(&created).context("reading the hub's response")
 }

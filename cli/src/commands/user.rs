@@ -66,13 +66,13 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             in_path("user", &name)?;
             let user = User::new("", &name, UserSpec { groups }).to_value().context("writing the user")?;
             client::post(&client, &objects::path(&User::INFO, "", None), &user).await?;
-            give(&client, &settings, &name, credential).await
+            issue_kubeconfig(&client, &settings, &name, credential).await
         }
-        Command::Kubeconfig { name, credential } => give(&client, &settings, &name, credential).await,
+        Command::Kubeconfig { name, credential } => issue_kubeconfig(&client, &settings, &name, credential).await,
         Command::List { output } => get::one_kind(&client, "users.fluvial.io", ObjectFilter::default(), output).await,
         Command::Revoke { name } => {
             client::write(&client, Method::DELETE, &credentials(&name)?, None).await?;
-            output::print(&format!("what user \"{name}\" was given so far is good for nothing any more"))
+            output::print(&format!("all credentials issued to user \"{name}\" so far are revoked"))
         }
     }
 }
@@ -82,7 +82,12 @@ fn credentials(name: &str) -> Result<String> {
 }
 
 /// Asks for a credential and writes the kubeconfig that holds it. A certificate's key never leaves this machine.
-async fn give(client: &Client, settings: &std::path::Path, name: &str, credential: Credential) -> Result<()> {
+async fn issue_kubeconfig(
+    client: &Client,
+    settings: &std::path::Path,
+    name: &str,
+    credential: Credential,
+) -> Result<()> {
     let Credential { token, ttl, file } = credential;
     let path = credentials(name)?;
     let ask = async |request: Value| -> Result<Value> {

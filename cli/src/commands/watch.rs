@@ -24,7 +24,7 @@ use crate::output;
 /// The initial and maximum reconnect backoff.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
 /// An idle watch receives a bookmark every 10 s, so this much silence means that the connection is dead.
-const SILENCE: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 enum Form {
@@ -111,7 +111,7 @@ impl Watch<'_> {
                 Ok(()) => {}
                 Err(error) => match error.downcast_ref::<Failure>() {
                     Some(failure) if failure.code() == Some(410) => self.version.clear(),
-                    Some(failure) if failure.may_pass() => {}
+                    Some(failure) if failure.is_transient() => {}
                     Some(Failure::Answer { .. }) => {}
                     _ => return Err(error),
                 },
@@ -161,7 +161,7 @@ impl Watch<'_> {
         let broken = |source| Failure::Answer { path: path.clone(), source };
         let mut held: Vec<u8> = Vec::new();
         loop {
-            let frame = tokio::time::timeout(SILENCE, body.frame()).await.map_err(|_| Failure::Silent)?;
+            let frame = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await.map_err(|_| Failure::Silent)?;
             let Some(frame) = frame else { return Ok(()) };
             let frame = frame.map_err(|error| broken(error.into()))?;
             let Ok(data) = frame.into_data() else { continue };

@@ -199,13 +199,13 @@ spec:
     - message: the agent changes no Deployment but its own
       expression: >-
         request.operation == "CREATE" || has(oldObject.metadata.labels) && "fluvial.io/claims-of" in oldObject.metadata.labels
-    - message: the agent may have its own image run, without privileges, and nothing else
+    - message: the agent may run only its own image, without privileges
       expression: >-
         request.operation == "DELETE" || !has(variables.pod.initContainers) && variables.pod.containers.all(c, c.image == {{ .Values.image | quote }}
         && has(c.securityContext) && has(c.securityContext.allowPrivilegeEscalation) && !c.securityContext.allowPrivilegeEscalation
         && has(c.securityContext.capabilities) && has(c.securityContext.capabilities.drop) && "ALL" in c.securityContext.capabilities.drop
         && !has(c.securityContext.capabilities.add))
-    - message: the pods of the agent have nothing of their machine, and no rights at the API server
+    - message: the pods of the agent may not access their host or the API server
       expression: >-
         request.operation == "DELETE" || !(has(variables.pod.hostNetwork) && variables.pod.hostNetwork)
         && !(has(variables.pod.hostPID) && variables.pod.hostPID) && !(has(variables.pod.hostIPC) && variables.pod.hostIPC)
@@ -246,7 +246,7 @@ spec:
     - name: containers
       expression: "variables.pod.containers + (has(variables.pod.initContainers) ? variables.pod.initContainers : [])"
   validations:
-    - message: the pods of a DataProcess have nothing of their machine
+    - message: the pods of a DataProcess may not access their host
       expression: >-
         !(has(variables.pod.hostNetwork) && variables.pod.hostNetwork) && !(has(variables.pod.hostPID) && variables.pod.hostPID)
         && !(has(variables.pod.hostIPC) && variables.pod.hostIPC)

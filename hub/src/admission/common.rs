@@ -10,13 +10,13 @@ use crate::objects::ObjectError;
 /// Why an object was not admitted.
 #[derive(Debug, Error)]
 pub enum AdmissionError {
-    #[error("the object refers to what is not there")]
+    #[error("the object refers to an object that does not exist")]
     Invalid(FieldErrors),
     #[error("{message}")]
     Conflict { message: String },
-    #[error("reading what the object refers to")]
+    #[error("reading the referenced objects")]
     Objects(#[from] ObjectError),
-    #[error("reading what the object refers to")]
+    #[error("reading the referenced objects")]
     Store(#[from] StoreError),
     #[error("the object cannot be read as its kind")]
     Decode(#[from] DecodeError),

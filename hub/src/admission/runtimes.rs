@@ -5,7 +5,7 @@
 use fluvial_model::engines::{self, Mismatch, RUNTIMES, Runtime};
 use fluvial_model::field::{FieldErrors, Path};
 use fluvial_model::kinds::Dataset;
-use fluvial_model::offer::CLUSTER_LABEL;
+use fluvial_model::registration::CLUSTER_LABEL;
 use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_raft::Consistency;
 use serde_json::Value;

@@ -33,12 +33,13 @@ const SMALL: usize = 64 * 1024;
 const RECEIVED_AT_ONCE: usize = 16;
 /// Maximum large bodies processed concurrently: one, because it occupies a shared thread. A list of numbers grows
 /// 16-fold when parsed and is held three times during decoding: about 75 MB.
-const WORKED_ON_AT_ONCE: usize = 1;
+const MAX_CONCURRENT_LARGE_BODIES: usize = 1;
 /// How long a large body waits for a permit.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 static RECEIVED: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(RECEIVED_AT_ONCE)));
-static WORKED_ON: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(WORKED_ON_AT_ONCE)));
+static LARGE_BODY_PERMITS: LazyLock<Arc<Semaphore>> =
+    LazyLock::new(|| Arc::new(Semaphore::new(MAX_CONCURRENT_LARGE_BODIES)));
 
 /// A complete body. A large one holds its permit until dropped.
 #[derive(Debug)]
@@ -62,7 +63,7 @@ impl Deref for Received {
 pub async fn read(body: Body) -> Result<Received, ApiError> {
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(body)).await;
     let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })??;
-    let permit = if receiving.is_some() { Some(permit(&WORKED_ON).await?) } else { None };
+    let permit = if receiving.is_some() { Some(permit(&LARGE_BODY_PERMITS).await?) } else { None };
     Ok(Received { bytes, _turn: permit })
 }
 
@@ -197,7 +198,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
                 let given = fluvial_model::names::printable(given);
                 return Err(bad(format!("the {field} of the object ({given}) does not match the URL's ({expected})")));
             }
-            Some(_) => return Err(bad(format!("{field} must be a text"))),
+            Some(_) => return Err(bad(format!("{field} must be a string"))),
         }
     }
     drop_nulls(&mut value);

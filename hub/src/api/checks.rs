@@ -5,11 +5,11 @@ use fluvial_model::names::printable;
 use http::{Extensions, Method};
 
 use crate::access::{Caller, Denied, Verb, authorize};
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::status::{ApiError, Subject};
 
 /// The request's caller and current access rules; anonymous and empty if the server attached none.
-pub(crate) fn caller(extensions: &Extensions) -> (Caller, Rights) {
+pub(crate) fn caller(extensions: &Extensions) -> (Caller, AuthorizationCache) {
     (extensions.get().cloned().unwrap_or_default(), extensions.get().cloned().unwrap_or_default())
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn allowed(
 ) -> Result<(), ApiError> {
     let stranger = Caller::default();
     let caller = extensions.get().unwrap_or(&stranger);
-    let rights: Rights = extensions.get().cloned().unwrap_or_default();
+    let rights: AuthorizationCache = extensions.get().cloned().unwrap_or_default();
     authorize(&rights, caller, verb, on).map_err(|denied| match denied {
         Denied::Anonymous => ApiError::Unauthorized,
         denied @ (Denied::NotAUser { .. } | Denied::Refused(_)) => {

@@ -31,7 +31,7 @@ pub struct Preconditions {
 
 /// Parsed deletion options.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct How {
+pub struct Deletion {
     pub preconditions: Preconditions,
     pub orphan: bool,
     pub dry_run: bool,
@@ -56,7 +56,7 @@ pub async fn delete_object(
     kind: &Kind,
     namespace: &str,
     name: &str,
-    how: &How,
+    deletion: &Deletion,
 ) -> Result<DeleteOutcome, ApiError> {
     let subject = Subject::new(&kind.info, name);
     let is_namespace = kind.info.plural == Namespace::INFO.plural && kind.info.group.is_empty();
@@ -69,12 +69,12 @@ pub async fn delete_object(
         let held = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
         let held = held.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
         let uid = stored::meta(&held.object, "uid");
-        check(&subject, &how.preconditions, uid, held.revision)?;
+        check(&subject, &deletion.preconditions, uid, held.revision)?;
         if stored::is_deleting(&held.object) && !stored::finalizers(&held.object).is_empty() {
             return Ok(DeleteOutcome::Marked(held.object));
         }
         let mut object = held.object;
-        if how.orphan && !stored::finalizers(&object).contains(&ORPHAN_FINALIZER) {
+        if deletion.orphan && !stored::finalizers(&object).contains(&ORPHAN_FINALIZER) {
             push_finalizer(&mut object, ORPHAN_FINALIZER);
         }
         let gone = stored::finalizers(&object).is_empty();
@@ -87,7 +87,7 @@ pub async fn delete_object(
             Txn::replace(key.clone(), held.revision, stored::encode(objects, kind, &key, &object)?)
         };
         txn.audit.extend(copies::audit(&kind.info, &object, now));
-        let revision = if how.dry_run {
+        let revision = if deletion.dry_run {
             held.revision
         } else {
             match objects.store.txn(txn).await? {
@@ -101,20 +101,20 @@ pub async fn delete_object(
     Err(too_busy(subject))
 }
 
-fn check(subject: &Subject, wanted: &Preconditions, uid: &str, revision: Revision) -> Result<(), ApiError> {
+fn check(subject: &Subject, expected: &Preconditions, uid: &str, revision: Revision) -> Result<(), ApiError> {
     let conflict = |message: String| Err(ApiError::Conflict { subject: subject.clone(), message });
-    if let Some(wanted) = &wanted.uid
-        && wanted != uid
+    if let Some(expected) = &expected.uid
+        && expected != uid
     {
-        let wanted = fluvial_model::names::printable(wanted);
-        return conflict(format!("the uid in the precondition ({wanted}) does not match the object's ({uid})"));
+        let expected = fluvial_model::names::printable(expected);
+        return conflict(format!("the uid in the precondition ({expected}) does not match the object's ({uid})"));
     }
-    if let Some(wanted) = &wanted.resource_version
-        && *wanted != revision.to_string()
+    if let Some(expected) = &expected.resource_version
+        && *expected != revision.to_string()
     {
-        let wanted = fluvial_model::names::printable(wanted);
+        let expected = fluvial_model::names::printable(expected);
         return conflict(format!(
-            "the resourceVersion in the precondition ({wanted}) does not match the object's ({revision})"
+            "the resourceVersion in the precondition ({expected}) does not match the object's ({revision})"
         ));
     }
     Ok(())

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::body::{self, BodyFormat};
-use super::delete::{DeleteOutcome, How, Preconditions, delete_object};
+use super::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
 use super::negotiate::content_type;
 use super::options::Options;
 use super::read::{answer, collect};
@@ -19,7 +19,7 @@ use crate::path::Target;
 use crate::status::{ApiError, Subject, deleted, json_response};
 
 /// How many objects a namespace deletion removes before responding; the leader removes the rest.
-const AT_ONCE: usize = 200;
+const MAX_INLINE_DELETES: usize = 200;
 
 /// The fields of `DeleteOptions` that matter here.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -31,7 +31,7 @@ struct DeleteOptions {
     dry_run: Option<Vec<String>>,
 }
 
-pub(super) fn how(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<How, ApiError> {
+pub(super) fn parse_deletion(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Result<Deletion, ApiError> {
     let body: DeleteOptions = if bytes.iter().all(u8::is_ascii_whitespace) {
         DeleteOptions::default()
     } else {
@@ -63,7 +63,7 @@ pub(super) fn how(options: &Options, headers: &HeaderMap, bytes: &[u8]) -> Resul
         Some([all]) if all == "All" => true,
         Some(_) => return Err(ApiError::BadRequest("dryRun must be [\"All\"]".into())),
     };
-    Ok(How { preconditions: body.preconditions.unwrap_or_default(), orphan, dry_run })
+    Ok(Deletion { preconditions: body.preconditions.unwrap_or_default(), orphan, dry_run })
 }
 
 fn may_delete(kind: &Kind) -> Result<(), ApiError> {
@@ -72,7 +72,7 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
         return Ok(());
     }
     Err(ApiError::MethodNotAllowed {
-        message: format!("{} can be read but not modified: the hub alone writes them", info.plural),
+        message: format!("{} can be read but not modified: only the hub writes them", info.plural),
     })
 }
 
@@ -89,10 +89,10 @@ pub async fn delete(
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
     may_delete(target.kind)?;
-    let how = how(options, headers, bytes)?;
+    let deletion = parse_deletion(options, headers, bytes)?;
     let now = state.clock.now();
     let mut kept = copies::within(state, &target.kind.info, name).await;
-    let fate = delete_object(&state.objects, now, target.kind, target.namespace_text(), name, &how).await?;
+    let fate = delete_object(&state.objects, now, target.kind, target.namespace_text(), name, &deletion).await?;
     let (DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) = &fate;
     kept.extend(copies::of_dataset(&target.kind.info, object));
     let mut response = match fate {
@@ -101,9 +101,9 @@ pub async fn delete(
             json_response(StatusCode::OK, &deleted(&subject, stored::meta(&object, "uid")))
         }
         DeleteOutcome::Marked(object) => {
-            if target.kind.info.plural == Namespace::INFO.plural && !how.dry_run {
+            if target.kind.info.plural == Namespace::INFO.plural && !deletion.dry_run {
                 // Most namespaces are small enough to be fully deleted before the response.
-                garbage::empty_namespace(&state.objects, now, name, AT_ONCE).await?;
+                garbage::empty_namespace(&state.objects, now, name, MAX_INLINE_DELETES).await?;
             }
             answer(state, target, headers, options, StatusCode::OK, &object)?
         }
@@ -124,14 +124,14 @@ pub async fn delete_collection(
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
     may_delete(target.kind)?;
-    let how = how(options, headers, bytes)?;
+    let deletion = parse_deletion(options, headers, bytes)?;
     let info = &target.kind.info;
     let listed = collect(state, target, options).await?;
     let (mut items, mut kept) = (Vec::new(), Vec::new());
     for object in listed.objects {
         let (namespace, name) = (stored::meta(&object, "namespace"), stored::meta(&object, "name"));
         kept.extend(copies::within(state, info, name).await);
-        match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &how).await {
+        match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &deletion).await {
             Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => items.push(object),
             // Deleted concurrently.
             Err(ApiError::NotFound(_)) => {}

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::delete::{How, ORPHAN_FINALIZER, Preconditions, delete_object};
+use super::delete::{Deletion, ORPHAN_FINALIZER, Preconditions, delete_object};
 use super::stored;
 use crate::admission::NAMESPACE_FINALIZER;
 use crate::clock::Clock;
@@ -116,7 +116,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
             continue;
         }
         let preconditions = Preconditions { uid: Some(meta.uid.clone()), resource_version: None };
-        let how = How { preconditions, ..How::default() };
+        let how = Deletion { preconditions, ..Deletion::default() };
         match delete_object(objects, now, dependent.kind, &meta.namespace, &meta.name, &how).await {
             Ok(_) => collected.dependents += 1,
             Err(ApiError::NotFound(_) | ApiError::Conflict { .. }) => {}
@@ -188,7 +188,7 @@ fn drop_finalizer(object: &mut Value, finalizer: &str) {
     retain(object, "finalizers", |held| held.as_str() != Some(finalizer));
 }
 
-/// Deletes up to `most` objects of a terminating namespace, and the namespace itself once empty. Returns whether it is
+/// Deletes up to `max` objects of a terminating namespace, and the namespace itself once empty. Returns whether it is
 /// gone.
 ///
 /// # Errors
@@ -197,7 +197,7 @@ pub(super) async fn empty_namespace(
     objects: &Objects,
     now: Timestamp,
     name: &str,
-    most: usize,
+    max: usize,
 ) -> Result<bool, ApiError> {
     let key = Namespace::INFO.key("", name);
     let namespaces = fluvial_model::kinds::find("", Namespace::INFO.plural);
@@ -208,7 +208,7 @@ pub(super) async fn empty_namespace(
         return Ok(false);
     }
     let mut left = 0;
-    let mut budget = most;
+    let mut budget = max;
     for kind in KINDS.iter().filter(|kind| kind.info.scope == Scope::Namespaced) {
         let prefix = kind.info.namespace_prefix(name);
         let (items, _) = stored::list_all(&objects.store, &prefix, Consistency::Linearizable).await?;
@@ -219,7 +219,7 @@ pub(super) async fn empty_namespace(
                 continue;
             }
             budget -= 1;
-            match delete_object(objects, now, kind, name, object, &How::default()).await {
+            match delete_object(objects, now, kind, name, object, &Deletion::default()).await {
                 Ok(super::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => left -= 1,
                 Ok(super::delete::DeleteOutcome::Marked(_)) => {}
                 Err(error) => return Err(error),

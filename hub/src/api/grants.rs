@@ -18,11 +18,11 @@ use super::checks::caller;
 use super::stored;
 use crate::access::{Caller, Verb, authorize};
 use crate::path::Target;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::status::{ApiError, Subject};
 
 /// Maximum number of missing permissions listed in an error.
-const MOST_NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 /// Checks that the caller may write an object that grants permissions. Other kinds always pass.
 ///
@@ -49,7 +49,7 @@ pub(super) fn check(
         return if same("roleRef") && same("subjects") {
             Ok(())
         } else {
-            gives(&rights, &caller, target, namespace, new, &role)
+            check_may_bind(&rights, &caller, target, namespace, new, &role)
         };
     }
     if is(&User::INFO) && !same("spec") {
@@ -65,7 +65,7 @@ fn role_on<'a>(plural: &'a str, namespace: &'a str, name: &'a str) -> ActionTarg
 
 /// Checks that the caller may write a role with these rules.
 fn writes(
-    rights: &Rights,
+    rights: &AuthorizationCache,
     caller: &Caller,
     target: &Target,
     object: &Value,
@@ -79,8 +79,8 @@ fn writes(
 }
 
 /// Checks that the caller may bind this role.
-fn gives(
-    rights: &Rights,
+fn check_may_bind(
+    rights: &AuthorizationCache,
     caller: &Caller,
     target: &Target,
     namespace: &str,
@@ -103,7 +103,12 @@ fn gives(
 }
 
 /// Checks that the caller's permissions in namespace `place` cover `rules`.
-fn within(rights: &Rights, caller: &Caller, namespace: &str, rules: &[PolicyRule]) -> Result<(), Ungranted> {
+fn within(
+    rights: &AuthorizationCache,
+    caller: &Caller,
+    namespace: &str,
+    rules: &[PolicyRule],
+) -> Result<(), Ungranted> {
     let Some(who) = caller.who() else { return Err(Ungranted::Parts(rules.to_vec())) };
     if who.is_master() {
         return Ok(());
@@ -119,8 +124,8 @@ fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) ->
     let what = match missing {
         Ungranted::TooLarge { parts } => format!("it is too large to be compared with what they have ({parts} parts)"),
         Ungranted::Parts(parts) => {
-            let named: Vec<String> = parts.iter().take(MOST_NAMED).map(|part| json!(part).to_string()).collect();
-            let more = if parts.len() > MOST_NAMED { ", and more" } else { "" };
+            let named: Vec<String> = parts.iter().take(MAX_NAMED).map(|part| json!(part).to_string()).collect();
+            let more = if parts.len() > MAX_NAMED { ", and more" } else { "" };
             format!("they do not hold these permissions themselves: {}{more}", named.join(", "))
         }
     };
@@ -134,7 +139,7 @@ fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) ->
 /// # Errors
 /// 403 naming the first user or group that is denied.
 pub(crate) fn authorize_impersonation(
-    rights: &Rights,
+    rights: &AuthorizationCache,
     caller: &Caller,
     user: &str,
     groups: &[String],
@@ -151,6 +156,6 @@ pub(crate) fn authorize_impersonation(
 }
 
 /// An impersonated caller.
-pub(super) fn acting(user: String, groups: Vec<String>) -> Caller {
+pub(super) fn impersonated(user: String, groups: Vec<String>) -> Caller {
     Caller(Some(Identity::User { name: user, groups }))
 }

@@ -6,9 +6,9 @@
 
 use http::HeaderMap;
 
-use super::grants::{acting, authorize_impersonation};
+use super::grants::{authorize_impersonation, impersonated};
 use crate::access::Caller;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::status::ApiError;
 
 const USER: &str = "impersonate-user";
@@ -20,7 +20,7 @@ const ANY: &str = "impersonate-";
 ///
 /// # Errors
 /// 400 for invalid headers, 403 without permission.
-pub(crate) fn acts_as(headers: &HeaderMap, rights: &Rights, caller: Caller) -> Result<Caller, ApiError> {
+pub(crate) fn acts_as(headers: &HeaderMap, rights: &AuthorizationCache, caller: Caller) -> Result<Caller, ApiError> {
     let Some(first) = headers.keys().find(|name| name.as_str().starts_with(ANY)) else { return Ok(caller) };
     if caller.0.is_none() {
         return Err(ApiError::Unauthorized);
@@ -40,5 +40,5 @@ pub(crate) fn acts_as(headers: &HeaderMap, rights: &Rights, caller: Caller) -> R
     let user = text(user, USER)?;
     let groups = headers.get_all(GROUP).iter().map(|group| text(group, GROUP)).collect::<Result<Vec<_>, _>>()?;
     authorize_impersonation(rights, &caller, &user, &groups)?;
-    Ok(acting(user, groups))
+    Ok(impersonated(user, groups))
 }

@@ -162,7 +162,7 @@ fn parameters(verb: &str) -> Vec<Value> {
                 "boolean",
                 "Send bookmark events from time to time to report the stream's progress.",
             ),
-            parameter("sendInitialEvents", "boolean", "Begin the stream with what is there."),
+            parameter("sendInitialEvents", "boolean", "Begin the stream with the existing objects."),
             parameter("timeoutSeconds", "integer", "Stream for this many seconds, then stop."),
         ],
         _ => vec![version],

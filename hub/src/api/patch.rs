@@ -69,7 +69,7 @@ pub fn apply(kind: PatchKind, object: &Value, patch: &Value) -> Result<Value, Pa
         }
     }
     if !result.is_object() {
-        return Err(PatchError::DoesNotFit("the result is no object".into()));
+        return Err(PatchError::DoesNotFit("the result is not an object".into()));
     }
     Ok(result)
 }

@@ -47,16 +47,16 @@ pub fn answer(
     })
 }
 
-/// Makes sure that this replica has seen `wanted`.
-async fn at_least(state: &ApiState, wanted: Revision) -> Result<(), ApiError> {
+/// Makes sure that this replica has seen `requested`.
+async fn at_least(state: &ApiState, requested: Revision) -> Result<(), ApiError> {
     let store = &state.objects.store;
-    if store.revision() < wanted {
+    if store.revision() < requested {
         // A linearizable read brings this replica up to everything acknowledged.
         store.get("/registry", Consistency::Linearizable).await?;
     }
     let newest = store.revision();
-    if newest < wanted {
-        return Err(StoreError::FutureRevision { asked: wanted, newest }.into());
+    if newest < requested {
+        return Err(StoreError::FutureRevision { asked: requested, newest }.into());
     }
     Ok(())
 }
@@ -183,8 +183,8 @@ pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Re
     let mut objects = Vec::new();
     loop {
         // Without a selector, read only as many objects as are returned.
-        let wanted = limit.map_or(PAGE, |limit| limit - objects.len());
-        request.limit = Some(if selection.is_everything() { wanted.min(PAGE) } else { PAGE });
+        let requested = limit.map_or(PAGE, |limit| limit - objects.len());
+        request.limit = Some(if selection.is_everything() { requested.min(PAGE) } else { PAGE });
         let page = state.objects.store.list(request.clone()).await.map_err(|error| expired(error, options))?;
         let count = page.items.len();
         request.revision = Some(page.revision);

@@ -21,7 +21,7 @@ use super::checks::{allowed, caller, wrong_method};
 use super::negotiate::content_type;
 use super::protobuf;
 use crate::access::Verb;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::status::{ApiError, json_response};
 
 /// A review.
@@ -115,7 +115,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
         body::parse(&bytes, BodyFormat::of(&media_type)?, false)?
     };
     if !object.is_object() {
-        return Err(ApiError::BadRequest(format!("the body is no {kind}: it is no object")));
+        return Err(ApiError::BadRequest(format!("the body is not a valid {kind}: expected an object")));
     }
     let spec = object.get("spec").filter(|spec| !spec.is_null()).cloned().unwrap_or_else(|| json!({}));
     let spec: Spec = serde_json::from_value(spec)
@@ -149,7 +149,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
 }
 
 /// Whether `who` may perform the spec's action, which must be in namespace `inside` if given.
-fn may(rights: &Rights, who: UserInfo<'_>, spec: &Spec, inside: Option<&str>) -> Result<Value, ApiError> {
+fn may(rights: &AuthorizationCache, who: UserInfo<'_>, spec: &Spec, inside: Option<&str>) -> Result<Value, ApiError> {
     let bad = |message: &str| Err(ApiError::BadRequest(message.to_owned()));
     let action = match (&spec.resource_attributes, &spec.non_resource_attributes) {
         (Some(of), None) => {
@@ -180,7 +180,7 @@ fn may(rights: &Rights, who: UserInfo<'_>, spec: &Spec, inside: Option<&str>) ->
     })
 }
 
-fn rules(rights: &Rights, who: UserInfo<'_>, namespace: &str) -> Value {
+fn rules(rights: &AuthorizationCache, who: UserInfo<'_>, namespace: &str) -> Value {
     let policy = rights.policy();
     let everything = [
         PolicyRule {

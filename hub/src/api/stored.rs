@@ -16,7 +16,7 @@ use crate::vault::VaultError;
 
 /// A stored object.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Held {
+pub struct StoredObject {
     pub key: String,
     pub object: Value,
     pub revision: Revision,
@@ -98,10 +98,10 @@ pub async fn get(
     kind: &Kind,
     key: &str,
     consistency: Consistency,
-) -> Result<Option<Held>, ApiError> {
+) -> Result<Option<StoredObject>, ApiError> {
     let Some(kv) = objects.store.get(key, consistency).await? else { return Ok(None) };
     let object = decode(objects, kind, &kv, kv.mod_revision)?;
-    Ok(Some(Held { key: kv.key, object, revision: kv.mod_revision, bytes: kv.value }))
+    Ok(Some(StoredObject { key: kv.key, object, revision: kv.mod_revision, bytes: kv.value }))
 }
 
 /// Every object under a prefix, page by page, all at one revision.

@@ -36,9 +36,9 @@ use crate::path::Target;
 use crate::status::{ApiError, Subject};
 
 /// Interval between bookmarks on an idle watch.
-const BOOKMARK_EVERY: Duration = Duration::from_secs(10);
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(10);
 /// Default and maximum watch duration: half an hour, as in Kubernetes.
-const LONGEST: Duration = Duration::from_secs(30 * 60);
+const MAX_DURATION: Duration = Duration::from_secs(30 * 60);
 /// The annotation that marks the end of the initial events.
 const INITIAL_END: &str = "k8s.io/initial-events-end";
 
@@ -131,10 +131,10 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         bookmarks,
         watch,
         seen: from,
-        next_bookmark: now + BOOKMARK_EVERY,
+        next_bookmark: now + BOOKMARK_INTERVAL,
         // The watch ends when its token expires.
         lasts_until: parts.extensions.get::<Bearer>().map(|bearer| bearer.until),
-        deadline: now + options.timeout()?.map_or(LONGEST, |timeout| timeout.min(LONGEST)),
+        deadline: now + options.timeout()?.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
         rights_changed: caller(&parts.extensions).1.changed(),
         extensions: parts.extensions.clone(),
         waiting,
@@ -192,7 +192,7 @@ async fn next(mut stage: WatchState) -> Option<(Result<Bytes, Infallible>, Watch
                     continue;
                 }
                 stage.push_bookmark();
-                stage.next_bookmark = Instant::now() + BOOKMARK_EVERY;
+                stage.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
             }
         }
     }

@@ -36,7 +36,7 @@ impl Watches {
         let mut table = self.table();
         let own = table.get(user).copied().unwrap_or_default();
         let too_many = |who: &str, limit: usize| ApiError::TooManyRequests {
-            message: format!("{who} watches {limit} things already, the most that are allowed: end one first"),
+            message: format!("{who} already has the maximum of {limit} watches: close one first"),
         };
         if own >= PER_USER {
             return Err(too_many("this user", PER_USER));

@@ -30,7 +30,7 @@ use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::state::ApiState;
-use super::stored::{self, Held};
+use super::stored::{self, StoredObject};
 use super::{explicit_defaults, grants, protobuf, scale};
 use crate::access::Verb;
 use crate::admission::{self, AdmissionError, Admitted};
@@ -53,7 +53,7 @@ fn hub_writes(target: &Target) -> Result<(), ApiError> {
     match target.kind.info.writers {
         Writers::Users => Ok(()),
         Writers::Hub | Writers::HubUntilDeleted => Err(ApiError::MethodNotAllowed {
-            message: format!("{} can be read but not modified: the hub alone writes them", target.kind.info.plural),
+            message: format!("{} can be read but not modified: only the hub writes them", target.kind.info.plural),
         }),
     }
 }
@@ -337,7 +337,7 @@ pub async fn update(
     let manager = Manager::updating(options);
     if let Some(paths) = target.scale() {
         let wanted = body::parse(bytes, BodyFormat::of(&content_type(headers))?, false)?;
-        let scaled = |held: &Held| {
+        let scaled = |held: &StoredObject| {
             body::decode(target.kind, name, scale::apply(paths, &held.object, &wanted)?, options.field_validation()?)
         };
         return change(state, target, name, options, parts, &manager, &scaled).await;
@@ -421,7 +421,7 @@ async fn apply(
     body::drop_nulls(&mut configuration);
     let whole = target.part == Part::Whole;
     let manager = if whole { Manager::applying(options, &configuration)? } else { Manager::updating(options) };
-    let merge = |held: &Held| {
+    let merge = |held: &StoredObject| {
         let mut object = held.object.clone();
         manager.prune(&mut object);
         body::decode(target.kind, name, patched(target, PatchKind::Strategic, &object, &configuration)?, validation)
@@ -463,7 +463,7 @@ async fn change(
     options: &Options,
     parts: &Parts,
     manager: &Manager,
-    wanted: &(dyn Fn(&Held) -> Result<Incoming, ApiError> + Sync),
+    wanted: &(dyn Fn(&StoredObject) -> Result<Incoming, ApiError> + Sync),
 ) -> Result<Response, ApiError> {
     let dry_run = options.dry_run()?;
     let info = &target.kind.info;
@@ -517,7 +517,7 @@ async fn change(
 }
 
 /// Checks the caller's `resourceVersion` and `uid` against the stored object.
-fn preconditions(subject: &Subject, held: &Held, new: &Value) -> Result<(), ApiError> {
+fn preconditions(subject: &Subject, held: &StoredObject, new: &Value) -> Result<(), ApiError> {
     let conflict = |message: &str| Err(ApiError::Conflict { subject: subject.clone(), message: message.to_owned() });
     let version = stored::meta(new, "resourceVersion");
     if !version.is_empty() {

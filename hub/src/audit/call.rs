@@ -48,7 +48,7 @@ impl Call {
     }
 
     /// A cheap pre-filter, since most responses need no audit entry. Secrets are in the core group.
-    pub(crate) fn may_matter(is_grpc: bool, uri: &Uri, response: &Response<Body>) -> bool {
+    pub(crate) fn may_need_audit(is_grpc: bool, uri: &Uri, response: &Response<Body>) -> bool {
         if is_grpc {
             return response.headers().contains_key(GRPC_STATUS);
         }
@@ -189,7 +189,7 @@ mod tests {
             *response.status_mut() = StatusCode::from_u16(code).unwrap();
             let noted = call(method, uri).note(&response, Timestamp::UNIX_EPOCH);
             assert_eq!(noted.is_some(), expected, "{method} {uri} {code}");
-            assert!(!expected || Call::may_matter(false, &uri.parse().unwrap(), &response), "{uri}");
+            assert!(!expected || Call::may_need_audit(false, &uri.parse().unwrap(), &response), "{uri}");
             assert!(noted.is_none_or(|entry| entry.code == u32::from(code)));
         }
     }

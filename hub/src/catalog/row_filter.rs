@@ -14,7 +14,7 @@ use fluvial_model::kinds::OPERATIONS;
 use rusqlite::Connection;
 
 use crate::access::{Caller, Verb};
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 
 /// Table-valued functions that read only their arguments; `labels` are JSON text.
 pub(super) const TABLE_FUNCTIONS: &[&str] = &["json_each", "json_tree"];
@@ -41,7 +41,7 @@ pub struct VisibleRows {
 impl RowFilter {
     /// Computes the filter for a caller.
     #[must_use]
-    pub fn of(rights: &Rights, caller: &Caller) -> Self {
+    pub fn of(rights: &AuthorizationCache, caller: &Caller) -> Self {
         let Some(who) = caller.who() else { return Self::Some(Vec::new()) };
         if who.is_master() {
             return Self::All;

@@ -27,7 +27,7 @@ use tonic::{Request, Response, Status};
 use super::issuer::Issuer;
 use super::rate::JoinRate;
 use crate::audit::call::http_code;
-use crate::audit::{AuditAction, Notes, Origin};
+use crate::audit::{AuditAction, AuditBuffer, Origin};
 use crate::clock::fresh_uid;
 use crate::hub_registry::{AdmittedHub, NEXT_HUB_KEY, admitted_hubs, hub_key};
 use crate::objects::{ObjectError, Objects, Stored};
@@ -42,7 +42,7 @@ pub struct Joins {
     membership: Arc<dyn Membership>,
     cluster_id: String,
     rate: JoinRate,
-    notes: Notes,
+    notes: AuditBuffer,
 }
 
 /// The identity admitted by a valid token.
@@ -85,7 +85,7 @@ enum Step {
 
 impl Joins {
     #[must_use]
-    pub fn new(issuer: Issuer, membership: Arc<dyn Membership>, cluster_id: String, notes: Notes) -> Self {
+    pub fn new(issuer: Issuer, membership: Arc<dyn Membership>, cluster_id: String, notes: AuditBuffer) -> Self {
         Self { objects: issuer.objects.clone(), issuer, membership, cluster_id, rate: JoinRate::default(), notes }
     }
 
@@ -243,7 +243,7 @@ impl Joins {
     }
 
     /// Audits a rejected token.
-    fn note(&self, origin: &Origin, token: &str, status: &Status) {
+    fn audit_rejection(&self, origin: &Origin, token: &str, status: &Status) {
         let code = http_code(status.code());
         let mut entry = origin.entry(&act(token), code, self.issuer.clock.now());
         entry.add(status.message());
@@ -295,13 +295,13 @@ impl JoinService for Joins {
             let seconds = wait.as_secs() + 1;
             let message = format!("too many join attempts from {}: try again in {seconds} s", peer.address.ip());
             let status = Status::resource_exhausted(message);
-            self.note(&origin, "", &status);
+            self.audit_rejection(&origin, "", &status);
             return Err(status);
         }
         let request = request.into_inner();
         let (csr, admitted) = self.admit(&request, &origin).await.inspect_err(|status| {
             let token = request.token.parse::<JoinToken>().ok();
-            self.note(&origin, token.as_ref().map_or("", JoinToken::id), status);
+            self.audit_rejection(&origin, token.as_ref().map_or("", JoinToken::id), status);
             tracing::info!(address = %peer.address, code = ?status.code(), why = status.message(), "join refused");
         })?;
         let response = self.welcome(&csr, admitted, &origin).await?;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// One attempt a second sustained: useless for guessing 256 random bits, and no delay for legitimate joins.
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Burst size: enough for a rack of members set up together behind one address.
 const BURST: u32 = 20;
 /// Maximum tracked addresses: 640 KB at about 64 bytes each. Further addresses share one bucket.
@@ -28,8 +28,8 @@ impl JoinRate {
         }
         let shared = full_at.len() >= MAX_ADDRESSES && !full_at.contains_key(&address);
         let address = if shared { IpAddr::from([0, 0, 0, 0]) } else { address };
-        let at = full_at.get(&address).copied().unwrap_or(now).max(now) + EVERY;
-        let excess = (at - now).saturating_sub(EVERY * BURST);
+        let at = full_at.get(&address).copied().unwrap_or(now).max(now) + INTERVAL;
+        let excess = (at - now).saturating_sub(INTERVAL * BURST);
         if excess > Duration::ZERO {
             return Err(excess);
         }
@@ -49,9 +49,9 @@ mod tests {
         for _ in 0..BURST {
             assert_eq!(rate.take(guesser, start), Ok(()));
         }
-        assert_eq!(rate.take(guesser, start), Err(EVERY));
+        assert_eq!(rate.take(guesser, start), Err(INTERVAL));
         assert_eq!(rate.take(other, start), Ok(()));
-        assert_eq!(rate.take(guesser, start + EVERY), Ok(()));
-        assert_eq!(rate.take(guesser, start + EVERY), Err(EVERY));
+        assert_eq!(rate.take(guesser, start + INTERVAL), Ok(()));
+        assert_eq!(rate.take(guesser, start + INTERVAL), Err(INTERVAL));
     }
 }

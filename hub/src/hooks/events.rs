@@ -20,7 +20,7 @@ use crate::status::{ApiError, json_response};
 /// The route.
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/events";
 
-pub(super) async fn heard(
+pub(super) async fn record_events(
     State(hooks): State<Hooks>,
     Path((namespace, name)): Path<(String, String)>,
     headers: HeaderMap,
@@ -32,7 +32,7 @@ pub(super) async fn heard(
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let events = cloudevent::events(header, &body).map_err(|error| ApiError::BadRequest(error.to_string()))?;
     for _ in 0..MAX_ATTEMPTS {
-        let counted = hook.object.heard(&events, hooks.clock.now()).map_err(ApiError::BadRequest)?;
+        let counted = hook.object.record_events(&events, hooks.clock.now()).map_err(ApiError::BadRequest)?;
         let Some((status, new)) = counted else { return Ok(json_response(StatusCode::OK, &json!({ "new": 0 }))) };
         let object = SourceHook { status: Some(status), ..hook.object };
         let txn = Txn::replace(object.key(), hook.revision, hooks.objects.encode(&object)?);

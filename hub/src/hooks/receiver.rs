@@ -23,7 +23,7 @@ use crate::status::ApiError;
 /// Maximum notification size: the largest that Amazon's services send.
 pub const MAX_BODY: usize = 256 * 1024;
 /// Timeout for storing a notification.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum attempts for a write that conflicts.
 pub(super) const MAX_ATTEMPTS: usize = 16;
 
@@ -82,12 +82,12 @@ impl Hooks {
 
     pub(super) async fn store(&self, namespace: String, changed: Vec<ChangedObject>) -> Result<Vec<String>, ApiError> {
         let busy = || ApiError::Unavailable {
-            message: "many notifications wait already: try again".to_owned(),
+            message: "too many notifications are queued: try again".to_owned(),
             retry_after_seconds: 1,
         };
         let (stored, answer) = oneshot::channel();
         self.notices.try_send(Notice { namespace, changed, stored }).map_err(|_| busy())?;
-        match tokio::time::timeout(PATIENCE, answer).await {
+        match tokio::time::timeout(TIMEOUT, answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(ApiError::Unavailable {
                 message: "this hub is shutting down: try again".to_owned(),
@@ -95,7 +95,7 @@ impl Hooks {
             }),
             Err(_) => {
                 let message = format!(
-                    "timed out after {PATIENCE:?}; it is unknown whether the notification was stored: send it again"
+                    "timed out after {TIMEOUT:?}; it is unknown whether the notification was stored: send it again"
                 );
                 Err(ApiError::Timeout { message })
             }
@@ -103,7 +103,7 @@ impl Hooks {
     }
 
     /// Records the call in the hook's status. A conflict is ignored, since the next call will be recorded.
-    pub(super) async fn note(&self, hook: Stored<SourceHook>, message: &str) {
+    pub(super) async fn record_call(&self, hook: Stored<SourceHook>, message: &str) {
         let Some(status) = hook.object.called(self.clock.now(), message) else { return };
         let object = SourceHook { status: Some(status), ..hook.object };
         let written = match self.objects.encode(&object) {

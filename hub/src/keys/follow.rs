@@ -123,7 +123,7 @@ impl Follower {
     /// Saves a key locally, fetching it from a peer if needed. Returns whether it is available.
     async fn get(&self, key: SharedKey, id: &str) -> Result<bool, KeyError> {
         let home = &self.keys.home;
-        if home.kept_key(key, id)?.is_some() {
+        if home.stored_key(key, id)?.is_some() {
             return Ok(true);
         }
         let here = self.keys.secret(key, id)?;
@@ -132,13 +132,13 @@ impl Follower {
             None => self.peers.key(key, id).await.map(SecretString::from),
         };
         let Some(secret) = secret.filter(|secret| is_of(key, id, secret)) else { return Ok(false) };
-        home.keep_key(key, id, &secret)?;
+        home.store_key(key, id, &secret)?;
         Ok(true)
     }
 
     fn kept(&self, key: SharedKey, id: &str) -> Result<SecretString, KeyError> {
         let damaged = || KeyError::Damaged { key, id: id.to_owned() };
-        self.keys.home.kept_key(key, id)?.ok_or_else(damaged)
+        self.keys.home.stored_key(key, id)?.ok_or_else(damaged)
     }
 
     fn trust(&self, rotation: &Rotation) -> Result<(), KeyError> {
@@ -153,7 +153,7 @@ impl Follower {
         let trust = Trust { issuing: Arc::new(next), certificates: rotation.certificates.as_str().into() };
         self.keys.trust.send_replace(trust);
         if changes {
-            tracing::info!(authority = rotation.in_use(), "certificates are of another authority from now on");
+            tracing::info!(authority = rotation.in_use(), "certificates are now issued by the new CA");
         }
         Ok(())
     }

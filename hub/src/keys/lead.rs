@@ -10,7 +10,7 @@ use fluvial_model::store::{Compare, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use jiff::Timestamp;
 
-use super::{HELD, KeyError, act, rotation_key, stored};
+use super::{KEY_REPORTS, KeyError, act, rotation_key, stored};
 use crate::audit::Origin;
 use crate::clock::SharedClock;
 use crate::hub_registry::admitted_hubs;
@@ -19,7 +19,7 @@ use crate::revocations::authority_revocation;
 
 /// Poll intervals during a rotation and when idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const IDLE_EVERY: Duration = Duration::from_secs(2);
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Page size for listing Secrets.
 const PAGE: usize = 256;
 
@@ -44,13 +44,14 @@ type Unsealed = (String, Revision, Vec<u8>);
 pub async fn survey(objects: &Objects, key: SharedKey, now: Timestamp) -> Result<Option<RotationStatus>, StoreError> {
     let Some((rotation, revision)) = stored(objects, key).await? else { return Ok(None) };
     let consistency = Consistency::Linearizable;
-    let listing = objects.store.list(ListRequest { prefix: HELD.to_owned(), consistency, ..ListRequest::default() });
+    let listing =
+        objects.store.list(ListRequest { prefix: KEY_REPORTS.to_owned(), consistency, ..ListRequest::default() });
     let reported: BTreeMap<u64, BTreeMap<SharedKey, HubKeyState>> = listing
         .await?
         .items
         .iter()
         .filter_map(|kv| {
-            let hub = kv.key.strip_prefix(HELD)?.parse().ok()?;
+            let hub = kv.key.strip_prefix(KEY_REPORTS)?.parse().ok()?;
             Some((hub, serde_json::from_slice(&kv.value).ok()?))
         })
         .collect();
@@ -103,7 +104,7 @@ pub async fn lead(objects: Objects, clock: SharedClock) {
                 }
             }
         }
-        tokio::time::sleep(if under_way { POLL_INTERVAL } else { IDLE_EVERY }).await;
+        tokio::time::sleep(if under_way { POLL_INTERVAL } else { IDLE_INTERVAL }).await;
     }
 }
 

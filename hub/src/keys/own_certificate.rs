@@ -108,7 +108,7 @@ impl OwnCertificate {
     }
 
     /// Renews the certificate when it is due, for ever.
-    pub(crate) async fn keep_fresh(self: Arc<Self>) {
+    pub(crate) async fn run_renewal(self: Arc<Self>) {
         let mut changed = self.keys.changed();
         let mut jitter: f64 = rand::random();
         loop {

@@ -10,7 +10,7 @@ use fluvial_raft::StoreError;
 use tracing::debug;
 
 use super::context::PlannerContext;
-use super::informer::{self, At, InformerCache};
+use super::informer::{self, InformerCache, Revisioned};
 use crate::audit::{AuditAction, Origin};
 use crate::objects::ObjectError;
 
@@ -78,7 +78,12 @@ impl Change {
     }
 
     /// Writes the assignment unless it already equals `work`.
-    pub(super) fn assign(&mut self, cluster: &str, work: &Work, known: Option<&At<Work>>) -> Result<(), ObjectError> {
+    pub(super) fn assign(
+        &mut self,
+        cluster: &str,
+        work: &Work,
+        known: Option<&Revisioned<Work>>,
+    ) -> Result<(), ObjectError> {
         if known.is_some_and(|at| at.value == *work) {
             return Ok(());
         }
@@ -155,7 +160,7 @@ pub(super) async fn committed(context: &PlannerContext, txn: Txn) -> Result<Opti
     match context.objects.txn(txn).await {
         Ok(TxnOutcome::Committed { revision }) => Ok(Some(revision)),
         Ok(TxnOutcome::Conflict { key, .. }) => {
-            debug!(key, "the plan was overtaken by a concurrent write");
+            debug!(key, "the plan conflicted with a concurrent write");
             Ok(None)
         }
         // If it committed, the watch delivers it; otherwise the next tick plans it again.

@@ -21,18 +21,18 @@ use tracing::{info, warn};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::informer::{At, InformerCache, Named};
+use super::informer::{InformerCache, NamespacedName, Revisioned};
 use crate::audit::AuditAction;
 use crate::objects::ObjectError;
-use crate::offers::Offers;
+use crate::registrations::Registrar;
 use crate::revocations;
 use crate::revocations::Revocation;
 
 /// How long a cluster that is being removed may take to clean up before it is cut off.
-const LEAVE_WITHIN: Duration = Duration::from_secs(30);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Age at which an otherwise unchanged `lastSeen` is refreshed. A fraction of the clusters is written each second, so
 /// it is never over a minute old.
-const LAST_SEEN_EVERY: Duration = Duration::from_secs(45);
+const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(45);
 const LAST_SEEN_SPREAD: usize = 15;
 /// The platform name reported by agents that manage an API server.
 const KUBERNETES: &str = "kubernetes";
@@ -41,10 +41,10 @@ const JUDGE_BATCH: usize = 100;
 /// Attempts per batch; each retry drops the cluster that conflicted.
 const JUDGE_TRIES: usize = 5;
 /// Assignments and reports deleted per transaction when a cluster is removed.
-const WITHDRAW_BATCH: usize = 100;
+const UNASSIGN_BATCH: usize = 100;
 
 /// Updates every cluster's liveness state. `leading` is how long this hub has been the leader.
-pub(super) async fn judge(
+pub(super) async fn update_liveness(
     context: &PlannerContext,
     informer: &InformerCache,
     leading: Duration,
@@ -54,7 +54,7 @@ pub(super) async fn judge(
     let mut refreshed: Vec<LivenessUpdate<'_>> = Vec::new();
     for (name, cluster) in &informer.clusters {
         let Some(revision) = informer.cluster_revisions.get(name) else { continue };
-        let (previous, silence) = (cluster.state(), context.liveness.silence(name));
+        let (previous, silence) = (cluster.state(), context.liveness.time_since_heartbeat(name));
         let leaving = cluster.metadata.deletion_timestamp.is_some();
         let state = if leaving { ClusterState::Leaving } else { liveness::state(previous, silence, leading) };
         let judged = LivenessUpdate { cluster, revision: *revision, state, silence };
@@ -63,7 +63,7 @@ pub(super) async fn judge(
         if state != previous {
             info!(cluster = name, from = previous.as_str(), to = state.as_str(), "cluster state");
             changed.push(judged);
-        } else if heard && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_EVERY) {
+        } else if heard && seen.is_none_or(|seen| now.duration_since(seen).unsigned_abs() >= LAST_SEEN_INTERVAL) {
             refreshed.push(judged);
         }
     }
@@ -129,7 +129,7 @@ pub(super) async fn reconcile(
     let waited = context.clock.now().duration_since(since).unsigned_abs();
     // Request cleanup immediately: an agent whose caches are still in use finishes it after being cut off.
     let has_left = has_left(context, informer, cluster).await?;
-    if waited < LEAVE_WITHIN && (may_still_clean(informer, name, cluster) || !has_left) {
+    if waited < LEAVE_TIMEOUT && (may_still_clean(informer, name, cluster) || !has_left) {
         return Ok(());
     }
     let others: Vec<&String> = cluster.metadata.finalizers.iter().filter(|f| *f != CLUSTER_FINALIZER).collect();
@@ -144,7 +144,7 @@ pub(super) async fn reconcile(
     if !has_left || !left.iter().all(|id| id.starts_with("leave/")) {
         warn!(cluster = name, assignments = left.len(), "the cluster is being removed before its agent has cleaned up");
     }
-    for batch in left.chunks(WITHDRAW_BATCH) {
+    for batch in left.chunks(UNASSIGN_BATCH) {
         let mut change = Change::default();
         for id in batch {
             change.unassign(informer, name, id);
@@ -152,10 +152,10 @@ pub(super) async fn reconcile(
         change.commit(context).await?;
     }
     context.still_leading().await.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
-    let offers = Offers { objects: &context.objects, clock: &context.clock, cluster: name };
-    if let Err(error) = offers.keep(&BTreeSet::new(), &BTreeSet::new()).await {
+    let registrar = Registrar { objects: &context.objects, clock: &context.clock, cluster: name };
+    if let Err(error) = registrar.retain(&BTreeSet::new(), &BTreeSet::new()).await {
         // Retried in the next round.
-        warn!(cluster = name, %error, "what the cluster has brought is still there");
+        warn!(cluster = name, %error, "cannot deregister the cluster's objects");
         return Ok(());
     }
     let mut change = Change::default();
@@ -224,7 +224,8 @@ fn may_still_clean(informer: &InformerCache, name: &str, cluster: &Cluster) -> b
     }
     // The dataset controller unassigns caches once the cluster is Leaving; migrations end on their own.
     let assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
-    let has_work = |((at, _), work): (&Named, &At<Work>)| at == name && !matches!(work.value, Work::Leave(_));
+    let has_work =
+        |((at, _), work): (&NamespacedName, &Revisioned<Work>)| at == name && !matches!(work.value, Work::Leave(_));
     let busy = informer.assignments.iter().any(has_work)
         || informer.dataset_work.in_cluster(name).any(|id| !id.starts_with("scan/") && assigned(id));
     busy || status.used_bytes > 0 || status.state != ClusterState::Leaving

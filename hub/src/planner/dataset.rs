@@ -13,7 +13,7 @@ use futures::stream::{StreamExt as _, TryStreamExt as _};
 use super::apply::Change;
 use super::context::PlannerContext;
 use super::gather;
-use super::informer::{At, DatasetName, InformerCache, Named};
+use super::informer::{DatasetName, InformerCache, NamespacedName, Revisioned};
 use crate::clock::fresh_uid;
 use crate::objects::{ObjectError, Stored};
 
@@ -21,7 +21,7 @@ use crate::objects::{ObjectError, Stored};
 const LOCATIONS_AT_ONCE: usize = 1000;
 /// Datasets planned and written concurrently, sharing the store's group commits. Each may have ten thousand
 /// assignments.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// Reconciles independent datasets. Returns those with more locations to write once the informer cache has caught up.
 pub(super) async fn reconcile(
@@ -32,14 +32,18 @@ pub(super) async fn reconcile(
     names.sort_unstable();
     let keys: Vec<String> = names.iter().map(DatasetName::key).collect();
     let mut stored = gather::read(&context.objects, &Dataset::INFO.prefix(), &keys).await?;
-    let looks: Vec<_> =
-        names.into_iter().zip(&keys).map(|(name, key)| look(context, informer, name, stored.remove(key))).collect();
-    let untold: Vec<Option<DatasetName>> = futures::stream::iter(looks).buffer_unordered(AT_ONCE).try_collect().await?;
-    Ok(untold.into_iter().flatten().collect())
+    let looks: Vec<_> = names
+        .into_iter()
+        .zip(&keys)
+        .map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key)))
+        .collect();
+    let unreported: Vec<Option<DatasetName>> =
+        futures::stream::iter(looks).buffer_unordered(CONCURRENCY).try_collect().await?;
+    Ok(unreported.into_iter().flatten().collect())
 }
 
 /// Reconciles one dataset. Returns its name if it must be requeued.
-async fn look(
+async fn reconcile_one(
     context: &PlannerContext,
     informer: &InformerCache,
     name: DatasetName,
@@ -87,17 +91,17 @@ async fn plan(
     } else {
         change.require_revision(dataset.key(), Some(revision));
     }
-    let mut wanted: HashSet<(&str, String)> = HashSet::new();
+    let mut desired: HashSet<(&str, String)> = HashSet::new();
     for (cluster, work) in &next.assignments {
         let id = work.0.id();
         let assigned = informer.dataset_work.get(cluster, &id).and_then(|piece| piece.assigned.as_ref());
         if assigned.is_none_or(|assigned| !informer.dataset_work.is(assigned, &work.0)) {
             change.put_work(cluster, &work.0, assigned.map(|assigned| assigned.revision))?;
         }
-        wanted.insert((cluster, id));
+        desired.insert((cluster, id));
     }
     for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
-        if !wanted.contains(&(cluster, id.to_owned())) {
+        if !desired.contains(&(cluster, id.to_owned())) {
             change.unassign(informer, cluster, id);
         }
     }
@@ -122,11 +126,11 @@ async fn write_statuses(
     locations: Vec<CacheLocation>,
 ) -> Result<bool, ObjectError> {
     let located: BTreeSet<String> = locations.iter().map(|location| location.metadata.name.clone()).collect();
-    let is_news = |location: &CacheLocation| {
+    let is_changed = |location: &CacheLocation| {
         let known = informer.locations.get(name.namespace(), &location.metadata.name);
         known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
     };
-    let mut news: Vec<CacheLocation> = locations.into_iter().filter(is_news).collect();
+    let mut news: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
     let is_all = news.len() <= LOCATIONS_AT_ONCE;
     news.truncate(LOCATIONS_AT_ONCE);
     news.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
@@ -137,7 +141,7 @@ async fn write_statuses(
     let mut reported = Change::default();
     for mut location in news {
         let known = stored.get(&location.key()).map(|kv| context.objects.decode::<CacheLocation>(kv)).transpose()?;
-        if known.as_ref().is_some_and(|known| informer.locations.are_alike(&known.object, &location)) {
+        if known.as_ref().is_some_and(|known| informer.locations.have_same_status(&known.object, &location)) {
             continue;
         }
         match &known {
@@ -164,7 +168,7 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
         .filter_map(|(named, p)| Some((&p.value, informer.decisions.get(named)?)))
         .collect();
     let reports = informer.dataset_work.of(name.as_str());
-    let reports: BTreeMap<Named, &StoredReport> = reports
+    let reports: BTreeMap<NamespacedName, &StoredReport> = reports
         .filter_map(|(cluster, id, piece)| Some(((cluster.to_owned(), id.to_owned()), piece.report.as_deref()?)))
         .collect();
     let migrations: Vec<String> =
@@ -183,10 +187,13 @@ fn decide(context: &PlannerContext, informer: &InformerCache, name: &DatasetName
     })
 }
 
-fn mounts_of<'a>(informer: &'a InformerCache, name: &'a DatasetName) -> impl Iterator<Item = &'a At<DatasetMount>> {
+fn mounts_of<'a>(
+    informer: &'a InformerCache,
+    name: &'a DatasetName,
+) -> impl Iterator<Item = &'a Revisioned<DatasetMount>> {
     let from = informer.mounts.range((name.namespace().to_owned(), String::new())..);
-    let there = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
-    there.filter(|at| at.value.spec.dataset == name.name())
+    let existing = from.take_while(|(named, _)| named.0 == name.namespace()).map(|(_, at)| at);
+    existing.filter(|at| at.value.spec.dataset == name.name())
 }
 
 /// Writes the status of the dataset's runtimes if it changed.
@@ -205,7 +212,7 @@ fn put_runtimes(change: &mut Change, informer: &InformerCache, name: &DatasetNam
 fn put_mount(
     context: &PlannerContext,
     change: &mut Change,
-    at: &At<DatasetMount>,
+    at: &Revisioned<DatasetMount>,
     status: DatasetMountStatus,
 ) -> Result<(), ObjectError> {
     if at.value.status.as_ref() == Some(&status) {

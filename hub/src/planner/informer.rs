@@ -31,7 +31,7 @@ use fluvial_raft::{Consistency, ListRequest, Listing, StoreError, Watch};
 use tracing::warn;
 
 pub(super) use self::datasets::Datasets;
-pub(super) use self::entry::{At, Named};
+pub(super) use self::entry::{NamespacedName, Revisioned};
 pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
 pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
@@ -84,10 +84,10 @@ pub(super) struct InformerCache {
     pub(super) revision: Revision,
     pub(super) datasets: Datasets,
     pub(super) operations: Operations,
-    pub(super) repositories: BTreeMap<String, At<BackupRepository>>,
-    pub(super) placements: BTreeMap<Named, At<Placement>>,
+    pub(super) repositories: BTreeMap<String, Revisioned<BackupRepository>>,
+    pub(super) placements: BTreeMap<NamespacedName, Revisioned<Placement>>,
     pub(super) locations: Locations,
-    pub(super) mounts: BTreeMap<Named, At<DatasetMount>>,
+    pub(super) mounts: BTreeMap<NamespacedName, Revisioned<DatasetMount>>,
     pub(super) runtimes: Runtimes,
     pub(super) storages: BTreeMap<String, Storage>,
     pub(super) storage_revisions: BTreeMap<String, Revision>,
@@ -97,13 +97,13 @@ pub(super) struct InformerCache {
     /// The dataset controller's work: scans, caches, removals and mounts.
     pub(super) dataset_work: DatasetWorkIndex,
     /// The work of operations, by cluster and id, …
-    pub(super) assignments: BTreeMap<Named, At<Work>>,
+    pub(super) assignments: BTreeMap<NamespacedName, Revisioned<Work>>,
     /// … the keys of that work by [`owner_of`], …
-    work_by_owner: BTreeSet<(String, Named)>,
+    work_by_owner: BTreeSet<(String, NamespacedName)>,
     /// … and what was reported of it.
-    pub(super) reports: BTreeMap<Named, StoredReport>,
+    pub(super) reports: BTreeMap<NamespacedName, StoredReport>,
     /// What each Placement chose, as last decided here.
-    pub(super) decisions: BTreeMap<Named, Decision>,
+    pub(super) decisions: BTreeMap<NamespacedName, Decision>,
     pub(super) work_queue: WorkQueue,
 }
 
@@ -119,7 +119,7 @@ impl InformerCache {
             request.after = page.items.last().map(|kv| kv.key.clone());
             // Prefetch the next page while applying this one.
             let (next, ()) =
-                tokio::join!(next_page(objects, &request, page.more), informer.take_in(objects, &page.items));
+                tokio::join!(next_page(objects, &request, page.more), informer.ingest(objects, &page.items));
             // Everything is enqueued after the list anyway.
             informer.work_queue = WorkQueue::default();
             match next.map_err(failed)? {
@@ -139,7 +139,7 @@ impl InformerCache {
     }
 
     #[allow(clippy::unused_async, reason = "it takes turns with a reading")]
-    async fn take_in(&mut self, objects: &Objects, items: &[KeyValue]) {
+    async fn ingest(&mut self, objects: &Objects, items: &[KeyValue]) {
         for kv in items {
             self.put(objects, kv);
         }
@@ -167,8 +167,8 @@ impl InformerCache {
     }
 
     /// Cluster and id of the assignments of an operation (`owner` is its uid) or a repository (see [`repository_owner`]).
-    pub(super) fn work_keys<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = &'a Named> {
-        let from = self.work_by_owner.range((owner.to_owned(), Named::default())..);
+    pub(super) fn work_keys<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = &'a NamespacedName> {
+        let from = self.work_by_owner.range((owner.to_owned(), NamespacedName::default())..);
         from.take_while(move |(of, _)| of == owner).map(|(_, key)| key)
     }
 
@@ -206,7 +206,7 @@ impl InformerCache {
                 } else {
                     let key = (cluster.to_owned(), id.to_owned());
                     self.work_by_owner.extend(owner_of(&value).map(|owner| (owner, key.clone())));
-                    self.assignments.insert(key, At { value, revision: kv.mod_revision });
+                    self.assignments.insert(key, Revisioned { value, revision: kv.mod_revision });
                 }
             }
         } else if let Some((cluster, id)) = split_report_key(key) {
@@ -292,7 +292,7 @@ impl InformerCache {
         }
     }
 
-    fn put_cluster(&mut self, at: At<Cluster>) {
+    fn put_cluster(&mut self, at: Revisioned<Cluster>) {
         let name = at.value.metadata.name.clone();
         let steers = |c: &Cluster| {
             let agent = c.status.as_ref().map(|status| (status.address.clone(), status.engines.clone()));
@@ -372,12 +372,12 @@ async fn next_page(objects: &Objects, request: &ListRequest, more: bool) -> Resu
     if more { objects.store.list(request.clone()).await.map(Some) } else { Ok(None) }
 }
 
-fn named<R: Resource>(object: &R) -> Named {
+fn named<R: Resource>(object: &R) -> NamespacedName {
     (object.meta().namespace.clone(), object.meta().name.clone())
 }
 
-fn read<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<At<R>> {
-    logged(kv, objects.decode::<R>(kv)).map(|Stored { object, revision }| At { value: object, revision })
+fn read<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<Revisioned<R>> {
+    logged(kv, objects.decode::<R>(kv)).map(|Stored { object, revision }| Revisioned { value: object, revision })
 }
 
 fn logged<T>(kv: &KeyValue, decoded: Result<T, ObjectError>) -> Option<T> {

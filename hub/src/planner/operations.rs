@@ -28,7 +28,7 @@ pub(super) use self::expire::expire;
 use self::handler::Handler;
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::informer::{CachedOperation, Decoder, InformerCache, Named};
+use super::informer::{CachedOperation, Decoder, InformerCache, NamespacedName};
 use crate::objects::{ObjectError, Objects, Stored};
 
 /// Every kind of operation, in the order in which they are reconciled.
@@ -42,7 +42,7 @@ pub(super) const KINDS: &[Registration] = &[
 ];
 
 type Reconcile =
-    for<'a> fn(&'a PlannerContext, &'a mut InformerCache, &'a Named) -> BoxFuture<'a, Result<(), ObjectError>>;
+    for<'a> fn(&'a PlannerContext, &'a mut InformerCache, &'a NamespacedName) -> BoxFuture<'a, Result<(), ObjectError>>;
 
 /// The controller, instantiated for one kind.
 pub(super) struct Registration {

@@ -20,7 +20,7 @@ const PART_OPS: usize = 250;
 /// Maximum bytes per part: a transaction may have 2 MiB, and four parts are in flight.
 const PART_BYTES: usize = 512 * 1024;
 /// Parts committed concurrently, sharing the store's group commits.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 
 /// Splits `txn` into the write of `owner` (if any), the other parts, and their shared preconditions except the owner's.
 fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
@@ -105,7 +105,7 @@ impl Change {
             committed(context, part)
         });
         let done: Vec<Option<Revision>> =
-            futures::stream::iter(commits).buffer_unordered(AT_ONCE).try_collect().await?;
+            futures::stream::iter(commits).buffer_unordered(CONCURRENCY).try_collect().await?;
         Ok(done.iter().all(Option::is_some))
     }
 }

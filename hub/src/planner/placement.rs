@@ -5,7 +5,7 @@ use fluvial_model::placement::{Failover, place};
 
 use super::apply::Change;
 use super::context::PlannerContext;
-use super::informer::{InformerCache, Named};
+use super::informer::{InformerCache, NamespacedName};
 use crate::objects::ObjectError;
 
 /// Maximum reasons in the status: at about 80 bytes each, 20 KB in an object rewritten on every change.
@@ -14,7 +14,7 @@ const REASONS: usize = 256;
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
-    key: &Named,
+    key: &NamespacedName,
 ) -> Result<(), ObjectError> {
     let Some(at) = informer.placements.get(key).cloned() else {
         informer.decisions.remove(key);

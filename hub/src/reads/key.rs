@@ -16,7 +16,7 @@ use secrecy::ExposeSecret as _;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Bearer, Caller, Proof};
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::status::ApiError;
 use crate::vault::Vault;
 
@@ -88,7 +88,7 @@ impl AccessKey {
     }
 
     /// The user that the key stands for, unless it has expired or was revoked.
-    pub(super) fn caller(&self, rights: &Rights, denied: &Denied, now: Timestamp) -> Option<Caller> {
+    pub(super) fn caller(&self, rights: &AuthorizationCache, denied: &Denied, now: Timestamp) -> Option<Caller> {
         let is_revoked = |user: &str, issued: Timestamp| {
             let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
             denied.identities.get(&identity.path()).is_some_and(|until| issued <= *until)

@@ -24,7 +24,7 @@ use super::lookup::{secrets, sources};
 use crate::access::{Caller, Denied, Verb, authorize};
 use crate::clock::SharedClock;
 use crate::objects::{Objects, PAGE};
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::sessions::{self, SessionContext};
 use crate::status::ApiError;
 
@@ -36,7 +36,7 @@ pub(crate) struct ReadCalls {
     objects: Objects,
     denied: Arc<DenyList>,
     clock: SharedClock,
-    rights: Rights,
+    rights: AuthorizationCache,
 }
 
 fn unavailable(error: impl Into<ApiError>) -> Status {
@@ -44,7 +44,7 @@ fn unavailable(error: impl Into<ApiError>) -> Status {
 }
 
 impl ReadCalls {
-    pub(crate) fn new(context: &SessionContext, rights: Rights) -> Self {
+    pub(crate) fn new(context: &SessionContext, rights: AuthorizationCache) -> Self {
         Self {
             objects: context.objects.clone(),
             denied: context.denied.clone(),

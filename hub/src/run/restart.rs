@@ -28,9 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// loop.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Uptime after which the backoff resets.
-const SETTLED: Duration = Duration::from_secs(300);
+const STABLE_UPTIME: Duration = Duration::from_secs(300);
 /// Timeout for a graceful shutdown after a fatal failure.
-const ENDING: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the hub of `config` until `stop`, calling `started` after each start.
 ///
@@ -47,7 +47,7 @@ pub async fn run(
     let mut hub = Hub::start(config()).await?;
     loop {
         started(&hub);
-        let began = Instant::now();
+        let start = Instant::now();
         let failure = tokio::select! {
             () = &mut stop => {
                 hub.shutdown().await;
@@ -55,10 +55,10 @@ pub async fn run(
             }
             failure = hub.failed() => failure,
         };
-        pause = if began.elapsed() > SETTLED { PAUSES.0 } else { pause };
+        pause = if start.elapsed() > STABLE_UPTIME { PAUSES.0 } else { pause };
         hub.sessions.shutdown().await;
         if failure.kind == FailureKind::Broken {
-            let _ = tokio::time::timeout(ENDING, hub.shutdown()).await;
+            let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, hub.shutdown()).await;
             return Err(RunError::Stopped(failure));
         }
         tokio::select! {

@@ -81,7 +81,7 @@ enum BootstrapError {
     Store(#[source] StoreError),
     #[error("writing the first objects")]
     Defaults(#[source] ApiError),
-    #[error("the first hub's record is no JSON")]
+    #[error("the first hub's record is not valid JSON")]
     Encode(#[source] serde_json::Error),
 }
 
@@ -114,9 +114,9 @@ async fn try_fill(objects: &Objects, record: &HubRecord, clock: &SharedClock) ->
 }
 
 /// Writes the default roles, retrying until it succeeds. The first hub does this during bootstrap.
-pub(super) async fn keep_roles(objects: Objects, clock: SharedClock) {
+pub(super) async fn write_default_roles(objects: Objects, clock: SharedClock) {
     while let Err(error) = ensure_roles(&objects, &*clock).await {
-        tracing::debug!(error = &error as &dyn std::error::Error, "the roles are not there yet");
+        tracing::debug!(error = &error as &dyn std::error::Error, "the default roles are not written yet");
         tokio::time::sleep(RETRY).await;
     }
 }

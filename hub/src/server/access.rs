@@ -75,13 +75,13 @@ const RULES: &[(&str, Rule)] = &[
 const _: () = {
     let mut at = 0;
     while at < METHODS.len() {
-        assert!(is_ruled(METHODS[at]), "a protocol method has no access rule: add who may call it to RULES");
+        assert!(has_access_rule(METHODS[at]), "a protocol method has no access rule: add who may call it to RULES");
         at += 1;
     }
     assert!(RULES.len() == METHODS.len(), "an access rule matches no protocol method");
 };
 
-const fn is_ruled(method: &str) -> bool {
+const fn has_access_rule(method: &str) -> bool {
     let mut at = 0;
     while at < RULES.len() {
         if is_same(RULES[at].0.as_bytes(), method.as_bytes()) {

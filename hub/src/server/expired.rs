@@ -13,7 +13,7 @@ const RENEWALS: [&str; 2] = ["/fluvial.v1.AgentService/Renew", "/fluvial.v1.Node
 /// Why a request with an expired certificate is refused.
 #[derive(Debug, Error)]
 pub(super) enum Expired {
-    #[error("the certificate of {identity} expired at {at} and is good for its renewal only")]
+    #[error("the certificate of {identity} expired at {at} and is valid only for renewal")]
     RenewFirst { identity: String, at: Timestamp },
     #[error(
         "the certificate of {identity} expired at {at}, longer ago than this hub's --certificate-grace-period \

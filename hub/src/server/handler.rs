@@ -21,10 +21,10 @@ use crate::access::Caller;
 use crate::access::{Bearer, Proof};
 use crate::api::impersonation::acts_as;
 use crate::audit::call::Call;
-use crate::audit::{Notes, Origin};
+use crate::audit::{AuditBuffer, Origin};
 use crate::clock::SharedClock;
 use crate::oidc::{OidcIdentity, Providers};
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::status::ApiError;
 
 /// HTTP/2 flow control windows: 256 KiB per stream (a quarter of the largest block), 1 MiB per connection.
@@ -42,9 +42,9 @@ const STREAMS: u32 = 256;
 pub(super) struct RequestHandler {
     pub(super) guard: Guard,
     pub(super) services: Arc<Services>,
-    pub(super) rights: Rights,
+    pub(super) rights: AuthorizationCache,
     pub(super) providers: Arc<Providers>,
-    pub(super) notes: Notes,
+    pub(super) notes: AuditBuffer,
     pub(super) clock: SharedClock,
     pub(super) grace_period: Duration,
 }
@@ -74,7 +74,7 @@ impl listen::RequestHandler for RequestHandler {
                 Err(refusal) => *refusal,
             };
             handler.services.requests.record(is_grpc, &response, started.elapsed());
-            if Call::may_matter(is_grpc, &uri, &response)
+            if Call::may_need_audit(is_grpc, &uri, &response)
                 && let Some(entry) = Call::new(origin, is_grpc, &method, &uri).note(&response, handler.clock.now())
             {
                 handler.notes.put(entry);

@@ -22,7 +22,7 @@ use crate::objects::ObjectError;
 /// After this much silence another installation may take over: three heartbeats.
 pub(super) const TAKEOVER: Duration = Duration::from_secs(15);
 /// How long a live agent process has to answer a probe.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Attempts on conflict. The planner writes the same object, but repeated conflicts are rare.
 const TRIES: usize = 10;
 /// Maximum length of an instance id; agents use a UUID.
@@ -75,12 +75,16 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
 /// answers.
 ///
 /// A killed process does not answer, so its successor need not wait for the liveness timeout.
-pub(super) async fn alone(context: &SessionContext, cluster: &str, report: &AgentReport) -> Result<(), Status> {
+pub(super) async fn check_single_process(
+    context: &SessionContext,
+    cluster: &str,
+    report: &AgentReport,
+) -> Result<(), Status> {
     let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::WhichProcess(v1::WhichProcess {})) };
-    let asked = tokio::time::timeout(ANSWER_WITHIN, context.registry.ask(cluster, ask.clone())).await;
+    let asked = tokio::time::timeout(RESPONSE_TIMEOUT, context.registry.ask(cluster, ask.clone())).await;
     let reply = match asked {
         Ok(Err(AskError::NotHere { .. })) => {
-            context.peers.ask_agent(cluster, &ask, ANSWER_WITHIN).await.ok().flatten().unwrap_or_default()
+            context.peers.ask_agent(cluster, &ask, RESPONSE_TIMEOUT).await.ok().flatten().unwrap_or_default()
         }
         Ok(Ok(reply)) => reply,
         Ok(Err(_)) | Err(_) => v1::AskReply::default(),
@@ -97,7 +101,7 @@ pub(super) async fn alone(context: &SessionContext, cluster: &str, report: &Agen
 /// Whether an installation other than `instance` has, or just had, a session at any hub.
 async fn is_alive(context: &SessionContext, cluster: &str, instance: &str) -> bool {
     context.registry.instance(cluster).is_some_and(|live| live != instance)
-        || context.liveness.silence(cluster).is_some_and(|silence| silence < TAKEOVER)
+        || context.liveness.time_since_heartbeat(cluster).is_some_and(|silence| silence < TAKEOVER)
         || context.peers.session_elsewhere(cluster).await
 }
 

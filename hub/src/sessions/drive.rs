@@ -32,16 +32,16 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum outstanding requests per agent.
 const MAX_ASKED: usize = 64;
 /// Sessions last about an hour so that agents rebalance across hubs; jitter keeps them from moving together.
-const LIFE: Duration = Duration::from_secs(3600);
-const LIFE_SPREAD: f64 = 0.25;
+const SESSION_LIFETIME: Duration = Duration::from_secs(3600);
+const LIFETIME_JITTER: f64 = 0.25;
 /// Maximum random reconnect delay for redirected agents.
-const MOVE_WITHIN_MS: u64 = 2000;
+const MAX_RECONNECT_DELAY_MS: u64 = 2000;
 /// Denied identities in one message, each of some 100 bytes.
 const DENIED_AT_ONCE: usize = 1000;
 /// Time allowed per agent when spreading out a fleet-wide renewal.
 const RENEWAL_MS: u64 = 20;
 /// Timeout for sending the final message.
-const GOODBYE: Duration = Duration::from_secs(1);
+const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
     context: SessionContext,
@@ -99,14 +99,14 @@ impl Session {
         };
         let last = match end {
             End::Left => return tracing::debug!(cluster = self.cluster, "session over"),
-            End::Move => Ok(message(ToAgent::MoveAfterMs(rand::random_range(0..MOVE_WITHIN_MS)))),
+            End::Move => Ok(message(ToAgent::MoveAfterMs(rand::random_range(0..MAX_RECONNECT_DELAY_MS)))),
             End::Refused(status) => {
                 tracing::info!(cluster = self.cluster, code = ?status.code(), why = status.message(), "session refused");
                 Err(status)
             }
         };
         // If the send times out, closing the stream is enough.
-        let _ = self.outbound.send_timeout(Box::new(last), GOODBYE).await;
+        let _ = self.outbound.send_timeout(Box::new(last), FINAL_MESSAGE_TIMEOUT).await;
     }
 
     async fn serve(&self, mut inbound: Streaming<v1::AgentMessage>) -> Result<End, End> {
@@ -117,7 +117,7 @@ impl Session {
         if hello.newest_epoch > epoch {
             tracing::error!(
                 cluster = self.cluster,
-                "an agent has seen hubs that replaced this one: shut this hub down for good"
+                "an agent has seen hubs that replaced this one: shut this hub down permanently"
             );
             return Err(Status::unavailable(
                 "this hub is one of the hubs replaced by a restore, and this agent has already seen their \
@@ -125,14 +125,14 @@ impl Session {
             )
             .into());
         }
-        let recovering = recovery::under_way(&self.context.objects).await.map_err(|error| store_status(&error))?;
+        let recovering = recovery::in_progress(&self.context.objects).await.map_err(|error| store_status(&error))?;
         let recovering = recovering.is_some();
         Box::pin(claim::claim(&self.context, &self.cluster, &report)).await?;
-        Box::pin(claim::alone(&self.context, &self.cluster, &report)).await?;
+        Box::pin(claim::check_single_process(&self.context, &self.cluster, &report)).await?;
         // Subscribe before reading, so that a concurrent change is seen twice rather than missed.
         let secrets = self.context.secrets.subscribe();
         let entry = self.context.registry.enter(&self.cluster, &report.instance);
-        self.context.liveness.heard(&self.cluster, Duration::ZERO);
+        self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
         let cursor = Revision(hello.cursor);
         let feed = Box::pin(Feed::open(&self.context.objects, &self.cluster, hello.epoch == epoch, cursor)).await;
         let feed = feed.map_err(|error| object_status(&error))?;
@@ -140,7 +140,7 @@ impl Session {
         let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
         self.send(ToAgent::Welcome(v1::Welcome { epoch, full: feed.full, hubs, recovering })).await?;
         let caught_up = caught_up(self.context.recovering.clone(), recovering);
-        self.talk(inbound, feed, secrets, entry, caught_up).await
+        self.run_loop(inbound, feed, secrets, entry, caught_up).await
     }
 
     async fn hello(&self, inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, End> {
@@ -157,7 +157,7 @@ impl Session {
         self.outbound.send(Box::new(Ok(message(what)))).await.map_err(|_| End::Left)
     }
 
-    async fn talk(
+    async fn run_loop(
         &self,
         mut inbound: Streaming<v1::AgentMessage>,
         feed: Feed,
@@ -184,14 +184,15 @@ impl Session {
         let mut caught_up = std::pin::pin!(caught_up);
         let mut last_received = Instant::now();
         let mut tick = tokio::time::interval(HEARTBEAT);
-        let mut life =
-            std::pin::pin!(tokio::time::sleep(LIFE.mul_f64(rand::random_range(1.0 - LIFE_SPREAD..1.0 + LIFE_SPREAD))));
+        let mut life = std::pin::pin!(tokio::time::sleep(
+            SESSION_LIFETIME.mul_f64(rand::random_range(1.0 - LIFETIME_JITTER..1.0 + LIFETIME_JITTER))
+        ));
         loop {
             tokio::select! {
                 received = inbound.message() => {
                     let Ok(Some(received)) = received else { return Ok(End::Left) };
                     last_received = Instant::now();
-                    self.context.liveness.heard(&self.cluster, Duration::ZERO);
+                    self.context.liveness.record_heartbeat(&self.cluster, Duration::ZERO);
                     self.receive(received, &inbox, &mut talk)?;
                 }
                 events = watch.next() => queue.note(&events.map_err(|error| store_status(&error))?),
@@ -317,8 +318,8 @@ impl ControlMessages {
 
     /// Queues the deny list entries that the agent has not received yet.
     fn deny(&mut self, now: &BTreeMap<String, Timestamp>, known: &BTreeMap<String, Timestamp>) {
-        let news = now.iter().filter(|(identity, before)| known.get(*identity) != Some(*before));
-        let identities: Vec<v1::DeniedIdentity> = news
+        let changes = now.iter().filter(|(identity, before)| known.get(*identity) != Some(*before));
+        let identities: Vec<v1::DeniedIdentity> = changes
             .map(|(identity, before)| v1::DeniedIdentity {
                 identity: identity.clone(),
                 before_ns: i64::try_from(before.as_nanosecond()).unwrap_or(i64::MAX),

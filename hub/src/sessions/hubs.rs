@@ -26,9 +26,9 @@ use crate::liveness::Liveness;
 use crate::peers::Peers;
 
 /// Interval for forwarding heartbeats to the leader: a fifth of the time until a cluster is Suspect.
-const BEAT_EVERY: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Older heartbeats are not forwarded; the leader has long since acted on them.
-const BEAT_WITHIN: Duration = Duration::from_secs(120);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The service.
 #[derive(Clone)]
@@ -45,7 +45,7 @@ impl HubCalls {
     /// Whether this hub has, or had a moment ago, a session of `cluster`.
     fn has_session(&self, cluster: &str) -> bool {
         self.context.registry.instance(cluster).is_some()
-            || self.context.liveness.silence(cluster).is_some_and(|silence| silence < TAKEOVER)
+            || self.context.liveness.time_since_heartbeat(cluster).is_some_and(|silence| silence < TAKEOVER)
     }
 }
 
@@ -82,7 +82,7 @@ impl HubService for HubCalls {
 
     async fn beats(&self, request: Request<v1::BeatsRequest>) -> Result<Response<v1::BeatsResponse>, Status> {
         for beat in request.into_inner().beats {
-            self.context.liveness.heard(&beat.cluster, Duration::from_millis(beat.age_ms));
+            self.context.liveness.record_heartbeat(&beat.cluster, Duration::from_millis(beat.age_ms));
         }
         Ok(Response::new(v1::BeatsResponse {}))
     }
@@ -133,12 +133,12 @@ impl HubService for HubCalls {
 
 /// Forwards cluster heartbeats to the leader, forever.
 pub async fn forward_heartbeats(liveness: Arc<Liveness>, peers: Arc<Peers>) {
-    let mut tick = tokio::time::interval(BEAT_EVERY);
+    let mut tick = tokio::time::interval(HEARTBEAT_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
         let age_ms = |age: Duration| u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let heard = liveness.within(BEAT_WITHIN);
+        let heard = liveness.within(HEARTBEAT_TIMEOUT);
         let beats: Vec<_> = heard.into_iter().map(|(cluster, age)| v1::Beat { cluster, age_ms: age_ms(age) }).collect();
         if beats.is_empty() {
             continue;

@@ -46,7 +46,7 @@ pub(super) struct Allocations {
 /// Publishes rate allocations to this hub's sessions. Shared between clones.
 #[derive(Debug, Clone, Default)]
 pub struct Rates {
-    reckoned: watch::Sender<Allocations>,
+    computed: watch::Sender<Allocations>,
 }
 
 /// One session's latest allocations, and whether they are still unsent.
@@ -59,11 +59,11 @@ pub(super) struct RateSender {
 impl RateSender {
     /// Schedules a message if the cluster's allocations changed or were renewed. An agent without transfers gets no
     /// renewals.
-    pub(super) fn note(&mut self, reckoned: &Allocations, cluster: &str) {
-        let own = reckoned.shares.get(cluster).cloned().unwrap_or_default();
-        let news = own != self.last_sent.0 || (!own.is_empty() && reckoned.confirmed != self.last_sent.1);
-        self.last_sent = (own, reckoned.confirmed);
-        self.waiting |= news;
+    pub(super) fn note(&mut self, computed: &Allocations, cluster: &str) {
+        let own = computed.shares.get(cluster).cloned().unwrap_or_default();
+        let changes = own != self.last_sent.0 || (!own.is_empty() && computed.confirmed != self.last_sent.1);
+        self.last_sent = (own, computed.confirmed);
+        self.waiting |= changes;
     }
 
     pub(super) fn waits(&self) -> bool {
@@ -86,7 +86,7 @@ impl RateSender {
 
 impl Rates {
     pub(super) fn subscribe(&self) -> watch::Receiver<Allocations> {
-        self.reckoned.subscribe()
+        self.computed.subscribe()
     }
 
     /// Recomputes allocations as the store and the Links' time windows change, forever.
@@ -113,7 +113,7 @@ impl Rates {
         let mut links = watch(Link::INFO.prefix()).await?;
         let mut clusters = watch(Cluster::INFO.prefix()).await?;
         let mut migrates = watch(DataMigrate::INFO.prefix()).await?;
-        self.reckoned.send_replace(Allocations { shares: known.shares(clock.now()), confirmed: Some(asked) });
+        self.computed.send_replace(Allocations { shares: known.shares(clock.now()), confirmed: Some(asked) });
         let mut renew = tokio::time::interval_at(asked + RENEW, RENEW);
         renew.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let failed = |source| ObjectError::Store { key: "/".to_owned(), source };
@@ -125,15 +125,15 @@ impl Rates {
                 _ = renew.tick() => {
                     let asked = Instant::now();
                     objects.store.get(EPOCH_KEY, Consistency::Linearizable).await.map_err(failed)?;
-                    self.reckoned.send_modify(|reckoned| reckoned.confirmed = Some(asked));
+                    self.computed.send_modify(|computed| computed.confirmed = Some(asked));
                     known.links.values().any(|link| !link.spec.windows.is_empty())
                 }
             };
             if changed {
                 let shares = known.shares(clock.now());
-                self.reckoned.send_if_modified(|reckoned| {
-                    let changed = reckoned.shares != shares;
-                    reckoned.shares = shares;
+                self.computed.send_if_modified(|computed| {
+                    let changed = computed.shares != shares;
+                    computed.shares = shares;
                     changed
                 });
             }
@@ -247,7 +247,7 @@ fn decode<R: Resource>(objects: &Objects, kv: &KeyValue) -> Option<R> {
 mod tests {
     use super::*;
 
-    fn reckoned(shares: &[(&str, Option<u64>)], confirmed: Option<Instant>) -> Allocations {
+    fn computed(shares: &[(&str, Option<u64>)], confirmed: Option<Instant>) -> Allocations {
         let own: Shares = shares.iter().map(|&(operation, share)| (operation.to_owned(), share)).collect();
         Allocations { shares: Arc::new(BTreeMap::from([("a".to_owned(), own)])), confirmed }
     }
@@ -256,27 +256,27 @@ mod tests {
     async fn agent_gets_its_own_rate_changes_and_renewals_with_remaining_lease() {
         let mut sender = RateSender::default();
         let start = Instant::now();
-        sender.note(&reckoned(&[("m", Some(7))], Some(start)), "b");
+        sender.note(&computed(&[("m", Some(7))], Some(start)), "b");
         assert_eq!(sender.take(), None, "another cluster's shares are no news");
 
         tokio::time::advance(Duration::from_secs(4)).await;
-        sender.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(start)), "a");
+        sender.note(&computed(&[("m", Some(7)), ("n", None)], Some(start)), "a");
         let reported = sender.take().unwrap();
         assert_eq!(reported.lease_ms, 26_000);
         let rates: Vec<_> = reported.rates.iter().map(|r| (r.operation.as_str(), r.bytes_per_second)).collect();
         assert_eq!(rates, [("m", Some(7)), ("n", None)]);
-        sender.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(start)), "a");
+        sender.note(&computed(&[("m", Some(7)), ("n", None)], Some(start)), "a");
         assert_eq!(sender.take(), None, "nothing is new");
 
         let renewed = Instant::now();
-        sender.note(&reckoned(&[("m", Some(7)), ("n", None)], Some(renewed)), "a");
+        sender.note(&computed(&[("m", Some(7)), ("n", None)], Some(renewed)), "a");
         assert_eq!(sender.take().unwrap().lease_ms, 30_000);
         tokio::time::advance(LEASE * 2).await;
-        sender.note(&reckoned(&[("m", Some(9))], Some(renewed)), "a");
+        sender.note(&computed(&[("m", Some(9))], Some(renewed)), "a");
         assert_eq!(sender.take().unwrap().lease_ms, 0, "a hub that is cut off gives no leases");
-        sender.note(&reckoned(&[], Some(renewed)), "a");
+        sender.note(&computed(&[], Some(renewed)), "a");
         assert_eq!(sender.take().unwrap().rates, []);
-        sender.note(&reckoned(&[], Some(Instant::now())), "a");
+        sender.note(&computed(&[], Some(Instant::now())), "a");
         assert_eq!(sender.take(), None, "an agent without transfers is left in peace");
     }
 }

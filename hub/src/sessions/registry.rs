@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 /// How long an agent may take to answer.
 pub const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Requests queued per session. They are boxed because a channel preallocates 32 slots.
-const QUESTIONS: usize = 16;
+const MAX_QUEUED_REQUESTS: usize = 16;
 
 /// Why a request to an agent failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -26,7 +26,7 @@ pub enum AskError {
 }
 
 /// A request to an agent, with its reply channel.
-pub(super) struct Question {
+pub(super) struct AgentRequest {
     pub(super) ask: v1::Ask,
     pub(super) answer: oneshot::Sender<v1::AskReply>,
 }
@@ -34,7 +34,7 @@ pub(super) struct Question {
 struct Live {
     number: u64,
     instance: String,
-    questions: mpsc::Sender<Box<Question>>,
+    questions: mpsc::Sender<Box<AgentRequest>>,
     replaced: CancellationToken,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct SessionEntry {
     registry: Arc<Registry>,
     cluster: String,
     number: u64,
-    pub(super) questions: mpsc::Receiver<Box<Question>>,
+    pub(super) questions: mpsc::Receiver<Box<AgentRequest>>,
     /// Cancelled when a newer session of the same agent replaces this one.
     pub(super) replaced: CancellationToken,
 }
@@ -77,7 +77,7 @@ impl Registry {
     /// Registers a session, replacing any older one: an agent may reconnect before the hub notices that its old
     /// connection is dead.
     pub(super) fn enter(self: &Arc<Self>, cluster: &str, instance: &str) -> SessionEntry {
-        let (sender, questions) = mpsc::channel(QUESTIONS);
+        let (sender, questions) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let replaced = CancellationToken::new();
         let mut table = self.table();
         table.last += 1;
@@ -117,7 +117,10 @@ impl Registry {
         let questions = questions.ok_or_else(|| AskError::NotHere { cluster: name() })?;
         let (answer, answered) = oneshot::channel();
         let asking = async {
-            questions.send(Box::new(Question { ask, answer })).await.map_err(|_| AskError::Gone { cluster: name() })?;
+            questions
+                .send(Box::new(AgentRequest { ask, answer }))
+                .await
+                .map_err(|_| AskError::Gone { cluster: name() })?;
             answered.await.map_err(|_| AskError::Gone { cluster: name() })
         };
         tokio::time::timeout(ASK_TIMEOUT, asking).await.unwrap_or_else(|_| Err(AskError::Timeout { cluster: name() }))

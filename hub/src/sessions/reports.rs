@@ -27,7 +27,7 @@ use super::claim;
 use super::context::{Outgoing, SessionContext};
 
 /// How often progress alone is written.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Concurrent writes, which share the store's group commits.
 const PARALLEL: usize = 16;
 /// The most assignments with an unwritten report; an agent with more work than this is told to slow down.
@@ -174,8 +174,8 @@ impl Writer<'_> {
         let mut waiting = self.inbox.waiting();
         for (id, report) in std::mem::take(&mut waiting.reports) {
             match written.get(&id) {
-                Some(last) if !is_news(&last.stored, &report) && now < last.at + PROGRESS_EVERY => {
-                    let at = last.at + PROGRESS_EVERY;
+                Some(last) if !is_significant_change(&last.stored, &report) && now < last.at + PROGRESS_INTERVAL => {
+                    let at = last.at + PROGRESS_INTERVAL;
                     next = Some(next.map_or(at, |next| next.min(at)));
                     waiting.reports.insert(id, report);
                 }
@@ -252,7 +252,7 @@ fn is_older(report: &StoredReport, known: &StoredReport) -> bool {
 }
 
 /// Whether the reports differ in more than progress.
-fn is_news(old: &StoredReport, new: &StoredReport) -> bool {
+fn is_significant_change(old: &StoredReport, new: &StoredReport) -> bool {
     old.generation != new.generation || without_progress(&old.report) != without_progress(&new.report)
 }
 
@@ -298,9 +298,9 @@ mod tests {
 
     #[test]
     fn progress_can_wait_and_a_change_of_state_cannot() {
-        assert!(!is_news(&filling(1, CachePhase::Filling), &filling(2, CachePhase::Filling)));
-        assert!(is_news(&filling(2, CachePhase::Filling), &filling(2, CachePhase::Ready)));
-        assert!(is_news(
+        assert!(!is_significant_change(&filling(1, CachePhase::Filling), &filling(2, CachePhase::Filling)));
+        assert!(is_significant_change(&filling(2, CachePhase::Filling), &filling(2, CachePhase::Ready)));
+        assert!(is_significant_change(
             &filling(2, CachePhase::Filling),
             &StoredReport { generation: 2, ..filling(2, CachePhase::Filling) }
         ));

@@ -12,7 +12,7 @@
 //! the last one, the footer. So pieces cannot be left out, moved, or taken from another file, and header and footer
 //! cannot be changed, by whoever lacks the password. The BLAKE3 at the end tells damage without it.
 //!
-//! Invariants: a writer that is not [finished](Writer::finish) leaves a file that nobody takes for whole; a reader gives
+//! Invariants: a writer that is not [finished](Writer::finish) leaves a detectably incomplete file; a reader gives
 //! out nothing that was not authenticated; lengths are checked before memory is taken for them.
 //!
 //! Deliberately absent: what the records mean.
@@ -94,7 +94,7 @@ pub struct Contents {
 }
 
 /// Encrypts or decrypts the sequence of pieces.
-struct Seal {
+struct PieceCipher {
     cipher: XChaCha20Poly1305,
     prefix: [u8; NONCE_PREFIX],
     /// The digest of everything before the pieces.
@@ -102,7 +102,7 @@ struct Seal {
     next: u64,
 }
 
-impl Seal {
+impl PieceCipher {
     fn new(key: &Zeroizing<[u8; KEY_BYTES]>, header: &Header, head: blake3::Hash) -> Result<Self, SnapshotError> {
         let prefix = STANDARD.decode(&header.nonce).ok().and_then(|bytes| bytes.try_into().ok());
         let prefix = prefix.ok_or_else(|| SnapshotError::damaged("its nonce must be 15 bytes in base64"))?;
@@ -110,7 +110,7 @@ impl Seal {
     }
 
     /// The nonce and associated data of the next piece; `footer` is given for the last.
-    fn turn(&mut self, footer: Option<&[u8]>) -> (XNonce, Vec<u8>) {
+    fn next_nonce(&mut self, footer: Option<&[u8]>) -> (XNonce, Vec<u8>) {
         let mut nonce = [0; 24];
         nonce[..NONCE_PREFIX].copy_from_slice(&self.prefix);
         nonce[NONCE_PREFIX..23].copy_from_slice(&self.next.to_le_bytes());
@@ -122,13 +122,13 @@ impl Seal {
     }
 
     fn seal(&mut self, piece: &[u8], footer: Option<&[u8]>) -> io::Result<Vec<u8>> {
-        let (nonce, aad) = self.turn(footer);
+        let (nonce, aad) = self.next_nonce(footer);
         let sealed = self.cipher.encrypt(&nonce, Payload { msg: piece, aad: &aad });
         sealed.map_err(|_| io::Error::other("cannot encrypt a snapshot chunk"))
     }
 
     fn open(&mut self, piece: &[u8], footer: Option<&[u8]>) -> Option<Vec<u8>> {
-        let (nonce, aad) = self.turn(footer);
+        let (nonce, aad) = self.next_nonce(footer);
         self.cipher.decrypt(&nonce, Payload { msg: piece, aad: &aad }).ok()
     }
 }
@@ -155,7 +155,7 @@ impl<W: Write> HashingWriter<W> {
 /// Buffers a piece and encrypts it once more data follows.
 struct EncryptingWriter<W> {
     to: HashingWriter<W>,
-    seal: Seal,
+    seal: PieceCipher,
     piece: Vec<u8>,
 }
 
@@ -192,7 +192,7 @@ impl<W: Write> Writer<W> {
         to.put(MAGIC)?;
         to.put(&FORMAT.to_le_bytes())?;
         to.put_with_length(&serde_json::to_vec(header)?)?;
-        let seal = Seal::new(key, header, to.digest.finalize()).map_err(io::Error::other)?;
+        let seal = PieceCipher::new(key, header, to.digest.finalize()).map_err(io::Error::other)?;
         let sealing = EncryptingWriter { to, seal, piece: Vec::with_capacity(PIECE) };
         Ok(Self { to: zstd::Encoder::new(sealing, LEVEL)?, bytes: 0 })
     }
@@ -354,7 +354,7 @@ fn read_all(file: &mut HashingReader<impl Read>) -> io::Result<Contents> {
 /// A reader that decrypts pieces.
 struct DecryptingReader<R> {
     from: HashingReader<R>,
-    seal: Seal,
+    seal: PieceCipher,
     footer: Vec<u8>,
     /// The piece after the one in `open`, still encrypted.
     next: Option<Vec<u8>>,
@@ -414,7 +414,7 @@ impl Reader {
             if header != contents.header {
                 return Err(damaged("it was changed while it was read"));
             }
-            let seal = Seal::new(key, &header, from.digest.finalize()).map_err(io::Error::other)?;
+            let seal = PieceCipher::new(key, &header, from.digest.finalize()).map_err(io::Error::other)?;
             let next = from.piece()?;
             let footer = contents.footer_text.clone();
             let mut opening = DecryptingReader { from, seal, footer, next, open: Vec::new(), read: 0 };

@@ -49,13 +49,13 @@ use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::hub_registry::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
 use crate::keys::own_certificate;
-use crate::keys::{HELD, rotation_key};
+use crate::keys::{KEY_REPORTS, rotation_key};
 use crate::recovery::{RECOVERY_KEY, Recovery};
 use crate::revocations::{HUBS_BELOW, hubs_below};
 use crate::sessions::EPOCH_KEY;
 
 /// Minimum revision increase, in case the clock is wrong: a day of 10,000 writes a second.
-const LEAST_JUMP: u64 = 1_000_000_000;
+const MIN_REVISION_JUMP: u64 = 1_000_000_000;
 
 /// How to restore a hub.
 #[derive(Debug)]
@@ -126,7 +126,7 @@ impl RestoredCounters {
     fn snapshot(revision: u64, epoch: u64, now: Timestamp) -> Self {
         let at = |number: i64| u64::try_from(number).unwrap_or_default();
         Self {
-            revision: at(now.as_microsecond()).max(revision.saturating_add(LEAST_JUMP)),
+            revision: at(now.as_microsecond()).max(revision.saturating_add(MIN_REVISION_JUMP)),
             epoch: at(now.as_millisecond()).max(epoch.saturating_add(1)),
             hub: at(now.as_second()),
         }
@@ -168,7 +168,7 @@ impl Restoring {
         let authority = Authority::from_pem(&keys.ca, &keys.ca_key.clone().into())
             .map_err(|error| SnapshotError::damaged(format!("its authority: {error}")))?;
         let data_key = keys.data_key.as_ref().try_into().map(Zeroizing::new);
-        let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has another length than expected"))?;
+        let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has the wrong length"))?;
         self.home.write_authority(&authority, &keys.ca).map_err(RunError::DataDirectory)?;
         self.home.write_data_key(&data_key).map_err(RunError::DataDirectory)?;
         let blocks = Blocks::open(&self.home.blocks())?;
@@ -177,8 +177,7 @@ impl Restoring {
                 Record::Object(object) => self.object(&object)?,
                 Record::Block(block) => {
                     let hash = <[u8; 32]>::try_from(block.hash.as_ref()).map(BlockHash::from_bytes);
-                    let hash =
-                        hash.map_err(|_| SnapshotError::damaged("a block name has another length than expected"))?;
+                    let hash = hash.map_err(|_| SnapshotError::damaged("a block name has the wrong length"))?;
                     blocks.put_unsynced(hash, &block.data)?;
                 }
                 Record::Keys(_) => return Err(SnapshotError::damaged("it holds keys twice")),
@@ -196,7 +195,7 @@ impl Restoring {
         }
         let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
             || key.starts_with(HUBS)
-            || key.starts_with(HELD)
+            || key.starts_with(KEY_REPORTS)
             // All Secrets in a snapshot are encrypted with one key.
             || key == rotation_key(SharedKey::Secrets)
             // A token consumed after the snapshot would become valid again.
@@ -299,7 +298,7 @@ mod tests {
         let of_the_second = RestoredCounters::snapshot(second.revision + 7, second.epoch, at(2));
         assert!(of_the_second.revision > second.revision + 7 && of_the_second.epoch > second.epoch);
         let wrong_clock = RestoredCounters::snapshot(second.revision, second.epoch, Timestamp::UNIX_EPOCH);
-        assert_eq!(wrong_clock.revision, second.revision + LEAST_JUMP);
+        assert_eq!(wrong_clock.revision, second.revision + MIN_REVISION_JUMP);
         assert_eq!(wrong_clock.epoch, second.epoch + 1);
     }
 

@@ -41,7 +41,7 @@ const PAGE: usize = 256;
 const CHUNK: usize = 256 * 1024;
 const CHUNKS: usize = 8;
 /// Timeout for the client to accept a chunk.
-const TAKEN_WITHIN: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a snapshot failed.
 #[derive(Debug, Error)]
@@ -97,7 +97,7 @@ impl Saver {
         tokio::task::spawn_blocking(move || {
             let outlet = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
             if let Err(error) = saver.write(outlet, (derivation, key), epoch, first, &runtime, permit) {
-                tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot breaks off");
+                tracing::warn!(error = &error as &dyn std::error::Error, "a snapshot download was interrupted");
                 // The client may be gone, and detects the truncation in any case.
                 let _ = chunks.try_send(Err(io::Error::other(error)));
             }
@@ -214,7 +214,7 @@ struct ChunkWriter {
 impl ChunkWriter {
     fn send(&mut self) -> io::Result<()> {
         let chunk = self.waiting.split().freeze();
-        let sent = self.runtime.block_on(self.chunks.send_timeout(Ok(chunk), TAKEN_WITHIN));
+        let sent = self.runtime.block_on(self.chunks.send_timeout(Ok(chunk), SEND_TIMEOUT));
         sent.map_err(|error| match error {
             mpsc::error::SendTimeoutError::Closed(_) => io::ErrorKind::BrokenPipe.into(),
             mpsc::error::SendTimeoutError::Timeout(_) => io::ErrorKind::TimedOut.into(),

@@ -11,7 +11,7 @@ use super::state::ViewsState;
 use crate::sessions::AskError;
 
 /// Timeout through another hub: that hub's own timeout plus network time.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(35);
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(35);
 
 /// Why a request to an agent failed.
 #[derive(Debug, Error)]
@@ -30,7 +30,7 @@ pub(super) async fn ask(state: &ViewsState, cluster: &str, question: Question) -
     let ask = Ask { id: 0, question: Some(question) };
     let reply: AskReply = match state.registry.ask(cluster, ask.clone()).await {
         Ok(reply) => reply,
-        Err(AskError::NotHere { .. }) => match state.peers.ask_agent(cluster, &ask, PATIENCE).await {
+        Err(AskError::NotHere { .. }) => match state.peers.ask_agent(cluster, &ask, TIMEOUT).await {
             Ok(Some(reply)) => reply,
             Ok(None) => return Err(AgentRequestError::NoAgent),
             Err(status) => return Err(failed(status)),

@@ -53,8 +53,8 @@ impl CredentialRequest {
         if (Duration::from_secs(1)..=LIFETIME_MAX).contains(&life) {
             return Ok(life);
         }
-        let most = LIFETIME_MAX.as_secs();
-        Err(ApiError::BadRequest(format!("ttlSeconds is {}; it must be from 1 to {most}", life.as_secs())))
+        let max = LIFETIME_MAX.as_secs();
+        Err(ApiError::BadRequest(format!("ttlSeconds is {}; it must be from 1 to {max}", life.as_secs())))
     }
 }
 

@@ -128,7 +128,7 @@ async fn body(
                     }
                     reading.chunk().await.map(|chunk| Some((chunk, reading)))
                 });
-                let rest = rest.inspect_err(|error| tracing::warn!(%error, "a file breaks off"));
+                let rest = rest.inspect_err(|error| tracing::warn!(%error, "a file download was interrupted"));
                 return Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)));
             }
             Err(FileError::Agent(AgentRequestError::NoAgent)) => {}

@@ -88,7 +88,7 @@ pub(super) async fn change(
     })?;
     let origin = Origin::of(&extensions);
     if request.now && request.action != Action::Finish {
-        return Err(ApiError::BadRequest("now: is for finish alone".into()));
+        return Err(ApiError::BadRequest("now: is only valid with finish".into()));
     }
     let clock = &state.issuer.clock;
     let objects = state.objects.recorded(&origin, act(request.action.verb(), key), 200, clock);
@@ -121,7 +121,7 @@ async fn finish(state: &ViewsState, key: SharedKey, now: bool, extensions: &Exte
     let rotation = stored(&state.objects, key).await?;
     if rotation.is_some_and(|(rotation, _)| own.is_some_and(|own| own == rotation.former)) && !now {
         return Err(ApiError::NotNow {
-            message: "your own certificate is of the authority that is to go: make yourself another kubeconfig first \
+            message: "your own certificate is from the CA that is being retired: create a new kubeconfig first \
                       (`fluvial user kubeconfig`, or `fluvial user create`), and use that one"
                 .into(),
         });

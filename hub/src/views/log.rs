@@ -49,7 +49,7 @@ pub(super) async fn read(
     let found = find(&state, &process, Consistency::Linearizable).await?;
     let found = found.ok_or_else(|| ApiError::NotFound(Subject::new(&DataProcess::INFO, &process.1)))?;
     if found.repetition().is_some() {
-        let message = format!("DataProcess \"{}\" runs again and again: name one of its runs", process.1);
+        let message = format!("DataProcess \"{}\" is recurring: name one of its runs", process.1);
         return Err(ApiError::BadRequest(message));
     }
     let cluster = found.operation_status().map(|status| status.executor.clone()).unwrap_or_default();
@@ -69,7 +69,7 @@ pub(super) async fn read(
         let mut reading = reading?;
         match reading.next().await {
             Ok(chunk) => Some((Ok::<_, Infallible>(chunk?), Some(reading))),
-            Err(error) => Some((Ok(format!("\nfluvial: the log breaks off here: {error}\n").into()), None)),
+            Err(error) => Some((Ok(format!("\nfluvial: the log was interrupted here: {error}\n").into()), None)),
         }
     });
     let all = futures::StreamExt::chain(futures::stream::iter([Ok(first)]), rest);

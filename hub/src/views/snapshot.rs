@@ -61,7 +61,7 @@ fn refused(error: SaveError) -> ApiError {
 
 /// `GET hubs/recovery`.
 pub(super) async fn recovery(State(state): State<ViewsState>) -> Result<Response, ApiError> {
-    let recovery = recovery::under_way(&state.objects).await?.map(|(recovery, _)| recovery);
+    let recovery = recovery::in_progress(&state.objects).await?.map(|(recovery, _)| recovery);
     let until = recovery.as_ref().and_then(|recovery| recovery.until);
     Ok(axum::Json(json!({ "recovering": recovery.is_some(), "until": until })).into_response())
 }

@@ -25,7 +25,7 @@ use crate::status::ApiError;
 const DEFAULT_LIMIT: usize = 1000;
 const MAX_LIMIT: usize = 10_000;
 /// Diff lines buffered ahead of the client.
-const LINES_AHEAD: usize = 256;
+const BUFFERED_LINES: usize = 256;
 
 #[derive(Deserialize)]
 pub(super) struct TreeQuery {
@@ -148,7 +148,7 @@ pub(super) async fn diff(
     let dataset = dataset(&state.objects, &namespace, &name).await?;
     let (from, to) = (version(&dataset, Some(&query.from))?, version(&dataset, query.to.as_deref())?);
     let permit = permit(&state).await?;
-    let (lines, reader) = mpsc::channel(LINES_AHEAD);
+    let (lines, reader) = mpsc::channel(BUFFERED_LINES);
     let get = state.blocks.getter();
     // Ends when the diff is complete or the client disconnects.
     tokio::task::spawn_blocking(move || {

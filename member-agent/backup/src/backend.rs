@@ -31,10 +31,10 @@ struct Writes {
 }
 
 impl Writes {
-    /// Waits until fewer than `most` writes are in flight, then takes a slot if `begin`.
-    fn wait(&self, most: usize, begin: bool) {
+    /// Waits until fewer than `max` writes are in flight, then takes a slot if `begin`.
+    fn wait(&self, max: usize, begin: bool) {
         let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        while *under_way >= most {
+        while *under_way >= max {
             under_way = self.one_ended.wait(under_way).unwrap_or_else(PoisonError::into_inner);
         }
         *under_way += usize::from(begin);
@@ -70,7 +70,7 @@ impl Backend {
         })
     }
 
-    fn behind(&self, id: &Id, parts: Vec<Bytes>) {
+    fn write_behind(&self, id: &Id, parts: Vec<Bytes>) {
         self.writes.wait(WRITES, true);
         let mut permit = WritePermit { writes: self.writes.clone(), stop: self.stop.clone(), done: false };
         let (files, name) = (self.files.clone(), name_of(id));
@@ -139,7 +139,7 @@ impl WriteBackend for Backend {
 
     fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
         if kind == FileType::Pack && !self.stop.stopped() {
-            self.behind(id, content.into_vec());
+            self.write_behind(id, content.into_vec());
             return Ok(());
         }
         self.writes.wait(1, false);

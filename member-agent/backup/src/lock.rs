@@ -28,7 +28,7 @@ const ABANDONED: SignedDuration = SignedDuration::from_mins(30);
 /// Time without renewal after which work stops, because the lock will soon be stale.
 const LOST: Duration = Duration::from_secs(20 * 60);
 /// Delay between writing a lock and rechecking.
-const MOMENT: Duration = Duration::from_millis(200);
+const RECHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// The locks held by this process. Any other lock with our pid was left by an earlier process.
 static HELD: LazyLock<Mutex<BTreeSet<String>>> = LazyLock::new(Mutex::default);
@@ -136,12 +136,12 @@ impl Lock {
         let cipher = Cipher::new(key).ok_or_else(damaged)?;
         let shared =
             Arc::new(Shared { files, cipher, exclusive, stop, name: Mutex::default(), given_up: Condvar::new() });
-        shared.look("")?;
+        shared.check_conflicts("")?;
         let name = shared.write()?;
         name.clone_into(&mut shared.name.lock().unwrap_or_else(PoisonError::into_inner));
         let mut lock = Self { shared: shared.clone(), renewer: None };
-        std::thread::sleep(MOMENT);
-        shared.look(&name)?;
+        std::thread::sleep(RECHECK_DELAY);
+        shared.check_conflicts(&name)?;
         let renew = std::thread::Builder::new().name("repository-lock".to_owned()).spawn(move || shared.renew());
         lock.renewer = renew.ok();
         Ok(lock)
@@ -162,7 +162,7 @@ impl Drop for Lock {
 
 impl Shared {
     /// Fails if a conflicting lock exists. Removes stale locks.
-    fn look(&self, own: &str) -> Result<(), BackupError> {
+    fn check_conflicts(&self, own: &str) -> Result<(), BackupError> {
         let now = Timestamp::now();
         for (name, size) in self.files.list(Folder::Locks)? {
             // An empty file is left by an interrupted upload and locks nothing.

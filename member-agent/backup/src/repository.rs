@@ -24,13 +24,13 @@ use crate::stop::Stop;
 use crate::tree::Indexed;
 
 /// Maximum snapshots to report, newest first, so that they fit in a status.
-const MOST_SNAPSHOTS: usize = 200;
+const MAX_SNAPSHOTS: usize = 200;
 /// Maximum problems that a check reports.
-const MOST_PROBLEMS: usize = 20;
+const MAX_PROBLEMS: usize = 20;
 /// Initial data pack size, the same as restic's.
 const PACK: u64 = 16 << 20;
 /// Maximum pack size, since each pack being written is held in memory.
-const LARGEST_PACK: u64 = 64 << 20;
+const MAX_PACK: u64 = 64 << 20;
 /// The zstd level. Higher levels cost more time than they save in I/O.
 const COMPRESSION: i32 = 1;
 
@@ -119,7 +119,7 @@ impl Repository {
         config.set_version = Some(2);
         config.set_compression = Some(COMPRESSION);
         config.set_datapack_size = PACK.to_string().parse().ok();
-        config.set_datapack_size_limit = LARGEST_PACK.to_string().parse().ok();
+        config.set_datapack_size_limit = MAX_PACK.to_string().parse().ok();
         // `check` and restore already verify the data; verifying each blob on write would cost a third more.
         config.set_extra_verify = Some(false);
         let mut key = KeyOptions::default();
@@ -191,7 +191,7 @@ impl Repository {
         let mut all = self.all()?;
         all.sort_by(|a, b| b.time.cmp(&a.time).then_with(|| a.id.cmp(&b.id)));
         let count = all.len();
-        all.truncate(MOST_SNAPSHOTS);
+        all.truncate(MAX_SNAPSHOTS);
         let ours = all.iter().any(|snapshot| Dataset::of_tags(&snapshot.tags).is_some());
         let indexed = if ours { Some(self.indexed()?) } else { None };
         let summarize = |snapshot: &SnapshotFile| {
@@ -247,7 +247,7 @@ impl Repository {
     pub fn prune(&self, retention: &Retention) -> Result<usize, BackupError> {
         let _alone = self.lock(true)?;
         let mut forgotten = Vec::new();
-        if let Some(keep) = keep(retention) {
+        if let Some(keep) = keep_options(retention) {
             let mut datasets: BTreeMap<Dataset, Vec<SnapshotFile>> = BTreeMap::new();
             for snapshot in self.all()? {
                 if let Some(dataset) = Dataset::of_tags(&snapshot.tags) {
@@ -297,8 +297,8 @@ impl Repository {
             Some(error) => return Err(error),
             None => {}
         }
-        let more = problems.len().saturating_sub(MOST_PROBLEMS);
-        problems.truncate(MOST_PROBLEMS);
+        let more = problems.len().saturating_sub(MAX_PROBLEMS);
+        problems.truncate(MAX_PROBLEMS);
         if more > 0 {
             problems.push(format!("and {more} more"));
         }
@@ -365,7 +365,7 @@ pub(crate) fn entry(
 }
 
 /// Converts a retention policy for `rustic_core`, or returns `None` if everything is kept.
-fn keep(retention: &Retention) -> Option<KeepOptions> {
+fn keep_options(retention: &Retention) -> Option<KeepOptions> {
     if *retention == Retention::default() {
         return None;
     }

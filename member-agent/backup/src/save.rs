@@ -20,7 +20,7 @@ use crate::digests::{self, Digests};
 use crate::entry::{Dataset, operation_tag};
 use crate::meter::Meter;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
-use crate::source::{Before, Catalog, Entries, Known, Shared, Source};
+use crate::source::{Catalog, Entries, KnownFiles, ParentFile, Shared, Source};
 use crate::tree::{Indexed, Selection, Walk, size_and_time};
 
 /// What to back up, and where.
@@ -195,7 +195,7 @@ fn regular_files(listing: &Listing) -> Result<u64, BackupError> {
     }
 }
 
-fn manifest_of(root: Root, blocks: &BlockStore) -> Known<ManifestEntry> {
+fn manifest_of(root: Root, blocks: &BlockStore) -> KnownFiles<ManifestEntry> {
     let convert_error = |source| BackupError::from(TransferError::Manifest { op: "back up", source });
     let entries: Box<dyn Iterator<Item = _> + Send> =
         Box::new(walk(root, blocks.getter()).map(move |entry| entry.map_err(convert_error)));
@@ -208,7 +208,7 @@ fn parent_files(
     parent: &SnapshotFile,
     dataset: &Dataset,
     backend: &str,
-) -> Result<Option<Known<Before>>, BackupError> {
+) -> Result<Option<KnownFiles<ParentFile>>, BackupError> {
     let Ok(top) = indexed.node_from_path(parent.tree, &dataset.files()) else { return Ok(None) };
     let Some(tree) = top.subtree else { return Ok(None) };
     let Ok(mut digests) = SavedDigests::open(indexed, parent, dataset, backend) else { return Ok(None) };

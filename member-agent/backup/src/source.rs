@@ -33,17 +33,17 @@ const NAMED_PATHS: usize = 100;
 /// Bytes per backend request.
 const PART: u64 = 4 << 20;
 /// Readahead depth per file, in parts.
-const AHEAD: usize = 2;
+const READAHEAD_DEPTH: usize = 2;
 /// Bytes of first parts that are fetched ahead, over all files.
 const WINDOW_BYTES: u64 = 32 << 20;
 /// Files whose first parts are fetched ahead.
 const WINDOW_FILES: usize = 64;
 
 /// A path-ordered stream of previously known file metadata.
-pub(crate) type Known<T> = Peekable<Box<dyn Iterator<Item = Result<(RelativePath, T), BackupError>> + Send>>;
+pub(crate) type KnownFiles<T> = Peekable<Box<dyn Iterator<Item = Result<(RelativePath, T), BackupError>> + Send>>;
 
 /// Size, time and digest of a file in the parent snapshot.
-pub(crate) type Before = (u64, i64, Option<Digest>);
+pub(crate) type ParentFile = (u64, i64, Option<Digest>);
 
 /// What the threads of one backup share.
 pub(crate) struct Shared {
@@ -113,8 +113,8 @@ pub(crate) struct Entries {
     pub(crate) shared: Arc<Shared>,
     pub(crate) dataset: Dataset,
     pub(crate) catalog: Arc<Catalog>,
-    pub(crate) manifest: Option<Known<Entry>>,
-    pub(crate) parent: Option<Known<Before>>,
+    pub(crate) manifest: Option<KnownFiles<Entry>>,
+    pub(crate) parent: Option<KnownFiles<ParentFile>>,
     pub(crate) began: jiff::Timestamp,
     page: VecDeque<Listed>,
     last: Option<RelativePath>,
@@ -136,8 +136,8 @@ impl Entries {
         shared: Arc<Shared>,
         dataset: Dataset,
         catalog: Arc<Catalog>,
-        manifest: Option<Known<Entry>>,
-        parent: Option<Known<Before>>,
+        manifest: Option<KnownFiles<Entry>>,
+        parent: Option<KnownFiles<ParentFile>>,
     ) -> Self {
         Self {
             shared,
@@ -277,7 +277,7 @@ impl Iterator for Entries {
 }
 
 /// Advances the stream to `path` and returns its value, if any.
-fn advance<T>(known: &mut Option<Known<T>>, path: &RelativePath) -> Result<Option<T>, BackupError> {
+fn advance<T>(known: &mut Option<KnownFiles<T>>, path: &RelativePath) -> Result<Option<T>, BackupError> {
     let Some(known) = known else { return Ok(None) };
     loop {
         match known.next_if(|next| next.as_ref().map_or(true, |(at, _)| at <= path)) {
@@ -376,7 +376,7 @@ impl FileReader {
     /// The next part; empty at the end.
     fn next(&mut self) -> Result<Bytes, BackupError> {
         let shared = self.file.shared.clone();
-        while self.parts.len() <= AHEAD && self.asked < self.size {
+        while self.parts.len() <= READAHEAD_DEPTH && self.asked < self.size {
             self.parts.push_back(shared.fetch(&self.file.row, self.asked));
             self.asked = self.size.min(self.asked + PART);
         }

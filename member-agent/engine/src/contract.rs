@@ -16,7 +16,7 @@ use fluvial_transfer::{BlockStore, Location};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::engine::{CacheRequest, Contents, Engine, EngineError, Loaded, OpenFile, WarmRequest};
+use crate::engine::{CacheRequest, Contents, Engine, EngineError, Loaded, OpenFile, PrefetchRequest};
 
 /// Opens the engine under test on a directory, with a quota. Reopening a directory must keep its state.
 pub type Open = fn(directory: &Path, blocks: &BlockStore, quota_bytes: u64) -> Arc<dyn Engine>;
@@ -362,7 +362,7 @@ async fn read(file: &OpenFile, offset: u64, length: usize) -> Result<Vec<u8>, En
     match &file.contents {
         Contents::Complete(held) => Ok(from(held)),
         Contents::Filling(held, filling) => filling.fill(offset, length as u64).await.map(|()| from(held)),
-        Contents::Through(reader) => reader.read(offset, length as u64).await.map(|bytes| bytes.to_vec()),
+        Contents::Uncached(reader) => reader.read(offset, length as u64).await.map(|bytes| bytes.to_vec()),
     }
 }
 
@@ -520,7 +520,7 @@ async fn a_file_that_does_not_fit_is_read_uncached(open: Open) {
     let request = on_demand(bed.request("set", bed.version(&["large"], false)));
     engine.prepare(&request).await.expect("the blocks are at hand");
     let file = engine.open("uid-set", request.root, &relative("large")).await.expect("it is in the version");
-    assert!(matches!(file.contents, Contents::Through(_)));
+    assert!(matches!(file.contents, Contents::Uncached(_)));
     assert!(read(&file, 0, contents.len()).await.expect("the source is there") == contents);
     assert!(read(&file, (3 << 20) - 5, 100).await.expect("the source is there") == contents[(3 << 20) - 5..]);
     assert_eq!(used(&engine).await, 0);
@@ -635,7 +635,7 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let names = ["dir/a", "dir/b", "dir0", "one"];
     let engine = bed.engine(AMPLE);
     let request = on_demand(bed.request("set", bed.version(&names, false)));
-    let warm = |root, paths: &[&str]| WarmRequest {
+    let warm = |root, paths: &[&str]| PrefetchRequest {
         uid: "uid-set".to_owned(),
         root,
         paths: paths.iter().map(|path| relative(path)).collect(),
@@ -643,24 +643,24 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
         most_bytes: None,
     };
     let progress = watch::Sender::default();
-    let early = engine.warm(&warm(request.root, &[]), &progress).await;
+    let early = engine.prefetch(&warm(request.root, &[]), &progress).await;
     assert!(matches!(early, Err(EngineError::NotPrepared { .. })), "{early:?}");
     engine.prepare(&request).await.expect("the blocks are at hand");
-    let some = engine.warm(&warm(request.root, &["dir", "one"]), &progress).await.expect("the source is there");
+    let some = engine.prefetch(&warm(request.root, &["dir", "one"]), &progress).await.expect("the source is there");
     let bytes = (2 << 20) + 40;
     assert_eq!((some.files_done, some.files_total, some.bytes_done, some.bytes_total), (3, 3, bytes, bytes));
-    assert_eq!((some.without_room, progress.borrow().bytes_done), (None, bytes));
+    assert_eq!((some.without_space, progress.borrow().bytes_done), (None, bytes));
     assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3), "and no others");
     // All of it is there: no source is needed any more.
     bed.remove("dir/b");
-    engine.warm(&warm(request.root, &["dir"]), &progress).await.expect("it is there");
-    let faulty = engine.warm(&warm(request.root, &[]), &progress).await.expect("the rest is at the source");
+    engine.prefetch(&warm(request.root, &["dir"]), &progress).await.expect("it is there");
+    let faulty = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the rest is at the source");
     assert_eq!(faulty.files_done, 4);
     bed.write("one", b"new", 2);
     bed.write("dir/b", &pattern(2 << 20), 1);
     let newer = on_demand(bed.request("set", bed.version(&names, false)));
     engine.prepare(&newer).await.expect("the blocks are at hand");
-    let late = engine.warm(&warm(request.root, &[]), &progress).await;
+    let late = engine.prefetch(&warm(request.root, &[]), &progress).await;
     assert!(matches!(late, Err(EngineError::Superseded { .. })), "{late:?}");
 
     // A load's files can be evicted afterwards, but not by the load itself.
@@ -671,14 +671,14 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let engine = bed.engine(100);
     let request = on_demand(bed.request("set", bed.version(&["a", "b", "c", "d"], false)));
     engine.prepare(&request).await.expect("the blocks are at hand");
-    let most = engine.warm(&warm(request.root, &[]), &progress).await.expect("the source is there");
-    assert!(most.files_done == 3 && most.without_room.is_some(), "{most:?}");
-    engine.warm(&warm(request.root, &["d"]), &progress).await.expect("one of the others makes room");
+    let max = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source is there");
+    assert!(max.files_done == 3 && max.without_space.is_some(), "{max:?}");
+    engine.prefetch(&warm(request.root, &["d"]), &progress).await.expect("one of the others makes room");
     assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3));
 
     engine.evict("uid-set").await.expect("files can be removed");
     engine.prepare(&request).await.expect("the blocks are at hand");
-    let limited = WarmRequest { most_bytes: Some(70), ..warm(request.root, &[]) };
-    let most = engine.warm(&limited, &progress).await.expect("the source is there");
-    assert!(most.files_done == 2 && most.without_room.is_some(), "{most:?}");
+    let limited = PrefetchRequest { most_bytes: Some(70), ..warm(request.root, &[]) };
+    let max = engine.prefetch(&limited, &progress).await.expect("the source is there");
+    assert!(max.files_done == 2 && max.without_space.is_some(), "{max:?}");
 }

@@ -38,7 +38,7 @@ pub struct CacheRequest {
 
 /// Which files of a prepared version to prefetch.
 #[derive(Debug, Clone)]
-pub struct WarmRequest {
+pub struct PrefetchRequest {
     /// The dataset, by uid.
     pub uid: String,
     /// Its version.
@@ -53,7 +53,7 @@ pub struct WarmRequest {
 
 /// The progress or result of a prefetch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Warmed {
+pub struct PrefetchProgress {
     /// Files that are cached.
     pub files_done: u64,
     /// Files that were asked for.
@@ -67,9 +67,9 @@ pub struct Warmed {
     /// Bytes that did not fit in the page cache.
     pub page_cache_left_out: u64,
     /// The page cache budget, in bytes.
-    pub page_cache_room: u64,
+    pub page_cache_budget: u64,
     /// A message about files that did not fit in the tiers.
-    pub without_room: Option<String>,
+    pub without_space: Option<String>,
 }
 
 /// A file open for reading. It is not evicted while this value lives.
@@ -90,7 +90,7 @@ pub enum Contents {
     /// A sparse local file; ranges are holes until they are requested.
     Filling(Arc<File>, Arc<dyn Filling>),
     /// Not cached, for lack of space. Reads go to the source.
-    Through(Arc<dyn Through>),
+    Uncached(Arc<dyn UncachedFile>),
 }
 
 /// A partially cached file that is fetched on demand.
@@ -112,7 +112,7 @@ pub trait Filling: Send + Sync {
 
 /// A file that is read from its source.
 #[async_trait]
-pub trait Through: Send + Sync {
+pub trait UncachedFile: Send + Sync {
     /// `length` bytes from `offset`, fewer at the end of the file.
     ///
     /// # Errors
@@ -298,7 +298,11 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// [`EngineError::Superseded`] if another version is prepared, [`EngineError::NotPrepared`], and as
     /// [`Engine::load`].
-    async fn warm(&self, request: &WarmRequest, progress: &watch::Sender<Warmed>) -> Result<Warmed, EngineError>;
+    async fn prefetch(
+        &self,
+        request: &PrefetchRequest,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<PrefetchProgress, EngineError>;
 
     /// Opens a file of version `root` of a prepared dataset. Uncached contents are fetched on demand.
     ///
@@ -325,7 +329,7 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`Engine::open`].
-    async fn ahead(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError>;
+    async fn prefetch_file(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError>;
 
     /// A dataset's cache status; `None` if it is not prepared. The phase is `Ready`, `Partial`, `Filling` or
     /// `OnDemand`. Reporting failures is up to the caller of [`Engine::load`].

@@ -16,7 +16,8 @@ pub mod engine;
 pub mod nodecache;
 
 pub use engine::{
-    CacheRequest, Contents, Engine, EngineError, Filling, Loaded, OpenFile, Through, WarmRequest, Warmed,
+    CacheRequest, Contents, Engine, EngineError, Filling, Loaded, OpenFile, PrefetchProgress, PrefetchRequest,
+    UncachedFile,
 };
 pub use nodecache::share::{FromPeer, Peers, SharedRange};
 pub use nodecache::{InFlight, NodeCache, NodeCacheConfig, PART_BYTES, PIECE_BYTES, RANGE_BYTES, Tier, Watermarks};

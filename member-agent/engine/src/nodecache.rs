@@ -30,9 +30,9 @@ mod orders;
 mod origin;
 mod pagecache;
 mod partial;
+mod pattern_prefetch;
 mod prefetch;
 mod provenance;
-mod replay;
 mod serve;
 pub mod share;
 mod state;
@@ -52,12 +52,12 @@ use fluvial_transfer::BlockStore;
 use tokio::sync::{Semaphore, watch};
 
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
-use self::orders::Orders;
+use self::orders::AccessOrders;
 use self::partial::Partials;
 use self::share::{Peers, Proofs, SharedRange};
 use self::state::{MaintenanceTask, Shared, blocking};
 use self::store::Store;
-use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, WarmRequest, Warmed};
+use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, PrefetchProgress, PrefetchRequest};
 
 /// The size of one readahead buffer for an uncached file.
 pub const PIECE_BYTES: u64 = uncached::PIECE;
@@ -111,7 +111,7 @@ impl NodeCache {
     pub fn open(config: NodeCacheConfig) -> Result<Self, EngineError> {
         let NodeCacheConfig { index, tiers, node, blocks, peers, in_flight } = config;
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
-        let replayed = replay::PARTS.min(parts / 4);
+        let prefetched = pattern_prefetch::PARTS.min(parts / 4);
         let store = Store::open(&index, tiers)?;
         let shared = Shared {
             node,
@@ -127,9 +127,9 @@ impl NodeCache {
             mounts: Mutex::default(),
             stopped: watch::Sender::new(false),
             maintenance: MaintenanceTask::default(),
-            orders: Orders::default(),
-            replays: Semaphore::new(replayed as usize),
-            replayed,
+            orders: AccessOrders::default(),
+            pattern_prefetches: Semaphore::new(prefetched as usize),
+            prefetched,
             misses: AtomicU64::new(0),
             hits: AtomicU64::new(0),
             source_bytes: AtomicU64::new(0),
@@ -215,12 +215,16 @@ impl Engine for NodeCache {
         self.unless_stopped("load", fill::load(&self.shared, request)).await
     }
 
-    async fn warm(&self, request: &WarmRequest, progress: &watch::Sender<Warmed>) -> Result<Warmed, EngineError> {
-        self.unless_stopped("load", prefetch::warm(&self.shared, request, progress)).await
+    async fn prefetch(
+        &self,
+        request: &PrefetchRequest,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<PrefetchProgress, EngineError> {
+        self.unless_stopped("load", prefetch::prefetch(&self.shared, request, progress)).await
     }
 
-    async fn ahead(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError> {
-        self.unless_stopped("open", open::ahead(&self.shared, uid, root, path)).await
+    async fn prefetch_file(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError> {
+        self.unless_stopped("open", open::prefetch_file(&self.shared, uid, root, path)).await
     }
 
     async fn open_complete(&self, uid: &str, root: Root, path: &RelativePath) -> Result<Option<OpenFile>, EngineError> {
@@ -239,7 +243,7 @@ impl Engine for NodeCache {
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {
         let uid = uid.to_owned();
         self.blocking("status", move |shared| {
-            let partial_files = shared.partials.bytes_there();
+            let partial_files = shared.partials.present_bytes();
             let (held, partial) = {
                 let inner = shared.store.lock();
                 (store::held(&inner, &uid, partial_files)?, inner.partial.contains_key(&uid))
@@ -268,7 +272,7 @@ impl Engine for NodeCache {
 
     async fn usage(&self) -> Result<Vec<NodeUsage>, EngineError> {
         self.blocking("usage", |shared| {
-            let partial_files = shared.partials.bytes_there();
+            let partial_files = shared.partials.present_bytes();
             let partial_files = store::partial_files(&shared.store.lock(), partial_files)?;
             let partial_files: Vec<_> = partial_files.into_iter().map(|file| (file.tier, file.bytes)).collect();
             Ok(vec![NodeUsage { media: shared.store.media(&partial_files), ..shared.node.clone() }])
@@ -285,8 +289,8 @@ impl Engine for NodeCache {
         let uid = uid.to_owned();
         self.blocking("evict", move |shared| {
             shared.mounts().remove(&uid);
-            replay::write(shared)?;
-            replay::forget(shared, &uid);
+            pattern_prefetch::write(shared)?;
+            pattern_prefetch::forget(shared, &uid);
             let mut inner = shared.store.lock();
             inner.partial.remove(&uid);
             let dropped = inner.index.evict(&uid)?;
@@ -301,7 +305,7 @@ impl Engine for NodeCache {
         maintenance::end(&self.shared).await;
         let last = |shared: &Shared| {
             maintenance::note(shared)?;
-            replay::write(shared)?;
+            pattern_prefetch::write(shared)?;
             shared.store.sync(true)
         };
         if let Err(error) = self.blocking("stop", last).await {

@@ -28,13 +28,13 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Granularity for tracking cached ranges.
 const PART_BYTES: u64 = 1 << 20;
 /// Initial readahead window for a sequential reader.
-const AHEAD_FIRST: u64 = 4 << 20;
+const INITIAL_READAHEAD: u64 = 4 << 20;
 /// Growth factor of the readahead window.
-const AHEAD_GROWS: u64 = 4;
+const READAHEAD_GROWTH: u64 = 4;
 /// Maximum readahead window: all the ranges that one file can have in flight.
-const AHEAD_MOST: u64 = 64 << 20;
+const MAX_READAHEAD: u64 = 64 << 20;
 /// The largest seek that still counts as sequential.
-const AHEAD_GAP: u64 = 4 << 20;
+const MAX_SEQUENTIAL_GAP: u64 = 4 << 20;
 /// Suffixes of model files, which are usually read whole and so are prefetched on open.
 const MODEL_SUFFIXES: [&str; 8] = [".safetensors", ".gguf", ".ggml", ".bin", ".pt", ".pth", ".ckpt", ".onnx"];
 
@@ -94,7 +94,7 @@ impl Client {
         let link = Link { socket, number };
         self.link.send_replace(Some(link.clone()));
         let client = self.clone();
-        self.runtime.spawn(async move { client.keep_complete(&link).await });
+        self.runtime.spawn(async move { client.repin_complete(&link).await });
     }
 
     fn complete(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Complete>>> {
@@ -102,7 +102,7 @@ impl Client {
     }
 
     /// Re-pins all open complete files on a new connection.
-    async fn keep_complete(&self, link: &Link) {
+    async fn repin_complete(&self, link: &Link) {
         let open: Vec<Arc<Complete>> = self.complete().values().filter_map(Weak::upgrade).collect();
         for complete in open {
             if complete.handle().is_none_or(|(number, _)| number != link.number) {
@@ -249,7 +249,7 @@ impl AgentFileHandle {
 
 /// Readahead state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Ahead {
+struct Readahead {
     /// The next offset of a sequential reader.
     expected: u64,
     /// The end of the range requested so far.
@@ -258,17 +258,18 @@ struct Ahead {
     piece: u64,
 }
 
-impl Ahead {
+impl Readahead {
     /// Records a read in a file of `size` bytes, and returns the range to read ahead, if any.
     fn step(&mut self, offset: u64, end: u64, size: u64) -> Option<(u64, u64)> {
-        let on = offset <= self.expected.saturating_add(AHEAD_GAP) && end >= self.expected.saturating_sub(AHEAD_GAP);
+        let on = offset <= self.expected.saturating_add(MAX_SEQUENTIAL_GAP)
+            && end >= self.expected.saturating_sub(MAX_SEQUENTIAL_GAP);
         self.expected = end;
         if !on {
             (self.asked, self.piece) = (end, 0);
             return None;
         }
         if self.piece == 0 {
-            self.piece = AHEAD_FIRST;
+            self.piece = INITIAL_READAHEAD;
         }
         let from = self.asked.max(end);
         // Start the next window when half a window or less remains.
@@ -277,7 +278,7 @@ impl Ahead {
         }
         let to = from.saturating_add(self.piece).min(size);
         self.asked = to;
-        self.piece = (self.piece * AHEAD_GROWS).min(AHEAD_MOST);
+        self.piece = (self.piece * READAHEAD_GROWTH).min(MAX_READAHEAD);
         Some((from, to))
     }
 }
@@ -291,7 +292,7 @@ struct Remote {
     held: Mutex<AgentFileHandle>,
     /// Serializes reopening.
     opening: tokio::sync::Mutex<()>,
-    ahead: Mutex<Ahead>,
+    readahead: Mutex<Readahead>,
 }
 
 /// A handle of a connection, and the file that came with it.
@@ -307,7 +308,7 @@ impl Remote {
     }
 
     /// Returns the cache file if it already contains the range. Needs no agent.
-    fn there(&self, offset: u64, end: u64) -> Option<Arc<File>> {
+    fn cached_file(&self, offset: u64, end: u64) -> Option<Arc<File>> {
         let held = self.held();
         if held.has(offset, end) { held.file.clone() } else { None }
     }
@@ -336,13 +337,13 @@ impl Remote {
     async fn fill(&self, offset: u64, end: u64) -> io::Result<Option<Arc<File>>> {
         let mut lost = None;
         loop {
-            if let Some(file) = self.there(offset, end) {
+            if let Some(file) = self.cached_file(offset, end) {
                 return Ok(Some(file));
             }
             let handle = self.handle(lost).await?;
             let Some(file) = handle.file else { return Ok(None) };
             // The file may be complete after reopening.
-            if let Some(file) = self.there(offset, end) {
+            if let Some(file) = self.cached_file(offset, end) {
                 return Ok(Some(file));
             }
             let (number, length) = (handle.number, end - offset);
@@ -364,7 +365,7 @@ impl Remote {
     }
 
     /// Performs an uncached read. `None` if a cache file has become available.
-    async fn through(&self, offset: u64, length: u32) -> io::Result<Option<Bytes>> {
+    async fn read_uncached(&self, offset: u64, length: u32) -> io::Result<Option<Bytes>> {
         let mut lost = None;
         loop {
             let handle = self.handle(lost).await?;
@@ -394,9 +395,9 @@ impl ReadAt for Arc<Remote> {
         }
         let length = u32::try_from(end - offset).unwrap_or(MAX_READ_BYTES);
         if self.held().opened == OpenedAs::Filling {
-            let ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner).step(offset, end, self.size);
-            if let Some((from, to)) = ahead {
-                self.clone().fetch_ahead(from, to);
+            let readahead = self.readahead.lock().unwrap_or_else(PoisonError::into_inner).step(offset, end, self.size);
+            if let Some((from, to)) = readahead {
+                self.clone().read_ahead(from, to);
             }
         }
         loop {
@@ -404,7 +405,7 @@ impl ReadAt for Arc<Remote> {
                 // From the page cache, where it was written a moment ago.
                 return Ok(read_file(&file, offset, length)?.into());
             }
-            if let Some(contents) = self.through(offset, length).await? {
+            if let Some(contents) = self.read_uncached(offset, length).await? {
                 return Ok(contents);
             }
         }
@@ -413,7 +414,7 @@ impl ReadAt for Arc<Remote> {
 
 impl Remote {
     /// Reads ahead in the background. Errors are ignored: the real read retries and reports them.
-    fn fetch_ahead(self: Arc<Self>, from: u64, to: u64) {
+    fn read_ahead(self: Arc<Self>, from: u64, to: u64) {
         tokio::spawn(async move {
             if let Err(error) = self.fill(from, to).await {
                 tracing::debug!(%error, "readahead failed");
@@ -483,8 +484,8 @@ impl Files for RemoteFiles {
         self.0.link.borrow().is_some()
     }
 
-    async fn ahead(&self, root: Root, paths: Vec<RelativePath>) {
-        self.0.notify(FromMount::Ahead { root, paths }).await;
+    async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>) {
+        self.0.notify(FromMount::Prefetch { root, paths }).await;
     }
 
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync> {
@@ -506,10 +507,10 @@ impl Files for RemoteFiles {
             size,
             held: Mutex::new(held),
             opening: tokio::sync::Mutex::default(),
-            ahead: Mutex::default(),
+            readahead: Mutex::default(),
         });
         if whole {
-            remote.clone().fetch_ahead(0, size);
+            remote.clone().read_ahead(0, size);
         }
         let lease = Lease(remote.clone());
         Ok(Opened { contents: Contents::Partial(Arc::new(remote)), lease: Some(Box::new(lease)) })
@@ -524,25 +525,25 @@ mod tests {
 
     #[test]
     fn sequential_reads_grow_the_readahead_window() {
-        let (mut ahead, size) = (Ahead::default(), 1000 * MIB);
+        let (mut readahead, size) = (Readahead::default(), 1000 * MIB);
         let mut asked = Vec::new();
         for at in 0..100 {
-            asked.extend(ahead.step(at * MIB, (at + 1) * MIB, size));
+            asked.extend(readahead.step(at * MIB, (at + 1) * MIB, size));
         }
         assert_eq!(asked[..3], [(MIB, 5 * MIB), (5 * MIB, 21 * MIB), (21 * MIB, 85 * MIB)]);
         assert!(asked.windows(2).all(|pair| pair[0].1 == pair[1].0), "without gaps: {asked:?}");
-        assert!(asked.iter().all(|(from, to)| to - from <= AHEAD_MOST));
+        assert!(asked.iter().all(|(from, to)| to - from <= MAX_READAHEAD));
     }
 
     #[test]
     fn no_readahead_for_random_reads_or_past_eof() {
-        let (mut ahead, size) = (Ahead::default(), 1000 * MIB);
+        let (mut readahead, size) = (Readahead::default(), 1000 * MIB);
         for at in [500, 20, 900, 300] {
-            assert_eq!(ahead.step(at * MIB, at * MIB + 4096, size), None);
+            assert_eq!(readahead.step(at * MIB, at * MIB + 4096, size), None);
         }
-        let mut ahead = Ahead::default();
-        assert_eq!(ahead.step(0, MIB, 2 * MIB), Some((MIB, 2 * MIB)));
-        assert_eq!(ahead.step(MIB, 2 * MIB, 2 * MIB), None);
+        let mut readahead = Readahead::default();
+        assert_eq!(readahead.step(0, MIB, 2 * MIB), Some((MIB, 2 * MIB)));
+        assert_eq!(readahead.step(MIB, 2 * MIB, 2 * MIB), None);
     }
 
     #[test]

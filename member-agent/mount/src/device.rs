@@ -24,7 +24,7 @@ const DEVICE: &str = "/dev/fuse";
 /// The file system's type, as mount tables show it.
 pub const FS_TYPE: &str = "fuse.fluvial";
 /// Buffer size for INIT, larger than any kernel sends.
-const MOST_INIT: usize = 64 << 10;
+const MAX_INIT: usize = 64 << 10;
 /// Threads that answer the kernel.
 const THREADS: usize = 4;
 /// Readahead of the mount: what the kernel fetches before it is asked for.
@@ -69,7 +69,7 @@ impl Device {
         let read_only = if access == Access::Read { MsFlags::MS_RDONLY } else { MsFlags::empty() };
         let flags = read_only | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOATIME;
         mount(Some(source), directory, Some(FS_TYPE), flags, Some(options.as_str()))?;
-        let mut init = vec![0; MOST_INIT];
+        let mut init = vec![0; MAX_INIT];
         let length = match nix::unistd::read(&file, &mut init) {
             Ok(length) => length,
             Err(error) => {
@@ -102,7 +102,7 @@ impl Device {
         // to a successor. The agent keeps this one open.
         config.clone_fd = false;
         let session = Session::from_fd(fs, theirs, SessionACL::All, config)?;
-        let mut answer = vec![0; MOST_INIT];
+        let mut answer = vec![0; MAX_INIT];
         let length = nix::unistd::read(&ours, &mut answer)?;
         if self.fresh {
             nix::unistd::write(&self.file, &answer[..length])?;
@@ -124,7 +124,7 @@ impl Device {
         message.extend(NOTIFY_RESEND.to_ne_bytes());
         message.extend(0_u64.to_ne_bytes());
         if let Err(error) = nix::unistd::write(&self.file, &message) {
-            tracing::warn!(%error, "the kernel cannot resend what it asked of the process before this one");
+            tracing::warn!(%error, "the kernel cannot resend the previous process's requests");
         }
     }
 }

@@ -27,7 +27,7 @@ pub trait Files: Send + Sync + 'static {
     fn is_connected(&self) -> bool;
 
     /// Prefetches files that will be opened soon. Does not wait for them, and ignores failures.
-    async fn ahead(&self, root: Root, paths: Vec<RelativePath>);
+    async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>);
 }
 
 /// A file of a version, held open while this lives.

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use fluvial_model::manifest::rank::{Ranked, weight};
+use fluvial_model::manifest::preorder::{IndexedEntry, weight};
 use fluvial_model::manifest::{BlockRef, Item, ReadError};
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags,
@@ -38,7 +38,7 @@ use crate::table::{self, Found, OpenFile, Table};
 use crate::tree::{Tree, Versions};
 
 /// Inode number bits for the pre-order index within a version.
-const RANK_BITS: u32 = 40;
+const PREORDER_BITS: u32 = 40;
 /// The root, of whatever version is current.
 const ROOT: u64 = 1;
 /// TTL of kernel entry and attribute caches. Versions are immutable, and a version switch invalidates the entries.
@@ -184,7 +184,7 @@ impl Shared {
         let passthrough = backing.is_some();
         let (request, _) = table::request(request);
         if let Err(error) = self.table().opened(handle, OpenFile { inode, passthrough, request }) {
-            tracing::warn!(%error, "an open file cannot be noted");
+            tracing::warn!(%error, "cannot record an open file");
             self.opens().close(inode, passthrough, Instant::now());
             return reply.error(errno(&error));
         }
@@ -212,7 +212,7 @@ impl Shared {
     }
 
     /// Releases the handle recorded for a resent open: the kernel never received it.
-    fn asked_again(&self, number: u64) {
+    fn release_resent_open(&self, number: u64) {
         let (request, again) = table::request(number);
         if again {
             let never_given = self.inherited.lock().unwrap_or_else(PoisonError::into_inner).remove(&request);
@@ -224,9 +224,9 @@ impl Shared {
 /// An inode, looked up.
 struct Inode {
     version: u32,
-    rank: u64,
+    preorder: u64,
     tree: Arc<Tree>,
-    place: Arc<Ranked>,
+    place: Arc<IndexedEntry>,
 }
 
 impl DatasetFs {
@@ -290,16 +290,16 @@ impl DatasetFs {
     }
 
     fn inode(&self, ino: INodeNo) -> Result<Inode, Errno> {
-        let (version, rank, tree) = if ino.0 == ROOT {
+        let (version, preorder, tree) = if ino.0 == ROOT {
             let (version, tree) = self.shared.versions.current().ok_or(Errno::EIO)?;
             (version, 0, tree)
         } else {
-            let version = u32::try_from(ino.0 >> RANK_BITS).map_err(|_| Errno::ESTALE)?;
+            let version = u32::try_from(ino.0 >> PREORDER_BITS).map_err(|_| Errno::ESTALE)?;
             let tree = self.shared.versions.get(version).ok_or(Errno::ESTALE)?;
-            (version, ino.0 & ((1 << RANK_BITS) - 1), tree)
+            (version, ino.0 & ((1 << PREORDER_BITS) - 1), tree)
         };
-        match tree.place(rank) {
-            Ok(Some(place)) => Ok(Inode { version, rank, tree, place }),
+        match tree.entry_at(preorder) {
+            Ok(Some(place)) => Ok(Inode { version, preorder, tree, place }),
             Ok(None) => Err(Errno::ESTALE),
             Err(error) => Err(unreadable(&error)),
         }
@@ -326,13 +326,13 @@ impl DatasetFs {
     fn fetch_siblings(&self, inode: &Inode) {
         let parent = inode.place.parent;
         let mut siblings = self.shared.siblings.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(from) = siblings.step(inode.version, parent, inode.rank) else { return };
-        let Ok(Some(directory)) = inode.tree.place(parent) else { return };
+        let Some(from) = siblings.step(inode.version, parent, inode.preorder) else { return };
+        let Ok(Some(directory)) = inode.tree.entry_at(parent) else { return };
         let Item::Directory { block, .. } = directory.item else { return };
         let (mut paths, mut looked, mut to) = (Vec::new(), 0, from);
         // Ignore errors: they surface when the file is opened.
-        let _ = inode.tree.entries(&block, parent, from, &mut |rank, entry| {
-            (looked, to) = (looked + 1, rank + weight(&entry.item));
+        let _ = inode.tree.entries(&block, parent, from, &mut |preorder, entry| {
+            (looked, to) = (looked + 1, preorder + weight(&entry.item));
             if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
                 && file.size <= SMALL_BYTES
             {
@@ -345,7 +345,7 @@ impl DatasetFs {
         let (shared, root) = (self.shared.clone(), inode.tree.root);
         self.runtime.spawn(async move {
             for some in paths.chunks(BATCH / 4) {
-                shared.files.ahead(root, some.to_vec()).await;
+                shared.files.prefetch_files(root, some.to_vec()).await;
             }
         });
     }
@@ -409,8 +409,8 @@ impl DatasetFs {
         let (inode, block) = self.directory(parent)?;
         // A name that is not UTF-8 cannot be in a manifest.
         let name = name.to_str().ok_or(Errno::ENOENT)?;
-        match inode.tree.child(&block, inode.rank, name) {
-            Ok(Some((rank, item))) => Ok(self.attributes(number(inode.version, rank), &item)),
+        match inode.tree.child(&block, inode.preorder, name) {
+            Ok(Some((preorder, item))) => Ok(self.attributes(number(inode.version, preorder), &item)),
             Ok(None) => Err(Errno::ENOENT),
             Err(error) => Err(unreadable(&error)),
         }
@@ -435,10 +435,10 @@ impl DatasetFs {
                 return Ok(());
             }
         }
-        let from = inode.rank + offset.max(2) - 1;
-        let listed = inode.tree.entries(&block, inode.rank, from, &mut |rank, entry| {
-            let after = rank + weight(&entry.item) - inode.rank + 1;
-            let child = number(inode.version, rank);
+        let from = inode.preorder + offset.max(2) - 1;
+        let listed = inode.tree.entries(&block, inode.preorder, from, &mut |preorder, entry| {
+            let after = preorder + weight(&entry.item) - inode.preorder + 1;
+            let child = number(inode.version, preorder);
             let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &entry.item));
             if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
@@ -452,8 +452,8 @@ fn inherited(open: &OpenFile) -> Arc<OpenHandle> {
 }
 
 /// The inode number of a non-root pre-order index.
-fn number(version: u32, rank: u64) -> u64 {
-    (u64::from(version) << RANK_BITS) | rank
+fn number(version: u32, preorder: u64) -> u64 {
+    (u64::from(version) << PREORDER_BITS) | preorder
 }
 
 /// Logs a missing or corrupt manifest block and returns `EIO`.
@@ -533,7 +533,7 @@ impl Filesystem for DatasetFs {
 
     fn open(&self, req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
         let request = req.unique().0;
-        self.shared.asked_again(request);
+        self.shared.release_resent_open(request);
         let (inode, size) = match self.file(ino) {
             Ok(found) => found,
             Err(error) => return reply.error(error),

@@ -25,7 +25,7 @@ use nix::unistd::Pid;
 use tokio::runtime::Handle;
 
 /// How often callers are checked, and the age from which a request counts as slow. A killed caller waits twice this at most.
-const CHECK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Signals from the terminal, which interrupt any slow request.
 const KEYBOARD_SIGNALS: u64 = bit(Signal::SIGINT) | bit(Signal::SIGQUIT);
@@ -118,7 +118,8 @@ impl Requests {
 
     fn interrupt_signalled(&self, agent_is_down: bool) {
         let slow = |(number, request): (&u64, &InFlight)| {
-            let is_slow = request.thread != 0 && request.interrupt.is_some() && request.since.elapsed() >= CHECK_EVERY;
+            let is_slow =
+                request.thread != 0 && request.interrupt.is_some() && request.since.elapsed() >= CHECK_INTERVAL;
             is_slow.then_some((*number, request.thread, request.repeatable))
         };
         let slow: Vec<(u64, u32, bool)> = self.in_flight().iter().filter_map(slow).collect();
@@ -138,7 +139,7 @@ impl Requests {
 
 async fn check_callers(requests: Weak<Requests>, agent_is_down: impl Fn() -> bool) {
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(requests) = requests.upgrade() else { return };
         requests.interrupt_signalled(agent_is_down());
     }

@@ -10,7 +10,7 @@
 //! | [`fs`] | mount | what the kernel asks: look-ups, listings, opens, reads; passthrough |
 //! | [`files`] | mount | where contents come from: the seam |
 //! | `opens` | mount | which inodes are open and how, and files that may be opened again |
-//! | `passthrough` | mount | whether the kernel reads complete files by itself |
+//! | `passthrough` | mount | whether the kernel reads complete files directly |
 //! | `interrupt` | mount | ends the requests of callers that were killed or interrupted |
 //! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |

@@ -19,7 +19,7 @@ use crate::table::Table;
 /// How long a closed file is kept.
 const IDLE: Duration = Duration::from_secs(30);
 /// Maximum closed files to keep; each holds one descriptor.
-const IDLE_MOST: usize = 4096;
+const MAX_IDLE: usize = 4096;
 /// Closed files also use at most the descriptor limit divided by this.
 const IDLE_DIVISOR: usize = 4;
 
@@ -83,7 +83,7 @@ impl Opens {
     /// Creates an empty set, sized for the process's descriptor limit.
     pub(crate) fn new(descriptors: u64) -> Self {
         let share = usize::try_from(descriptors).unwrap_or(usize::MAX) / IDLE_DIVISOR;
-        Self { inodes: HashMap::new(), idle: VecDeque::new(), closings: 0, most: IDLE_MOST.min(share) }
+        Self { inodes: HashMap::new(), idle: VecDeque::new(), closings: 0, most: MAX_IDLE.min(share) }
     }
 
     /// An inode, new if it is not open.

@@ -1,4 +1,4 @@
-//! Whether the kernel reads complete files by itself.
+//! Whether the kernel reads complete files directly.
 //!
 //! Invariant: a refused file is read through the process, and the next one is offered again: it may be on another tier, or the
 //! shortage may be over.

@@ -40,7 +40,7 @@ pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the first connection may take.
 const CONNECT: Duration = Duration::from_secs(10);
 /// Interval for releasing closed files.
-const SWEEP_EVERY: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay between connection attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -173,7 +173,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             Some(_) if for_all => Access::WriteForAll,
             Some(_) => Access::Write,
         };
-        let at = Where { directory: directory.clone(), source, access };
+        let at = MountParams { directory: directory.clone(), source, access };
         let taken_over = file.map(|file| (file, init));
         let started = if let Some((staging, count)) = homes {
             let (homes, staging) = match open_homes(&connection, count, &staging).await {
@@ -259,7 +259,7 @@ async fn open_homes(
 }
 
 /// Mount parameters.
-struct Where {
+struct MountParams {
     directory: PathBuf,
     source: String,
     access: Access,
@@ -267,7 +267,7 @@ struct Where {
 
 /// Mounts, or takes over, and serves.
 async fn begin<F: Filesystem + 'static>(
-    at: Where,
+    at: MountParams,
     taken_over: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)> + Send + 'static,
 ) -> io::Result<(RunningSession, Served)> {
@@ -283,7 +283,7 @@ async fn begin<F: Filesystem + 'static>(
 }
 
 fn begin_session<F: Filesystem>(
-    at: &Where,
+    at: &MountParams,
     taken_over: Option<(std::os::fd::OwnedFd, Vec<u8>)>,
     serve: impl FnOnce(&Device) -> io::Result<(F, Served)>,
 ) -> io::Result<(Device, fuser::Session<F>, Served)> {
@@ -358,7 +358,7 @@ impl Process {
                 connected = reconnect => connection = connected.ok(),
             }
             if connection.is_none() && alone_since.elapsed() > ORPHAN_TIMEOUT && self.served.open_files() == 0 {
-                tracing::warn!(directory = %self.directory.display(), "no agent came back; the mount is taken away");
+                tracing::warn!(directory = %self.directory.display(), "no agent reconnected; unmounting");
                 self.remove_mount().await;
                 alone_since = Instant::now();
             }
@@ -442,7 +442,7 @@ impl Process {
         let directory = self.directory.clone();
         let unmounted = tokio::task::spawn_blocking(move || device::unmount(&directory)).await;
         if let Ok(Err(error)) = unmounted {
-            tracing::warn!(%error, directory = %self.directory.display(), "the mount could not be taken away");
+            tracing::warn!(%error, directory = %self.directory.display(), "cannot unmount");
         }
     }
 
@@ -470,7 +470,7 @@ impl Process {
 /// Periodically releases closed files, until aborted.
 async fn sweep(probe: Probe) {
     loop {
-        tokio::time::sleep(SWEEP_EVERY).await;
+        tokio::time::sleep(SWEEP_INTERVAL).await;
         probe.sweep();
     }
 }
@@ -499,7 +499,7 @@ async fn notify(written: &Notify, socket: &UnixSeqpacket) {
 fn invalidate_root_entries(notifier: &Notifier, tree: &Tree) {
     let root = INodeNo(1);
     let forgotten = notifier.inval_inode(root, 0, 0);
-    let Ok(Some(place)) = tree.place(0) else { return };
+    let Ok(Some(place)) = tree.entry_at(0) else { return };
     let Item::Directory { block, .. } = place.item else { return };
     let mut failed = forgotten.err();
     let listed = tree.entries(&block, 0, 1, &mut |_, entry| {
@@ -509,9 +509,12 @@ fn invalidate_root_entries(notifier: &Notifier, tree: &Tree) {
         ControlFlow::Continue(())
     });
     if let Err(error) = listed {
-        tracing::warn!(error = &error as &dyn std::error::Error, "names of the version before could not be taken back");
+        tracing::warn!(
+            error = &error as &dyn std::error::Error,
+            "cannot invalidate the previous version's directory entries"
+        );
     }
     if let Some(error) = failed {
-        tracing::debug!(%error, "the kernel did not know a name of the version before");
+        tracing::debug!(%error, "the kernel had not cached an entry of the previous version");
     }
 }

@@ -32,15 +32,15 @@ use crate::write::spec::{HomeSpec, StagingSpec};
 /// How long a reader waits for a source.
 pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Initial retry backoff.
-const RETRY_FIRST: Duration = Duration::from_millis(200);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum retry backoff.
-const RETRY_LONGEST: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum concurrent requests per mount; the rest wait. Each holds at most one range, and the engine bounds their
 /// total memory.
 const REQUESTS: usize = 256;
 
 /// Maximum concurrent small-file prefetches.
-const AHEAD_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_PREFETCHES: usize = 32;
 
 /// What a mount exposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,7 +150,7 @@ impl Slot {
     pub fn show(&self, shows: &MountContent) -> bool {
         match (&self.writes, shows) {
             (None, MountContent::Version(root, top_mode)) => self.show_version(*root, *top_mode),
-            (Some((_, for_whom)), MountContent::Homes { homes, for_all, .. }) if for_whom == for_all => {
+            (Some((_, requester)), MountContent::Homes { homes, for_all, .. }) if requester == for_all => {
                 self.homes.send_if_modified(|known| {
                     let changed = known != homes;
                     known.clone_from(homes);
@@ -333,7 +333,7 @@ impl Connection {
                             slot.state.send_modify(|state| state.serving = true);
                         }
                         FromMount::Mode(mode) => slot.state.send_modify(|state| state.mode = Some(mode)),
-                        FromMount::Written => slot.state.send_modify(|state| state.written = moment()),
+                        FromMount::Written => slot.state.send_modify(|state| state.written = change_token()),
                         FromMount::Ended { problem } => {
                             slot.drop_device();
                             slot.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
@@ -403,7 +403,7 @@ impl Connection {
             FromMount::Read { request, handle, offset, length } => {
                 (request, self.read(request, handle, offset, length).await)
             }
-            FromMount::Ahead { root, paths } => return self.ahead(root, paths).await,
+            FromMount::Prefetch { root, paths } => return self.prefetch_files(root, paths).await,
             _ => return,
         };
         if let Err(error) = answered {
@@ -418,7 +418,7 @@ impl Connection {
         let (opened, file) = match &open.contents {
             Contents::Complete(file) => (OpenedAs::Complete, Some(file.clone())),
             Contents::Filling(file, _) => (OpenedAs::Filling, Some(file.clone())),
-            Contents::Through(_) => (OpenedAs::Through, None),
+            Contents::Uncached(_) => (OpenedAs::Uncached, None),
         };
         let handle = self.handles.fetch_add(1, Ordering::Relaxed);
         let contents = (opened != OpenedAs::Complete).then_some(open.contents);
@@ -452,7 +452,7 @@ impl Connection {
                 Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. })
                     if current && Instant::now() < deadline =>
                 {
-                    tokio::time::sleep(RETRY_FIRST).await;
+                    tokio::time::sleep(INITIAL_RETRY_DELAY).await;
                 }
                 opened => return opened,
             }
@@ -460,13 +460,13 @@ impl Connection {
     }
 
     /// Prefetches files. Errors are ignored, and surface on open.
-    async fn ahead(&self, root: Root, paths: Vec<RelativePath>) {
+    async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>) {
         let fetch = |path: RelativePath| async move {
-            if let Err(error) = self.engine.ahead(&self.slot.uid, root, &path).await {
+            if let Err(error) = self.engine.prefetch_file(&self.slot.uid, root, &path).await {
                 tracing::debug!(error = &error as &dyn std::error::Error, path = path.as_str(), "prefetch failed");
             }
         };
-        futures::stream::iter(paths).for_each_concurrent(AHEAD_AT_ONCE, fetch).await;
+        futures::stream::iter(paths).for_each_concurrent(MAX_CONCURRENT_PREFETCHES, fetch).await;
     }
 
     fn open_file(&self, handle: u64) -> Option<Arc<ServedFile>> {
@@ -486,7 +486,7 @@ impl Connection {
                 }
                 Err(error) => return Err(error),
             },
-            Some(Contents::Through(_)) => return Err(local("fill", nix::libc::EINVAL)),
+            Some(Contents::Uncached(_)) => return Err(local("fill", nix::libc::EINVAL)),
         };
         self.answer(FromAgent::Filled { request, complete }, None).await;
         Ok(())
@@ -494,7 +494,7 @@ impl Connection {
 
     async fn read(&self, request: u64, handle: u64, offset: u64, length: u32) -> Result<(), EngineError> {
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
-        let Some(Contents::Through(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
+        let Some(Contents::Uncached(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
         let length = u64::from(length.min(MAX_READ_BYTES));
         let data = with_retries(|| reader.read(offset, length)).await?;
         let io = |source| EngineError::Io { op: "pass on", file: "contents".to_owned(), source };
@@ -520,7 +520,7 @@ impl Connection {
 }
 
 /// A change token derived from the current time.
-fn moment() -> String {
+fn change_token() -> String {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     format!("{:x}", since.as_nanos())
 }
@@ -553,7 +553,7 @@ where
     F: Future<Output = Result<T, EngineError>>,
 {
     let deadline = Instant::now() + SOURCE_TIMEOUT;
-    let mut pause = RETRY_FIRST;
+    let mut pause = INITIAL_RETRY_DELAY;
     loop {
         match attempt().await {
             // No retry: the reader falls back to another tier or an uncached read.
@@ -561,7 +561,7 @@ where
             Err(error) if error.is_transient() && Instant::now() < deadline => {
                 tracing::debug!(error = &error as &dyn std::error::Error, "a reader is waiting for its source");
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_LONGEST);
+                pause = (pause * 2).min(MAX_RETRY_DELAY);
             }
             ended => return ended,
         }

@@ -3,7 +3,7 @@
 /// Sequential opens needed to trigger prefetch.
 const ROW: u32 = 2;
 /// Maximum gap in pre-order index between opens that count as sequential.
-const NEAR: u64 = 16;
+const MAX_SEQUENTIAL_GAP: u64 = 16;
 /// Files per prefetch batch.
 pub(crate) const BATCH: usize = 64;
 /// Files of at most this size are small.
@@ -23,21 +23,21 @@ pub(crate) struct Siblings {
 
 impl Siblings {
     /// Records a small-file open, and returns the pre-order index to prefetch from, if due.
-    pub(crate) fn step(&mut self, version: u32, directory: u64, rank: u64) -> Option<u64> {
+    pub(crate) fn step(&mut self, version: u32, directory: u64, preorder: u64) -> Option<u64> {
         let same = (self.version, self.directory) == (version, directory);
-        if !(same && rank >= self.after && rank < self.after + NEAR) {
-            *self = Self { version, directory, after: rank + 1, row: 1, asked: rank + 1 };
+        if !(same && preorder >= self.after && preorder < self.after + MAX_SEQUENTIAL_GAP) {
+            *self = Self { version, directory, after: preorder + 1, row: 1, asked: preorder + 1 };
             return None;
         }
-        (self.after, self.row) = (rank + 1, self.row + 1);
+        (self.after, self.row) = (preorder + 1, self.row + 1);
         // Start the next batch when less than half a batch remains.
         let due = self.row >= ROW && self.asked < self.after + BATCH as u64 / 2;
         due.then(|| self.asked.max(self.after))
     }
 
     /// Records how far prefetch has been requested.
-    pub(crate) fn asked(&mut self, rank: u64) {
-        self.asked = self.asked.max(rank);
+    pub(crate) fn asked(&mut self, preorder: u64) {
+        self.asked = self.asked.max(preorder);
     }
 }
 
@@ -49,8 +49,8 @@ mod tests {
     fn sequential_opens_prefetch_each_batch_once() {
         let mut siblings = Siblings::default();
         let mut from = Vec::new();
-        for rank in 10..200 {
-            if let Some(start) = siblings.step(1, 5, rank) {
+        for preorder in 10..200 {
+            if let Some(start) = siblings.step(1, 5, preorder) {
                 from.push(start);
                 siblings.asked(start + BATCH as u64);
             }
@@ -62,6 +62,8 @@ mod tests {
     fn random_or_cross_directory_opens_do_not_prefetch() {
         let mut siblings = Siblings::default();
         let opens = [(1, 5, 100), (1, 5, 20), (1, 5, 90), (1, 6, 91), (2, 6, 92)];
-        assert!(opens.iter().all(|(version, directory, rank)| siblings.step(*version, *directory, *rank).is_none()));
+        assert!(
+            opens.iter().all(|(version, directory, preorder)| siblings.step(*version, *directory, *preorder).is_none())
+        );
     }
 }

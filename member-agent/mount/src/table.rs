@@ -173,7 +173,7 @@ impl Table {
         match self.write(at, [EMPTY; 4]) {
             Ok(()) => self.free.push(at),
             // Unlikely, since the page is already allocated. At worst a successor leaks the file.
-            Err(error) => tracing::warn!(%error, "a closed file stays noted"),
+            Err(error) => tracing::warn!(%error, "cannot remove the record of a closed file"),
         }
     }
 

@@ -5,7 +5,7 @@
 use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use fluvial_model::manifest::rank::{self, Ranked};
+use fluvial_model::manifest::preorder::{self, IndexedEntry};
 use fluvial_model::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError, Root, decode};
 use fluvial_transfer::BlockStore;
 use quick_cache::Weighter;
@@ -16,7 +16,7 @@ const NODES_BYTES: u64 = 32 << 20;
 /// The estimated number of blocks at that capacity.
 const NODES: usize = 1024;
 /// Inode cache capacity, at about 300 bytes per entry.
-const PLACES: usize = 4096;
+const INODE_CACHE_CAPACITY: usize = 4096;
 
 /// Memory per entry, excluding its name.
 const ENTRY_BYTES: u64 = 120;
@@ -92,33 +92,33 @@ pub struct Tree {
     pub root: Root,
     top_mode: Option<u32>,
     nodes: Nodes,
-    places: Cache<u64, Arc<Ranked>>,
+    places: Cache<u64, Arc<IndexedEntry>>,
 }
 
 impl Tree {
     /// The tree of `root`, of which no block is read yet.
     #[must_use]
     pub fn new(root: Root, top_mode: Option<u32>, nodes: Nodes) -> Self {
-        Self { root, top_mode, nodes, places: Cache::new(PLACES) }
+        Self { root, top_mode, nodes, places: Cache::new(INODE_CACHE_CAPACITY) }
     }
 
     /// Looks up an entry by pre-order index.
     ///
     /// # Errors
     /// If a block is missing or invalid.
-    pub fn place(&self, rank: u64) -> Result<Option<Arc<Ranked>>, ReadError> {
-        if let Some(place) = self.places.get(&rank) {
+    pub fn entry_at(&self, preorder: u64) -> Result<Option<Arc<IndexedEntry>>, ReadError> {
+        if let Some(place) = self.places.get(&preorder) {
             return Ok(Some(place));
         }
-        let mut found = rank::by_rank(self.root, rank, &|hash| self.nodes.get(hash))?;
-        if let (0, Some(top_mode), Some(Ranked { item: Item::Directory { mode, .. }, .. })) =
-            (rank, self.top_mode, &mut found)
+        let mut found = preorder::by_preorder(self.root, preorder, &|hash| self.nodes.get(hash))?;
+        if let (0, Some(top_mode), Some(IndexedEntry { item: Item::Directory { mode, .. }, .. })) =
+            (preorder, self.top_mode, &mut found)
         {
             *mode = top_mode;
         }
         let found = found.map(Arc::new);
         if let Some(place) = &found {
-            self.places.insert(rank, place.clone());
+            self.places.insert(preorder, place.clone());
         }
         Ok(found)
     }
@@ -126,26 +126,26 @@ impl Tree {
     /// Looks up a directory entry and its pre-order index by name.
     ///
     /// # Errors
-    /// As [`Tree::place`].
-    pub fn child(&self, directory: &BlockRef, rank: u64, name: &str) -> Result<Option<(u64, Item)>, ReadError> {
-        rank::child(directory, rank, name, &|hash| self.nodes.get(hash))
+    /// As [`Tree::entry_at`].
+    pub fn child(&self, directory: &BlockRef, preorder: u64, name: &str) -> Result<Option<(u64, Item)>, ReadError> {
+        preorder::child(directory, preorder, name, &|hash| self.nodes.get(hash))
     }
 
     /// Visits a directory's entries, starting at the pre-order index `from`.
     ///
     /// # Errors
-    /// As [`Tree::place`].
-    pub fn entries<V>(&self, directory: &BlockRef, rank: u64, from: u64, visit: &mut V) -> Result<(), ReadError>
+    /// As [`Tree::entry_at`].
+    pub fn entries<V>(&self, directory: &BlockRef, preorder: u64, from: u64, visit: &mut V) -> Result<(), ReadError>
     where
         V: FnMut(u64, &PageEntry) -> ControlFlow<()>,
     {
-        rank::entries(directory, rank, from, &|hash| self.nodes.get(hash), visit)
+        preorder::entries(directory, preorder, from, &|hash| self.nodes.get(hash), visit)
     }
 
     /// Sums over the whole tree.
     ///
     /// # Errors
-    /// As [`Tree::place`].
+    /// As [`Tree::entry_at`].
     pub fn totals(&self) -> Result<fluvial_model::manifest::Totals, ReadError> {
         Ok(self.nodes.get(&self.root.block())?.totals())
     }

@@ -102,7 +102,8 @@ pub enum FromMount {
         length: u32,
     },
     /// Prefetches files that will be opened soon. Has no reply.
-    Ahead {
+    #[serde(rename = "Ahead")]
+    Prefetch {
         /// The version.
         root: Root,
         /// The files.
@@ -128,7 +129,8 @@ pub enum OpenedAs {
     /// The attached file holds the ranges requested with `Fill`.
     Filling,
     /// Uncached: no file is attached, and every range needs a `Read`.
-    Through,
+    #[serde(rename = "Through")]
+    Uncached,
 }
 
 /// An error in wire format.

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use fluvial_model::desired::{CacheWork, WorkerNodes};
 use fluvial_model::engines::RUNTIMES;
 use fluvial_model::kinds::dataset::EngineStatus;
-use fluvial_model::offer::Offer;
-use fluvial_model::offer::operation::OperationOffer;
+use fluvial_model::registration::DatasetRegistration;
+use fluvial_model::registration::operation::OperationRegistration;
 use fluvial_model::report::{CacheReport, Problem};
 use fluvial_model::resource::KindInfo;
 use futures::stream::BoxStream;
@@ -15,7 +15,7 @@ use serde_json::Value;
 use thiserror::Error;
 
 /// Namespace and name of an object.
-pub type Named = (String, String);
+pub type NamespacedName = (String, String);
 
 /// Why the hub did not accept a registration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -82,19 +82,19 @@ pub struct Adopted {
 #[async_trait]
 pub trait Agent: Send + Sync + 'static {
     /// Registers or updates a dataset on the hub. Returns its name there.
-    async fn offer(&self, offer: &Offer) -> Result<String, Refusal>;
+    async fn offer(&self, registration: &DatasetRegistration) -> Result<String, Refusal>;
 
     /// Registers or updates an operation on the hub. Returns its status.
-    async fn operate(&self, offer: &OperationOffer) -> Result<Value, Refusal>;
+    async fn operate(&self, registration: &OperationRegistration) -> Result<Value, Refusal>;
 
     /// Sends the cluster's full list of datasets and operations (the latter by hub name). The hub deregisters the rest.
-    async fn keep_offers(&self, names: &[Named], operations: &[Named]) -> Result<(), Refusal>;
+    async fn keep_offers(&self, names: &[NamespacedName], operations: &[NamespacedName]) -> Result<(), Refusal>;
 
     /// The status of each dataset assigned to the cluster, by hub name; `None` before the first contact with a hub.
-    fn dataset_states(&self) -> Option<BTreeMap<Named, DatasetState>>;
+    fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>>;
 
     /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
-    fn note_adopted(&self, dataset: Named, reported: Option<Adopted>);
+    fn note_adopted(&self, dataset: NamespacedName, reported: Option<Adopted>);
 
     /// The external engines that may run in the cluster.
     fn engines(&self) -> EnabledEngines;

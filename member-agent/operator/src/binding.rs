@@ -51,7 +51,7 @@ impl Context {
         if spec.csi.is_none_or(|csi| dataset_of(&csi.volume_handle) != dataset_of(handle))
             || claim_phase == Some("Lost")
         {
-            return self.withdraw(dataset).await.map(|()| Binding::Pending);
+            return self.unbind(dataset).await.map(|()| Binding::Pending);
         }
         if claim_phase == Some("Bound") {
             return Ok(Binding::Bound);
@@ -64,9 +64,9 @@ impl Context {
             }
             // Not earlier: a claim whose volume the volume controller has not seen waits for its next resync.
             (Some("Available"), None) => {
-                let wanted = Patch::Apply(dataset::claim(dataset, &volume.name_any()));
+                let desired = Patch::Apply(dataset::claim(dataset, &volume.name_any()));
                 self.claims_api(dataset)
-                    .patch(&meta.name, &apply_params(), &wanted)
+                    .patch(&meta.name, &apply_params(), &desired)
                     .await
                     .map_err(Error::api("create the claim"))?;
             }
@@ -89,7 +89,7 @@ impl Context {
     }
 
     /// Deletes the claim and the volume of a Dataset. Pods that read keep both until they end.
-    pub(crate) async fn withdraw(&self, dataset: &Dataset) -> Result<(), Error> {
+    pub(crate) async fn unbind(&self, dataset: &Dataset) -> Result<(), Error> {
         if let Some(claim) = self.claim_for(dataset) {
             delete_by_uid(&self.claims_api(dataset), &claim, "delete the claim").await?;
         }
@@ -147,8 +147,8 @@ impl Context {
         // Without force, the apply cannot take over another manager's or another dataset's volume.
         let carefully = PatchParams::apply(MANAGER);
         let make = async |name: &str| {
-            let wanted = dataset::volume(dataset, name, handle, &self.driver);
-            volumes.patch(name, &carefully, &Patch::Apply(wanted)).await.map(drop)
+            let desired = dataset::volume(dataset, name, handle, &self.driver);
+            volumes.patch(name, &carefully, &Patch::Apply(desired)).await.map(drop)
         };
         let made = match make(&first).await {
             Err(kube::Error::Api(status)) if [409, 422].contains(&status.code) => make(&second).await,

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::context::{Context, REREGISTER_INTERVAL, apply_params, delete, read};
 use crate::dataset::{MANAGED_BY, MANAGER, is_from_hub};
 use crate::error::Error;
-use crate::webhook::sidecar::{GIVEN, Sidecar};
+use crate::webhook::sidecar::{INJECTED_VOLUMES, Sidecar};
 
 /// The label of the pods, with the name of their Dataset.
 const CLAIMS_OF: &str = "fluvial.io/claims-of";
@@ -58,7 +58,7 @@ fn deployment(dataset: &Dataset, folders: &BTreeSet<Uri>, pod: &Sidecar) -> Valu
         json!({ "name": volume(index), "persistentVolumeClaim": { "claimName": claim, "readOnly": true } })
     });
     let volumes: Vec<Value> = claimed.chain([pod.volume(), empty("work"), empty("temporary")]).collect();
-    let given = [(GIVEN, "/given", true), ("work", "/work", false), ("temporary", "/tmp", false)];
+    let given = [(INJECTED_VOLUMES, "/given", true), ("work", "/work", false), ("temporary", "/tmp", false)];
     let given = given.map(|(name, path, only)| json!({ "name": name, "mountPath": path, "readOnly": only }));
     let read = claims.iter().enumerate().map(
         |(index, claim)| json!({ "name": volume(index), "mountPath": format!("/claims/{claim}"), "readOnly": true }),
@@ -134,14 +134,14 @@ impl Context {
             return Ok(());
         }
         let Some(pod) = self.agent.sidecar() else { return Ok(()) };
-        let wanted = deployment(dataset, &folders, &pod);
-        let is_there = |(known, at): &(Value, Instant)| *known == wanted && at.elapsed() < REREGISTER_INTERVAL;
+        let desired = deployment(dataset, &folders, &pod);
+        let is_there = |(known, at): &(Value, Instant)| *known == desired && at.elapsed() < REREGISTER_INTERVAL;
         if exporters().get(&key).is_some_and(is_there) {
             return Ok(());
         }
-        let applied = deployments.patch(&exporter_name(&meta.name), &apply_params(), &Patch::Apply(&wanted)).await;
+        let applied = deployments.patch(&exporter_name(&meta.name), &apply_params(), &Patch::Apply(&desired)).await;
         applied.map_err(Error::api("apply the Deployment for the claims of a Dataset"))?;
-        exporters().insert(key, (wanted, Instant::now()));
+        exporters().insert(key, (desired, Instant::now()));
         Ok(())
     }
 }

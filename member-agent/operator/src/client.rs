@@ -15,7 +15,7 @@ use tower::timeout::TimeoutLayer;
 /// server for minutes.
 const ANSWER: Duration = Duration::from_secs(60);
 /// Read timeout for dead connections. Watches request a shorter duration and then restart.
-const SILENCE: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A client for the API server of `config`.
 ///
@@ -35,7 +35,7 @@ pub fn choose_proxy(config: &mut Config) {
     let named = environment(["HTTPS_PROXY", "https_proxy"]).and_then(|named| named.parse::<Uri>().ok());
     let exceptions = environment(["NO_PROXY", "no_proxy"]).unwrap_or_default();
     // A proxy set in the kubeconfig applies to every address.
-    if named.as_ref() == Some(&proxy) && !goes_by_proxy(&config.cluster_url, &exceptions) {
+    if named.as_ref() == Some(&proxy) && !uses_proxy(&config.cluster_url, &exceptions) {
         return;
     }
     // `proxy:3128` means HTTP.
@@ -44,7 +44,7 @@ pub fn choose_proxy(config: &mut Config) {
 }
 
 /// Whether an environment proxy applies to `address`, given the `NO_PROXY` list.
-fn goes_by_proxy(address: &Uri, exceptions: &str) -> bool {
+fn uses_proxy(address: &Uri, exceptions: &str) -> bool {
     let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_near = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     let matcher = Matcher::builder().all("http://proxy").no(exceptions).build();
@@ -54,7 +54,7 @@ fn goes_by_proxy(address: &Uri, exceptions: &str) -> bool {
 /// The deadline covers only the start of the response, so watches can last longer.
 fn answered_within(deadline: Duration, mut config: Config) -> Result<Client, kube::Error> {
     choose_proxy(&mut config);
-    config.read_timeout = Some(SILENCE);
+    config.read_timeout = Some(IDLE_TIMEOUT);
     Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer::new(deadline)).build())
 }
 
@@ -77,7 +77,7 @@ mod tests {
             ("https://10.1.2.3:7461", "10.0.0.0/8", false),
             ("https://hub.example:7461", "*", false),
         ] {
-            assert_eq!(goes_by_proxy(&address.parse().unwrap(), exceptions), expected, "{address} {exceptions}");
+            assert_eq!(uses_proxy(&address.parse().unwrap(), exceptions), expected, "{address} {exceptions}");
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_model::kinds::{Dataset, OperationKind};
-use fluvial_model::offer::Offer;
+use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::resource::Resource as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -19,14 +19,14 @@ use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::agent::{Agent, DatasetState, Named};
+use crate::agent::{Agent, DatasetState, NamespacedName};
 use crate::dataset::{Binding, MANAGER};
 use crate::error::Error;
 use crate::follow::Informer;
 use crate::service::Service;
 
 /// Datasets reconciled concurrently.
-pub(crate) const AT_ONCE: u16 = 16;
+pub(crate) const CONCURRENCY: u16 = 16;
 /// Interval for re-registering an unchanged dataset.
 pub(crate) const REREGISTER_INTERVAL: Duration = Duration::from_secs(600);
 /// Retry delay after a hub or API server error.
@@ -35,8 +35,8 @@ pub(crate) const RETRY: Duration = Duration::from_secs(5);
 pub(crate) const RECHECK: Duration = Duration::from_secs(15);
 
 /// The last registration and its result.
-pub(crate) struct Offered {
-    pub(crate) offer: Offer,
+pub(crate) struct LastRegistration {
+    pub(crate) offer: DatasetRegistration,
     pub(crate) name: String,
     pub(crate) at: Instant,
 }
@@ -55,20 +55,20 @@ pub(crate) struct Context {
     pub(crate) volumes: Informer<PersistentVolume>,
     pub(crate) claims: Informer<PersistentVolumeClaim>,
     /// Dataset status by hub name; `None` before the first contact with a hub.
-    pub(crate) dataset_states: watch::Sender<Option<Arc<BTreeMap<Named, DatasetState>>>>,
+    pub(crate) dataset_states: watch::Sender<Option<Arc<BTreeMap<NamespacedName, DatasetState>>>>,
     /// Registrations by the Dataset's name in the cluster.
-    pub(crate) offers: Mutex<HashMap<Named, Offered>>,
+    pub(crate) registrations: Mutex<HashMap<NamespacedName, LastRegistration>>,
     /// Each Dataset's exporter Deployment, and when it was applied.
-    pub(crate) exporters: Mutex<HashMap<Named, (Value, Instant)>>,
+    pub(crate) exporters: Mutex<HashMap<NamespacedName, (Value, Instant)>>,
     /// Datasets that reference others, with their targets.
-    pub(crate) references: Mutex<BTreeMap<Named, DatasetReference>>,
+    pub(crate) references: Mutex<BTreeMap<NamespacedName, DatasetReference>>,
     /// Recent status writes by uid, which the informer cache may not show yet.
     pub(crate) recent_statuses: Mutex<HashMap<String, (Value, Instant)>>,
     /// Wakes the controller.
     pub(crate) news: mpsc::Sender<ObjectRef<DynamicObject>>,
     /// Read-locked during a registration and write-locked while sending the full list, so that the hub does not
     /// deregister something in flight.
-    pub(crate) offering: tokio::sync::RwLock<()>,
+    pub(crate) registration_lock: tokio::sync::RwLock<()>,
 }
 
 /// Converts a cluster object into the model's Dataset.
@@ -140,7 +140,7 @@ impl Operations {
 /// A reference's target, and whether it is served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DatasetReference {
-    pub(crate) of: Named,
+    pub(crate) of: NamespacedName,
     pub(crate) is_served: bool,
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use fluvial_model::engines;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetStatus};
-use fluvial_model::offer::Offer;
+use fluvial_model::registration::DatasetRegistration;
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -24,21 +24,21 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::agent::{DatasetState, Named, Refusal};
+use crate::agent::{DatasetState, NamespacedName, Refusal};
 use crate::context::{
-    AT_ONCE, Context, DatasetReference, Offered, RECHECK, REREGISTER_INTERVAL, RETRY, apply_params, check_again,
-    claimed_by, now, read, waits,
+    CONCURRENCY, Context, DatasetReference, LastRegistration, RECHECK, REREGISTER_INTERVAL, RETRY, apply_params,
+    check_again, claimed_by, now, read, waits,
 };
 use crate::dataset::{self, Binding, FROM_HUB, Inputs, is_from_hub};
 use crate::engine_choice::Choice;
 use crate::error::Error;
-use crate::follow::{Touched, reference};
+use crate::follow::{ChangeStream, reference};
 use crate::runtime::{self, Runtime};
 use crate::service::Service;
 use crate::shared;
 
 /// How long the informer cache may take to show a status write.
-const MOMENT: Duration = Duration::from_secs(2);
+const INFORMER_LAG: Duration = Duration::from_secs(2);
 /// The number of remembered status writes at which expired ones are pruned.
 const MAX_RECENT_WRITES: usize = 1000;
 
@@ -61,52 +61,53 @@ impl Context {
         let named = (meta.namespace.clone(), meta.name.clone());
         let mut spec = dataset.spec.clone();
         spec.runtimes = runtime.cloned().into_iter().collect();
-        let offer = Offer::new(meta, spec);
+        let offer = DatasetRegistration::new(meta, spec);
         let dataset_states = self.dataset_states();
-        let is_fresh = |known: &Offered| {
+        let is_fresh = |known: &LastRegistration| {
             // With a runtime it has a scan or a cache here, unless it was deleted on the hub.
             let is_lost = runtime.is_some() && !dataset_states.contains_key(&(named.0.clone(), known.name.clone()));
             known.at.elapsed() < if is_lost { RETRY } else { REREGISTER_INTERVAL }
         };
-        let known = |offers: &HashMap<Named, Offered>| {
-            let known = offers.get(&named).filter(|known| known.offer == offer && is_fresh(known));
+        let known = |registrations: &HashMap<NamespacedName, LastRegistration>| {
+            let known = registrations.get(&named).filter(|known| known.offer == offer && is_fresh(known));
             known.map(|known| known.name.clone())
         };
-        if let Some(name) = known(&self.offers()) {
+        if let Some(name) = known(&self.registrations()) {
             return Ok(name);
         }
-        let _offering = self.offering.read().await;
+        let _guard = self.registration_lock.read().await;
         let name = self.agent.offer(&offer).await?;
-        self.offers().insert(named, Offered { offer, name: name.clone(), at: Instant::now() });
+        self.registrations().insert(named, LastRegistration { offer, name: name.clone(), at: Instant::now() });
         Ok(name)
     }
 
-    fn offers(&self) -> std::sync::MutexGuard<'_, HashMap<Named, Offered>> {
-        self.offers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn registrations(&self) -> std::sync::MutexGuard<'_, HashMap<NamespacedName, LastRegistration>> {
+        self.registrations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn references(&self) -> std::sync::MutexGuard<'_, BTreeMap<Named, DatasetReference>> {
+    pub(crate) fn references(&self) -> std::sync::MutexGuard<'_, BTreeMap<NamespacedName, DatasetReference>> {
         self.references.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Forgets the registrations not in `kept`, which must be sorted.
-    pub(crate) fn forget_offers_but(&self, kept: &[Named]) {
-        self.offers().retain(|named, _| kept.binary_search(named).is_ok());
+    pub(crate) fn retain_registrations(&self, kept: &[NamespacedName]) {
+        self.registrations().retain(|named, _| kept.binary_search(named).is_ok());
     }
 
-    pub(crate) fn dataset_states(&self) -> Arc<BTreeMap<Named, DatasetState>> {
+    pub(crate) fn dataset_states(&self) -> Arc<BTreeMap<NamespacedName, DatasetState>> {
         self.dataset_states.borrow().clone().unwrap_or_default()
     }
 
     /// Maps hub names to names in the cluster.
-    pub(crate) fn called(&self) -> HashMap<Named, Named> {
-        let offers = self.offers();
-        offers.iter().map(|(named, offered)| ((named.0.clone(), offered.name.clone()), named.clone())).collect()
+    pub(crate) fn called(&self) -> HashMap<NamespacedName, NamespacedName> {
+        let registrations = self.registrations();
+        registrations.iter().map(|(named, offered)| ((named.0.clone(), offered.name.clone()), named.clone())).collect()
     }
 
     /// A dataset's hub name, if known.
-    pub(crate) fn known_as(&self, namespace: &str, name: &str) -> Option<String> {
-        let offered = self.offers().get(&(namespace.to_owned(), name.to_owned())).map(|offered| offered.name.clone());
+    pub(crate) fn hub_name_of(&self, namespace: &str, name: &str) -> Option<String> {
+        let offered =
+            self.registrations().get(&(namespace.to_owned(), name.to_owned())).map(|offered| offered.name.clone());
         let brought = || {
             let object = self.datasets.get(&reference(&self.kind, namespace, name))?;
             object.labels().contains_key(FROM_HUB).then(|| name.to_owned())
@@ -165,7 +166,7 @@ impl Context {
         let dataset_states = self.dataset_states();
         let dataset_state =
             known_as.as_ref().ok().and_then(|name| dataset_states.get(&(meta.namespace.clone(), name.clone())));
-        let (showing, now) = (self.shown_by(&meta.namespace, &meta.name), now());
+        let (showing, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
         let served = showing.iter().filter(|(_, is_served)| *is_served);
         let shown_by: Vec<String> = served.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect();
         let (known, shown_by) = (known_as.as_deref(), shown_by.as_slice());
@@ -180,7 +181,7 @@ impl Context {
             now,
         };
         let mut binding = Binding::Pending;
-        let mut again = known_as.as_ref().err().map_or(REREGISTER_INTERVAL, offer_again);
+        let mut again = known_as.as_ref().err().map_or(REREGISTER_INTERVAL, reregister);
         if let Ok(name) = &known_as
             && inputs.is_served()
         {
@@ -190,7 +191,7 @@ impl Context {
             // A claim in use outlives its runtime: if it were terminating, no new pod could start under the next runtime.
             again = again.min(RECHECK);
         } else {
-            self.withdraw(&dataset).await?;
+            self.unbind(&dataset).await?;
         }
         let inputs = Inputs { binding: &binding, ..inputs };
         if let Some(pause) = inputs.may_wait() {
@@ -253,19 +254,19 @@ impl Context {
             Err(refusal) => refusal,
         };
         tracing::warn!(meta.namespace, meta.name, %refusal, "a Dataset in the cluster is not registered with the hub");
-        Action::requeue(offer_again(&refusal))
+        Action::requeue(reregister(&refusal))
     }
 
     /// Whether this status was just written to the object.
     fn recently_written(&self, uid: &str, status: &Value) -> bool {
         let reported = self.recent_statuses.lock().unwrap_or_else(PoisonError::into_inner);
-        reported.get(uid).is_some_and(|(last, at)| last == status && at.elapsed() < MOMENT)
+        reported.get(uid).is_some_and(|(last, at)| last == status && at.elapsed() < INFORMER_LAG)
     }
 
     fn record_status_write(&self, uid: String, status: Value) {
         let mut reported = self.recent_statuses.lock().unwrap_or_else(PoisonError::into_inner);
         if reported.len() >= MAX_RECENT_WRITES {
-            reported.retain(|_, (_, at)| at.elapsed() < MOMENT);
+            reported.retain(|_, (_, at)| at.elapsed() < INFORMER_LAG);
         }
         reported.insert(uid, (status, Instant::now()));
     }
@@ -300,28 +301,28 @@ impl Context {
 }
 
 /// The retry delay after a failed registration.
-fn offer_again(refusal: &Refusal) -> Duration {
+fn reregister(refusal: &Refusal) -> Duration {
     if matches!(refusal, Refusal::Final(_)) { RECHECK * 2 } else { RETRY }
 }
 
 /// What wakes the controller.
 pub(crate) struct Triggers {
-    pub(crate) datasets: Touched<DynamicObject>,
-    pub(crate) runtimes: Vec<(ApiResource, Touched<DynamicObject>)>,
-    pub(crate) volumes: Touched<PersistentVolume>,
-    pub(crate) claims: Touched<PersistentVolumeClaim>,
+    pub(crate) datasets: ChangeStream<DynamicObject>,
+    pub(crate) runtimes: Vec<(ApiResource, ChangeStream<DynamicObject>)>,
+    pub(crate) volumes: ChangeStream<PersistentVolume>,
+    pub(crate) claims: ChangeStream<PersistentVolumeClaim>,
 }
 
 /// Runs the Dataset controller.
 pub(crate) async fn run(
     context: Arc<Context>,
     triggers: Triggers,
-    news: impl Stream<Item = ObjectRef<DynamicObject>> + Send + 'static,
+    changes: impl Stream<Item = ObjectRef<DynamicObject>> + Send + 'static,
 ) {
     let kind = context.kind.clone();
     let mut controller = Controller::for_stream_with(triggers.datasets, context.datasets.store(), kind.clone())
-        .with_config(Config::default().concurrency(AT_ONCE))
-        .reconcile_on(news);
+        .with_config(Config::default().concurrency(CONCURRENCY))
+        .reconcile_on(changes);
     for (runtime, touched) in triggers.runtimes {
         let kind = kind.clone();
         let same_name = move |object: DynamicObject| {

@@ -1,4 +1,4 @@
-//! ⑤ CustomResourceDefinitions: what an API server is told of our kinds, made from the model's table of kinds.
+//! ⑤ CustomResourceDefinitions: generated from the model's table of kinds.
 //!
 //! Invariant: whatever Fluid's own definitions accept is accepted, and kept. Where Fluid fills in a value, it is filled in
 //! here, too.

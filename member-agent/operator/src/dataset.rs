@@ -33,7 +33,7 @@ const CLASS: &str = "fluid";
 /// The one condition that says whether pods can read.
 const READY: &str = "Ready";
 /// Length of the uid suffix that disambiguates volume names.
-const OF_UID: usize = 8;
+const UID_SUFFIX_LENGTH: usize = 8;
 
 /// How long a Dataset counts as new.
 const NEW: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ pub enum Binding {
 
 impl Binding {
     /// Why new pods cannot use the claim: phase, reason and message.
-    pub(crate) fn obstacle(&self, claim: &str) -> Option<(DatasetPhase, (String, String))> {
+    pub(crate) fn claim_blocker(&self, claim: &str) -> Option<(DatasetPhase, (String, String))> {
         let (phase, reason, message) = match self {
             Self::Bound => return None,
             Self::Pending => (DatasetPhase::NotBound, CLAIM_PENDING, format!("the claim \"{claim}\" is not bound yet")),
@@ -155,7 +155,7 @@ pub(crate) fn is_left_over(object: &ObjectMeta, uid: &str) -> bool {
 pub fn volume_names(dataset: &Dataset) -> [String; 2] {
     let meta = &dataset.metadata;
     let name = format!("{}-{}", meta.namespace, meta.name);
-    let second = format!("{name}-{}", meta.uid.get(..OF_UID).unwrap_or_default());
+    let second = format!("{name}-{}", meta.uid.get(..UID_SUFFIX_LENGTH).unwrap_or_default());
     [name, second]
 }
 
@@ -221,7 +221,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     let down = down.map(|engine| format!("{} is not ready: {}", engine.name, engine.message));
     let (phase, (reason, message)) = match known_as {
         _ if down.is_some() => (DatasetPhase::NotBound, reported(ENGINE_NOT_READY, down.unwrap_or_default())),
-        _ if inputs.is_served() => binding.obstacle(&meta.name).unwrap_or_else(|| {
+        _ if inputs.is_served() => binding.claim_blocker(&meta.name).unwrap_or_else(|| {
             // Another cluster may be able to scan a dataset of the hub.
             match (problem.filter(|_| !inputs.is_from_hub()), held.and_then(|held| held.problem.as_ref())) {
                 (Some(problem), _) => {
@@ -344,7 +344,7 @@ pub(crate) mod tests {
     }
 
     /// Phase, and the reason of the one condition.
-    fn judged(
+    fn phase_and_reason(
         dataset: &Dataset,
         runtime: Option<&BoundRuntime>,
         known_as: Result<&str, &Refusal>,
@@ -382,18 +382,18 @@ pub(crate) mod tests {
         empty.spec.mounts.clear();
         use DatasetPhase::{Bound, Failed, NotBound};
         for (found, expected) in [
-            (judged(&plain, alluxio, Ok("set"), Some(&ready)), (Bound, "Served")),
-            (judged(&brought, None, Ok("set"), Some(&ready)), (Bound, "Served")),
-            (judged(&plain, None, Ok("set"), Some(&ready)), (NotBound, "NoRuntime")),
-            (judged(&plain, alluxio, Err(&away), None), (NotBound, "HubAway")),
-            (judged(&plain, alluxio, Err(&refused), None), (Failed, "Refused")),
-            (judged(&plain, alluxio, Ok("set"), None), (NotBound, "Listing")),
-            (judged(&empty, alluxio, Ok("set"), None), (Failed, "NoMounts")),
-            (judged(&plain, alluxio, Ok("set"), Some(&stale(true))), (Bound, "SourceUnreadable")),
-            (judged(&plain, alluxio, Ok("set"), Some(&stale(false))), (Failed, "SourceUnreadable")),
-            (judged(&foreign, alluxio, Ok("set"), None), (Failed, "Unsupported")),
-            (judged(&plain, alluxio, Ok("set"), Some(&broken(true))), (NotBound, "SourceUnreadable")),
-            (judged(&plain, alluxio, Ok("set"), Some(&broken(false))), (Failed, "SourceUnreadable")),
+            (phase_and_reason(&plain, alluxio, Ok("set"), Some(&ready)), (Bound, "Served")),
+            (phase_and_reason(&brought, None, Ok("set"), Some(&ready)), (Bound, "Served")),
+            (phase_and_reason(&plain, None, Ok("set"), Some(&ready)), (NotBound, "NoRuntime")),
+            (phase_and_reason(&plain, alluxio, Err(&away), None), (NotBound, "HubAway")),
+            (phase_and_reason(&plain, alluxio, Err(&refused), None), (Failed, "Refused")),
+            (phase_and_reason(&plain, alluxio, Ok("set"), None), (NotBound, "Listing")),
+            (phase_and_reason(&empty, alluxio, Ok("set"), None), (Failed, "NoMounts")),
+            (phase_and_reason(&plain, alluxio, Ok("set"), Some(&stale(true))), (Bound, "SourceUnreadable")),
+            (phase_and_reason(&plain, alluxio, Ok("set"), Some(&stale(false))), (Failed, "SourceUnreadable")),
+            (phase_and_reason(&foreign, alluxio, Ok("set"), None), (Failed, "Unsupported")),
+            (phase_and_reason(&plain, alluxio, Ok("set"), Some(&broken(true))), (NotBound, "SourceUnreadable")),
+            (phase_and_reason(&plain, alluxio, Ok("set"), Some(&broken(false))), (Failed, "SourceUnreadable")),
         ] {
             assert_eq!(found, (expected.0, expected.1.to_owned()));
         }
@@ -402,7 +402,7 @@ pub(crate) mod tests {
     #[test]
     fn status_has_numeric_and_text_sizes_and_is_idempotent() {
         let (mut dataset, ready) = (dataset(), ready());
-        let say = |dataset: &Dataset, second| {
+        let status_at = |dataset: &Dataset, second| {
             let now = Timestamp::from_second(second).unwrap();
             let dataset_state = Some(&ready);
             let shown_by = &["a/b".to_owned()];
@@ -418,11 +418,11 @@ pub(crate) mod tests {
                 now,
             })
         };
-        let reported = say(&dataset, 0);
+        let reported = status_at(&dataset, 0);
         assert_eq!((reported.total_bytes, reported.ufs_total.as_str()), (2048, "2.00KiB"));
         assert_eq!((reported.files, reported.file_num.as_str()), (3, "3"));
         dataset.status = Some(reported.clone());
-        assert_eq!(say(&dataset, 60), reported);
+        assert_eq!(status_at(&dataset, 60), reported);
     }
 
     #[test]

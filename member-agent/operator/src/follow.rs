@@ -22,16 +22,16 @@ use tokio::time::Instant;
 use crate::dataset::{MANAGED_BY, MANAGER};
 
 /// Seconds to pause per second of a full pass, which limits such passes to a tenth of a core.
-const REST: u32 = 10;
+const PAUSE_FACTOR: u32 = 10;
 
-/// The debounce delay after a full pass that started at `began`; at least `gather`.
-pub(crate) fn debounce(began: Instant, gather: Duration) -> Duration {
-    gather.max(began.elapsed() * REST)
+/// The debounce delay after a full pass that started at `started`; at least `gather`.
+pub(crate) fn debounce(started: Instant, gather: Duration) -> Duration {
+    gather.max(started.elapsed() * PAUSE_FACTOR)
 }
 
 /// A stream of changed and deleted objects. It carries no errors: a controller backs off all its triggers after each,
 /// so a one-second API outage would stall it for minutes.
-pub(crate) type Touched<K> = BoxStream<'static, watcher::Result<K>>;
+pub(crate) type ChangeStream<K> = BoxStream<'static, watcher::Result<K>>;
 
 /// The informer cache of one kind.
 #[derive(Clone)]
@@ -78,7 +78,7 @@ where
 }
 
 /// Watches a kind. The cache fills only while the stream is polled.
-pub(crate) fn follow<K>(api: Api<K>, kind: K::DynamicType, config: watcher::Config) -> (Informer<K>, Touched<K>)
+pub(crate) fn follow<K>(api: Api<K>, kind: K::DynamicType, config: watcher::Config) -> (Informer<K>, ChangeStream<K>)
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     K::DynamicType: Eq + Hash + Clone + Debug + Send + Sync,
@@ -92,7 +92,7 @@ fn follow_part<K>(
     kind: K::DynamicType,
     config: watcher::Config,
     strip: fn(&mut K),
-) -> (Informer<K>, Touched<K>)
+) -> (Informer<K>, ChangeStream<K>)
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     K::DynamicType: Eq + Hash + Clone + Debug + Send + Sync,
@@ -109,7 +109,7 @@ where
 fn remember<K>(
     kind: K::DynamicType,
     events: impl Stream<Item = watcher::Result<watcher::Event<K>>> + Send + 'static,
-) -> (Informer<K>, Touched<K>)
+) -> (Informer<K>, ChangeStream<K>)
 where
     K: Resource + Clone + Send + Sync + 'static,
     K::DynamicType: Eq + Hash + Clone + Send + Sync,
@@ -149,19 +149,19 @@ fn ours() -> watcher::Config {
     watcher::Config::default().labels(&format!("{MANAGED_BY}={MANAGER}"))
 }
 
-pub(crate) fn volumes(client: &Client) -> (Informer<PersistentVolume>, Touched<PersistentVolume>) {
+pub(crate) fn volumes(client: &Client) -> (Informer<PersistentVolume>, ChangeStream<PersistentVolume>) {
     follow(Api::all(client.clone()), (), ours())
 }
 
 /// All nodes: their names, labels and taints.
-pub(crate) fn nodes(client: &Client) -> (Informer<Node>, Touched<Node>) {
+pub(crate) fn nodes(client: &Client) -> (Informer<Node>, ChangeStream<Node>) {
     follow_part(Api::all(client.clone()), (), watcher::Config::default(), |node: &mut Node| {
         node.status = None;
         node.metadata.annotations = None;
     })
 }
 
-pub(crate) fn claims(client: &Client) -> (Informer<PersistentVolumeClaim>, Touched<PersistentVolumeClaim>) {
+pub(crate) fn claims(client: &Client) -> (Informer<PersistentVolumeClaim>, ChangeStream<PersistentVolumeClaim>) {
     follow(Api::all(client.clone()), (), ours())
 }
 

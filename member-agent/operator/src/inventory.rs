@@ -16,19 +16,19 @@ use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::agent::Named;
+use crate::agent::NamespacedName;
 use crate::context::{Context, apply_params, claimed_by, delete};
 use crate::dataset::{FROM_HUB, MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::follow::{debounce, reference};
-use crate::offered;
+use crate::hub_operations;
 use crate::service::Service;
 
 /// The cluster's Datasets, and the hub names of its operations.
-type Offered = (Vec<Named>, Vec<Named>);
+type Inventory = (Vec<NamespacedName>, Vec<NamespacedName>);
 
 /// Debounce delay.
-const GATHER: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Resync interval.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Retry delay after a failed hub call.
@@ -39,17 +39,17 @@ pub(crate) async fn follow(context: Arc<Context>) {
     let mut changes = context.agent.changes();
     let mut engines = context.agent.engines();
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         let (before, now) = (context.dataset_states(), context.agent.dataset_states().map(Arc::new));
         // The first contact with a hub is a change even if nothing is assigned.
-        let is_heard = now.is_some() != context.dataset_states.borrow().is_some();
+        let is_delivered = now.is_some() != context.dataset_states.borrow().is_some();
         let current = now.clone().unwrap_or_default();
         let changed = current.keys().chain(before.keys()).filter(|name| current.get(*name) != before.get(*name));
-        let changed: BTreeSet<&Named> = changed.collect();
-        if is_heard || !changed.is_empty() {
+        let changed: BTreeSet<&NamespacedName> = changed.collect();
+        if is_delivered || !changed.is_empty() {
             context.dataset_states.send_replace(now);
         }
-        let pause = debounce(began, GATHER);
+        let pause = debounce(started, DEBOUNCE);
         if !changed.is_empty() {
             let called = context.called();
             for name in changed {
@@ -81,7 +81,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
     let mut reported = None;
     let mut dataset_states = context.dataset_states.subscribe();
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         dataset_states.borrow_and_update();
         if let Err(error) = compare(&context, &mut reported).await {
             tracing::warn!(
@@ -89,12 +89,12 @@ pub(crate) async fn keep(context: Arc<Context>) {
                 "failed to compare hub and cluster; trying again soon"
             );
         }
-        let pause = debounce(began, GATHER);
-        let look_again = if reported.is_some() { RESYNC_INTERVAL } else { RETRY };
+        let pause = debounce(started, DEBOUNCE);
+        let recheck = if reported.is_some() { RESYNC_INTERVAL } else { RETRY };
         tokio::select! {
             // The context owns the sender, so the channel cannot close.
             Ok(()) = dataset_states.changed() => tokio::time::sleep(pause).await,
-            () = tokio::time::sleep(look_again) => reported = None,
+            () = tokio::time::sleep(recheck) => reported = None,
             () = lost(&context) => {}
         }
     }
@@ -108,11 +108,11 @@ async fn lost(context: &Context) {
     };
     let before = uids();
     loop {
-        let began = Instant::now();
+        let started = Instant::now();
         if !before.is_subset(&uids()) {
             return;
         }
-        tokio::time::sleep(debounce(began, GATHER)).await;
+        tokio::time::sleep(debounce(started, DEBOUNCE)).await;
     }
 }
 
@@ -120,18 +120,18 @@ fn operations_of(context: &Context) -> Vec<Arc<DynamicObject>> {
     context.operations.offered().flat_map(|operations| operations.state()).collect()
 }
 
-fn named(object: &DynamicObject) -> Named {
+fn named(object: &DynamicObject) -> NamespacedName {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
-async fn compare(context: &Context, reported: &mut Option<Offered>) -> Result<(), Error> {
+async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<(), Error> {
     send_inventory(context, reported).await;
     if context.service == Service::Fluids {
         return Ok(());
     }
     clear_volumes(context).await?;
     let Some(dataset_states) = context.dataset_states.borrow().clone() else { return Ok(()) };
-    let brought: HashMap<Named, Arc<DynamicObject>> = {
+    let brought: HashMap<NamespacedName, Arc<DynamicObject>> = {
         let all = context.datasets.state();
         all.into_iter().map(|object| (named(&object), object)).collect()
     };
@@ -147,27 +147,29 @@ async fn compare(context: &Context, reported: &mut Option<Offered>) -> Result<()
             dataset_states.get(&name).is_some_and(|dataset_state| dataset_state.cache.as_ref().is_some_and(|c| !c.own));
         if object.labels().contains_key(FROM_HUB) && !placed {
             let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &name.0, &context.kind);
-            delete(&datasets, &name.1, "delete a Dataset that the hub has taken away").await?;
+            delete(&datasets, &name.1, "delete a Dataset that the hub has unassigned").await?;
         }
     }
     Ok(())
 }
 
 /// Sends the hub the full list if something was deleted. Additions are registered individually.
-async fn send_inventory(context: &Context, reported: &mut Option<Offered>) {
+async fn send_inventory(context: &Context, reported: &mut Option<Inventory>) {
     if let Some(before) = reported {
-        let now = offered_by(context);
-        let is_there = |before: &[Named], now: &[Named]| before.iter().all(|named| now.binary_search(named).is_ok());
+        let now = inventory_of(context);
+        let is_there = |before: &[NamespacedName], now: &[NamespacedName]| {
+            before.iter().all(|named| now.binary_search(named).is_ok())
+        };
         if is_there(&before.0, &now.0) && is_there(&before.1, &now.1) {
             *before = now;
             return;
         }
     }
-    let _no_offers = context.offering.write().await;
-    let offered = offered_by(context);
+    let _guard = context.registration_lock.write().await;
+    let offered = inventory_of(context);
     match context.agent.keep_offers(&offered.0, &offered.1).await {
         Ok(()) => {
-            context.forget_offers_but(&offered.0);
+            context.retain_registrations(&offered.0);
             *reported = Some(offered);
         }
         Err(refusal) => {
@@ -178,11 +180,12 @@ async fn send_inventory(context: &Context, reported: &mut Option<Offered>) {
 }
 
 /// The sorted Datasets and operations that the cluster registers with the hub.
-fn offered_by(context: &Context) -> Offered {
+fn inventory_of(context: &Context) -> Inventory {
     let own = |object: &Arc<DynamicObject>| !object.labels().contains_key(FROM_HUB);
-    let mut names: Vec<Named> = context.datasets.state().iter().filter(|o| own(o)).map(|o| named(o)).collect();
+    let mut names: Vec<NamespacedName> = context.datasets.state().iter().filter(|o| own(o)).map(|o| named(o)).collect();
     names.sort_unstable();
-    let mut operations: Vec<Named> = operations_of(context).iter().map(|object| offered::called(object)).collect();
+    let mut operations: Vec<NamespacedName> =
+        operations_of(context).iter().map(|object| hub_operations::called(object)).collect();
     operations.sort_unstable();
     (names, operations)
 }
@@ -199,9 +202,14 @@ async fn clear_volumes(context: &Context) -> Result<(), Error> {
 }
 
 /// Creates the local Dataset for one placed by the hub, if its namespace exists.
-async fn make(client: &Client, context: &Context, (namespace, name): &Named, cache: &CacheWork) -> Result<(), Error> {
-    let there = Api::<Namespace>::all(client.clone()).get_opt(namespace).await;
-    if there.map_err(Error::api("look for the namespace"))?.is_none() {
+async fn make(
+    client: &Client,
+    context: &Context,
+    (namespace, name): &NamespacedName,
+    cache: &CacheWork,
+) -> Result<(), Error> {
+    let existing = Api::<Namespace>::all(client.clone()).get_opt(namespace).await;
+    if existing.map_err(Error::api("look for the namespace"))?.is_none() {
         tracing::warn!(
             namespace,
             name,
@@ -212,7 +220,7 @@ async fn make(client: &Client, context: &Context, (namespace, name): &Named, cac
     let mount = |source: &fluvial_model::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
     let access = if cache.homes.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
-    let wanted = json!({
+    let desired = json!({
         "apiVersion": context.kind.api_version, "kind": context.kind.kind,
         "metadata": {
             "namespace": namespace, "name": name, "labels": { MANAGED_BY: MANAGER, FROM_HUB: "true" },
@@ -220,6 +228,6 @@ async fn make(client: &Client, context: &Context, (namespace, name): &Named, cac
         "spec": { "mounts": mounts, "accessModes": [access] },
     });
     let datasets = Api::<DynamicObject>::namespaced_with(client.clone(), namespace, &context.kind);
-    let made = datasets.patch(name, &apply_params(), &Patch::Apply(wanted)).await;
+    let made = datasets.patch(name, &apply_params(), &Patch::Apply(desired)).await;
     made.map(drop).map_err(Error::api("create a Dataset on behalf of the hub"))
 }

@@ -23,20 +23,20 @@ const SCRIPT_VOLUME: &str = "fluvial-script";
 /// Kubernetes' default termination message path.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 /// Maximum Job name length, since the name becomes a pod label.
-const LONGEST: usize = 63;
+const MAX_NAME: usize = 63;
 /// Length of the uid suffix that disambiguates truncated Job names.
-const OF_UID: usize = 8;
+const UID_SUFFIX_LENGTH: usize = 8;
 
 /// The name of a process's Job.
 pub(crate) fn job_name(process: &DataProcess) -> String {
     let meta = &process.metadata;
     let name = format!("{}-processor-job", meta.name);
-    if name.len() <= LONGEST {
+    if name.len() <= MAX_NAME {
         return name;
     }
-    let uid = meta.uid.get(..OF_UID).unwrap_or_default();
-    let most = LONGEST - OF_UID - 1;
-    format!("{}-{uid}", meta.name.get(..most).unwrap_or(&meta.name).trim_end_matches('-'))
+    let uid = meta.uid.get(..UID_SUFFIX_LENGTH).unwrap_or_default();
+    let max = MAX_NAME - UID_SUFFIX_LENGTH - 1;
+    format!("{}-{uid}", meta.name.get(..max).unwrap_or(&meta.name).trim_end_matches('-'))
 }
 
 /// The Job that runs a process with this PVC mounted.
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(template["spec"]["containers"][0]["args"], json!(["/fluid-scripts/preprocess.sh"]));
         assert_eq!(made["spec"]["backoffLimit"], 3);
         let name = made["metadata"]["name"].as_str().unwrap();
-        assert!(name.len() == LONGEST && name.ends_with("-01234567"), "{name}");
+        assert!(name.len() == MAX_NAME && name.ends_with("-01234567"), "{name}");
         let _: Job = serde_json::from_value(made).unwrap();
         process.spec.processor.script.as_mut().unwrap().image = None;
         assert_eq!(without_image(&process).as_deref(), Some("spec.processor.script.image"));

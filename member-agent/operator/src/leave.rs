@@ -98,11 +98,11 @@ async fn forget_kind(client: &Client, info: &KindInfo, unsay: bool) -> Result<()
         if object.labels().contains_key(FROM_HUB) {
             delete(&of, &name, "delete an object of the hub").await?;
         } else if unsay && object.data.get("status").is_some() {
-            let unsaid =
+            let cleared =
                 of.patch_status(&name, &PatchParams::default(), &Patch::Merge(json!({ "status": null }))).await;
-            match unsaid {
+            match cleared {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
-                unsaid => unsaid.map(drop).map_err(Error::api("clear the status"))?,
+                cleared => cleared.map(drop).map_err(Error::api("clear the status"))?,
             }
         }
     }

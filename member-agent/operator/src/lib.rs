@@ -1,15 +1,16 @@
 //! ⑤ The agent's part inside of a Kubernetes cluster.
 //!
-//! [`crd`] tells an API server what our kinds are. [`run`] looks after its Datasets: [`agent`] is what it asks of the agent,
-//! `controller` offers them to the hub and serves them to pods, `inventory` compares what both sides have, `follow` has it in
-//! memory, `runtime` says how their runtimes stand, `machines` which machines may keep them, [`shared`] shows one of them under other
-//! names, and `claims` has pods give the claims that some are made of. `offered` has the hub do the cluster's operations, and
-//! `processes` looks after its DataProcesses, which are [`jobs`]. All of them ask the API server by a [`client()`] that does not
-//! wait for ever. [`webhook`] has new pods run near their data. [`leave()`] takes it all away. `binding` keeps volumes
-//! and claims bound, `owners` ties runtimes and operations to their Dataset, and `events` records what happens to them.
+//! [`crd`] generates the CRDs. [`run`] starts the controllers, which reach the agent through [`agent`] and the API server
+//! through a [`client()`] with timeouts; `follow` has their informers.
+//!
+//! `controller` registers Datasets with the hub and serves them to pods, and `inventory` syncs the list of them. `runtime`
+//! writes runtime statuses, `machines` evaluates node constraints, [`shared`] serves reference Datasets, and `claims` runs
+//! PVC exporters. `hub_operations` forwards operations to the hub, and `processes` runs DataProcesses as [`jobs`].
+//! [`webhook`] steers new pods to their data. `binding` keeps volumes and claims bound, `owners` sets owner references,
+//! `events` records Events, and [`leave()`] cleans up when the cluster is removed.
 //! [`engine_choice`] decides whether an external engine serves a Dataset, and [`engines`] runs its pods.
 //!
-//! Deliberately absent: mounts. A pod's node reads by the agent's CSI driver.
+//! Deliberately absent: mounts. Pods get those from the agent's CSI driver.
 
 pub mod agent;
 mod binding;
@@ -24,12 +25,12 @@ pub mod engines;
 mod error;
 mod events;
 mod follow;
+mod hub_operations;
 mod inventory;
 pub mod jobs;
 mod leave;
 mod machines;
 mod node_selector;
-mod offered;
 mod operations;
 mod owners;
 mod processes;
@@ -70,7 +71,7 @@ pub use self::service::Service;
 /// Capacity of the queue of Datasets to reconcile after agent updates.
 const WAITING: usize = 1000;
 /// The webhook's restart delay, and the interval of kind discovery.
-const AGAIN: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Why the operator cannot work.
 #[derive(Debug, Error)]
@@ -126,7 +127,7 @@ async fn served_kinds(client: &Client) -> Result<BTreeSet<String>, Error> {
 /// Waits for kinds not in `known`. Removed kinds are ignored: their watches retry until they return.
 async fn new_kinds(client: &Client, known: &BTreeSet<String>) -> Vec<String> {
     loop {
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
         let served = served_kinds(client).await.unwrap_or_default();
         let new: Vec<String> = served.difference(known).cloned().collect();
         if !new.is_empty() {
@@ -179,20 +180,20 @@ async fn run_controllers(
         claims,
         news,
         dataset_states: Default::default(),
-        offers: Default::default(),
+        registrations: Default::default(),
         exporters: Default::default(),
         references: Default::default(),
         recent_statuses: Default::default(),
-        offering: Default::default(),
+        registration_lock: Default::default(),
     });
     let triggers = Triggers { datasets: touched, runtimes: changed, volumes: of_volumes, claims: of_claims };
     tokio::join!(
         controller::run(context.clone(), triggers, ReceiverStream::new(waiting)),
         inventory::follow(context.clone()),
         inventory::keep(context.clone()),
-        offered::run::<DataLoad>(context.clone(), of_loads),
-        offered::run::<DataMigrate>(context.clone(), of_migrations),
-        offered::run::<DataBackup>(context.clone(), of_backups),
+        hub_operations::run::<DataLoad>(context.clone(), of_loads),
+        hub_operations::run::<DataMigrate>(context.clone(), of_migrations),
+        hub_operations::run::<DataBackup>(context.clone(), of_backups),
         processes::run(context.clone(), of_processes),
         async {
             if service == Service::Ours {
@@ -221,6 +222,6 @@ async fn place_pods(context: Arc<Context>, nodes: Informer<Node>, config: Option
             },
         };
         tracing::error!(%error, "new pods are not steered to their data");
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -16,17 +16,17 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::follow::{Informer, Touched, debounce};
+use crate::follow::{ChangeStream, Informer, debounce};
 use crate::node_selector::{Labels, TERMS, selects};
 
 /// Debounce delay.
-const GATHER: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(500);
 /// The prefix of transient taints, such as a drain. They are ignored because the node's cache is still valid when it
 /// returns.
-const PASSING: &str = "node.kubernetes.io/";
+const TRANSIENT_TAINT_PREFIX: &str = "node.kubernetes.io/";
 
 /// Keeps the agent informed, for as long as it is polled.
-pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: Touched<Node>) {
+pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touched: ChangeStream<Node>) {
     let changed = Notify::new();
     let watch = touched.for_each(|_| {
         changed.notify_one();
@@ -38,7 +38,7 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
         }
         let mut updates = context.dataset_states.subscribe();
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             let dataset_states = updates.borrow_and_update().clone().unwrap_or_default();
             let caches = dataset_states.values().filter_map(|dataset_state| dataset_state.cache.as_ref());
             let engines = dataset_states.values().filter_map(|dataset_state| dataset_state.engine_nodes.as_ref());
@@ -49,7 +49,7 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
             let rules: BTreeMap<String, &WorkerNodes> = rules.collect();
             context.agent.note_unmet(unmet(&rules, &machines.state()));
             // Debounce: ten thousand nodes each update their status every few minutes.
-            tokio::time::sleep(debounce(began, GATHER)).await;
+            tokio::time::sleep(debounce(started, DEBOUNCE)).await;
             tokio::select! {
                 () = changed.notified() => {}
                 // The context owns the sender, so the channel cannot close.
@@ -73,7 +73,8 @@ fn unmet(rules: &BTreeMap<String, &WorkerNodes>, machines: &[Arc<Node>]) -> Hash
 
 fn meets(machine: &str, labels: &Labels, taints: &[Taint], asked: &WorkerNodes) -> bool {
     let tolerated = |taint: &Taint| asked.tolerations.iter().any(|toleration| tolerates(&toleration.0, taint));
-    let keeps_off = |taint: &&Taint| taint.effect != "PreferNoSchedule" && !taint.key.starts_with(PASSING);
+    let keeps_off =
+        |taint: &&Taint| taint.effect != "PreferNoSchedule" && !taint.key.starts_with(TRANSIENT_TAINT_PREFIX);
     taints.iter().filter(keeps_off).all(tolerated)
         && selects(asked.required.as_ref().and_then(|selector| selector.0.get(TERMS)), machine, labels)
 }
@@ -81,7 +82,7 @@ fn meets(machine: &str, labels: &Labels, taints: &[Taint], asked: &WorkerNodes) 
 /// Whether a toleration matches a taint.
 fn tolerates(toleration: &Map<String, Value>, taint: &Taint) -> bool {
     let value_of = |field| toleration.get(field).and_then(Value::as_str).unwrap_or_default();
-    let is_any_or = |field, wanted: &str| value_of(field).is_empty() || value_of(field) == wanted;
+    let is_any_or = |field, desired: &str| value_of(field).is_empty() || value_of(field) == desired;
     let same_value =
         value_of("operator") == "Exists" || value_of("value") == taint.value.as_deref().unwrap_or_default();
     is_any_or("effect", &taint.effect) && is_any_or("key", &taint.key) && same_value

@@ -41,7 +41,7 @@ impl Context {
         }
         let (kind, meta) = (resource(&O::INFO), operation.meta());
         let all = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &kind);
-        delete(&all, &meta.name, "delete an operation whose time to live is over").await?;
+        delete(&all, &meta.name, "delete an operation whose TTL has expired").await?;
         Ok(Action::await_change())
     }
 

@@ -19,11 +19,11 @@ use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams
 use kube::runtime::controller::{Action, Config, Controller};
 use serde_json::json;
 
-use crate::context::{AT_ONCE, Context, RETRY, apply_params, now, waits};
+use crate::context::{CONCURRENCY, Context, RETRY, apply_params, now, waits};
 use crate::dataset::FROM_HUB;
 use crate::error::Error;
-use crate::follow::{Informer, Touched, resource};
-use crate::jobs::{ended, job, job_name, result as said, without_image};
+use crate::follow::{ChangeStream, Informer, resource};
+use crate::jobs::{ended, job, job_name, result as pod_result, without_image};
 use crate::operations::dependency_state;
 
 /// Job status poll interval.
@@ -49,7 +49,7 @@ impl Context {
         }
         let mut status = process.status.clone().unwrap_or_default();
         status.operation.observed_generation = meta.generation;
-        let again = self.go_on(&process, &mut status).await?;
+        let again = self.advance(&process, &mut status).await?;
         if process.status.as_ref() != Some(&status) {
             self.write_status(&resource(&DataProcess::INFO), object, &status).await?;
         }
@@ -57,7 +57,7 @@ impl Context {
     }
 
     /// Takes the next step and returns the requeue delay.
-    async fn go_on(
+    async fn advance(
         &self,
         process: &DataProcess,
         DataProcessStatus { operation: status, result, .. }: &mut DataProcessStatus,
@@ -66,9 +66,9 @@ impl Context {
         let meta = &process.metadata;
         let jobs = Api::<Job>::namespaced(self.client.clone(), &meta.namespace);
         let name = job_name(process);
-        let there = jobs.get_opt(&name).await.map_err(Error::api("look up the Job of a DataProcess"))?;
+        let existing = jobs.get_opt(&name).await.map_err(Error::api("look up the Job of a DataProcess"))?;
         if process.spec.cancel {
-            let Some(job) = there else {
+            let Some(job) = existing else {
                 status.finish(Cancelled, "Cancelled", "it was stopped", now());
                 return Ok(POLL_INTERVAL);
             };
@@ -79,7 +79,7 @@ impl Context {
             }
             return Ok(POLL_INTERVAL);
         }
-        if let Some(job) = there {
+        if let Some(job) = existing {
             if !matches!(status.phase, Executing | Paused) {
                 status.begin("", format!("by Job {name}"), now());
                 "Running".clone_into(&mut status.reason);
@@ -87,7 +87,7 @@ impl Context {
             let over = job.status.as_ref().is_some_and(|status| status.conditions.is_some());
             let pods = if over { self.pods_of(&meta.namespace, &name).await? } else { Vec::new() };
             if let Some((well, reason, message)) = ended(&job, &pods) {
-                *result = said(&pods);
+                *result = pod_result(&pods);
                 status.finish(if well { Complete } else { Failed }, &reason, &message, now());
                 return Ok(POLL_INTERVAL);
             }
@@ -116,7 +116,7 @@ impl Context {
             return Ok(POLL_INTERVAL);
         }
         if process.spec.pause {
-            status.pause("it begins when `spec.pause` is taken back");
+            status.pause("it begins when `spec.pause` is cleared");
             return Ok(POLL_INTERVAL);
         }
         if status.phase == Paused {
@@ -184,14 +184,14 @@ fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
 }
 
 /// Runs the DataProcess controller.
-pub(crate) async fn run(context: Arc<Context>, touched: Option<Touched<DynamicObject>>) {
+pub(crate) async fn run(context: Arc<Context>, touched: Option<ChangeStream<DynamicObject>>) {
     let (Some(processes), Some(touched)) =
         (context.operations.of(OperationKind::DataProcess).map(Informer::store), touched)
     else {
         return;
     };
     let controller = Controller::for_stream_with(touched, processes, resource(&DataProcess::INFO));
-    let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
+    let controller = controller.with_config(Config::default().concurrency(CONCURRENCY));
     let reconcile = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
         let result = context.process(&object).await;
         context.record_result(&resource(&DataProcess::INFO), &object, result).await

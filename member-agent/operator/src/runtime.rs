@@ -138,13 +138,13 @@ fn next(
 ) -> RuntimeStatus {
     let is_served = dataset.phase == DatasetPhase::Bound;
     let phase = if is_served { RuntimePhase::Ready } else { RuntimePhase::NotReady };
-    let [wanted, there] = workers(dataset_state);
-    let worker_phase = match (wanted, there) {
+    let [desired, existing] = workers(dataset_state);
+    let worker_phase = match (desired, existing) {
         (1.., 0) => RuntimePhase::NotReady,
-        _ if is_served && there < wanted => RuntimePhase::PartialReady,
+        _ if is_served && existing < desired => RuntimePhase::PartialReady,
         _ => phase,
     };
-    let (phase, there) = (Some(phase), Some(there));
+    let (phase, existing) = (Some(phase), Some(existing));
     let reason = dataset.conditions.first().map(|condition| condition.message.clone());
     let mut conditions = before.conditions.unwrap_or_default();
     if let Some(condition) = dataset.conditions.first() {
@@ -172,10 +172,10 @@ fn next(
         desired_master_number_scheduled: Some(0),
         current_master_number_scheduled: Some(0),
         master_number_ready: Some(0),
-        desired_worker_number_scheduled: Some(wanted),
-        current_worker_number_scheduled: there,
-        worker_number_ready: there,
-        worker_number_available: there,
+        desired_worker_number_scheduled: Some(desired),
+        current_worker_number_scheduled: existing,
+        worker_number_ready: existing,
+        worker_number_available: existing,
         desired_fuse_number_scheduled: Some(0),
         current_fuse_number_scheduled: Some(0),
         fuse_number_ready: Some(0),
@@ -201,13 +201,13 @@ fn workers(dataset_state: Option<&DatasetState>) -> [i32; 2] {
 
 /// Converts a runtime status to CacheRuntime's format.
 fn of_cache_runtime(before: &CacheRuntimeStatus, reported: RuntimeStatus) -> CacheRuntimeStatus {
-    let part = |phase: Option<RuntimePhase>, [wanted, there]: [Option<i32>; 2]| {
+    let part = |phase: Option<RuntimePhase>, [desired, existing]: [Option<i32>; 2]| {
         Some(CacheComponentStatus {
             phase: phase.unwrap_or_default(),
             message: reported.worker_reason.clone(),
-            desired_replicas: wanted,
-            current_replicas: there,
-            ready_replicas: there,
+            desired_replicas: desired,
+            current_replicas: existing,
+            ready_replicas: existing,
             ..CacheComponentStatus::default()
         })
     };
@@ -270,14 +270,14 @@ mod tests {
         }
     }
 
-    /// Phase, wanted and ready workers.
+    /// Phase, desired and ready workers.
     fn workers_of<'a>(kind: &str, reported: &'a Value) -> (&'a str, i64, i64) {
         let pointers = match kind {
             "CacheRuntime" => ["/worker/phase", "/worker/desiredReplicas", "/worker/readyReplicas"],
             _ => ["/workerPhase", "/desiredWorkerNumberScheduled", "/workerNumberReady"],
         };
-        let [phase, wanted, ready] = pointers.map(|pointer| reported.pointer(pointer).unwrap());
-        (phase.as_str().unwrap(), wanted.as_i64().unwrap(), ready.as_i64().unwrap())
+        let [phase, desired, ready] = pointers.map(|pointer| reported.pointer(pointer).unwrap());
+        (phase.as_str().unwrap(), desired.as_i64().unwrap(), ready.as_i64().unwrap())
     }
 
     #[test]
@@ -285,12 +285,13 @@ mod tests {
         let bound = dataset(DatasetPhase::Bound, ConditionStatus::True);
         for kind in [AlluxioRuntime::INFO.kind, CacheRuntime::INFO.kind] {
             let runtime = Runtime { kind, generation: 2, created: None, status: None };
-            for (wanted, there, phase) in [(3, 3, "Ready"), (3, 2, "PartialReady"), (3, 0, "NotReady"), (0, 0, "Ready")]
+            for (desired, existing, phase) in
+                [(3, 3, "Ready"), (3, 2, "PartialReady"), (3, 0, "NotReady"), (0, 0, "Ready")]
             {
-                let cache = CacheWork { replicas: Some(wanted), ..cache() };
-                let dataset_state = DatasetState { cache: Some(cache), workers: there, ..DatasetState::default() };
+                let cache = CacheWork { replicas: Some(desired), ..cache() };
+                let dataset_state = DatasetState { cache: Some(cache), workers: existing, ..DatasetState::default() };
                 let reported = status(&runtime, &bound, Some(&dataset_state), Timestamp::UNIX_EPOCH).unwrap().unwrap();
-                assert_eq!(workers_of(kind, &reported), (phase, i64::from(wanted), i64::try_from(there).unwrap()));
+                assert_eq!(workers_of(kind, &reported), (phase, i64::from(desired), i64::try_from(existing).unwrap()));
             }
         }
     }

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use fluvial_model::kinds::{Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::{ConditionStatus, set_condition};
-use fluvial_model::offer::{SHARED_WITH, is_shared_with};
+use fluvial_model::registration::{SHARED_WITH, is_shared_with};
 use jiff::Timestamp;
 use kube::api::DynamicObject;
 use kube::runtime::controller::Action;
 
-use crate::agent::Named;
+use crate::agent::NamespacedName;
 use crate::context::{Context, DatasetReference, check_again, now, read};
 use crate::dataset::{self, Binding, ENGINE_NOT_READY, SERVED, SOURCE_UNREADABLE, readiness};
 use crate::error::Error;
@@ -29,7 +29,7 @@ pub type Refused = (&'static str, String);
 
 /// The Dataset that this one references, if any.
 #[must_use]
-pub fn refers_to(dataset: &Dataset) -> Option<Result<Named, Refused>> {
+pub fn refers_to(dataset: &Dataset) -> Option<Result<NamespacedName, Refused>> {
     let mounts = &dataset.spec.mounts;
     let point = mounts.iter().find_map(|mount| mount.mount_point.strip_prefix(SCHEME))?;
     let wrong = |why: &str| Some(Err(("InvalidReference", format!("spec.mounts: \"{SCHEME}{point}\" {why}"))));
@@ -53,7 +53,7 @@ fn is_shared(source: &Dataset, namespace: &str) -> bool {
 }
 
 /// The source's status, if a reference from `namespace` can be served.
-fn shown<'a>(source: Option<&'a Dataset>, of: &Named, namespace: &str) -> Result<&'a DatasetStatus, Refused> {
+fn shown<'a>(source: Option<&'a Dataset>, of: &NamespacedName, namespace: &str) -> Result<&'a DatasetStatus, Refused> {
     let (its, name) = of;
     // Do not reveal whether an unshared Dataset exists.
     let Some(source) = source.filter(|source| is_shared(source, namespace)) else {
@@ -68,13 +68,13 @@ fn shown<'a>(source: Option<&'a Dataset>, of: &Named, namespace: &str) -> Result
         return Err(("NotShared", message));
     };
     if refers_to(source).is_some() {
-        return Err(("InvalidReference", format!("\"{its}/{name}\" shows another Dataset itself: name that one")));
+        return Err(("InvalidReference", format!("\"{its}/{name}\" is itself a reference: name its source")));
     }
     let status = source.status.as_ref().filter(|status| dataset::has_cache(status));
     status.ok_or_else(|| not_bound(of))
 }
 
-fn not_bound((namespace, name): &Named) -> Refused {
+fn not_bound((namespace, name): &NamespacedName) -> Refused {
     ("SourceNotBound", format!("\"{namespace}/{name}\" is not Bound"))
 }
 
@@ -90,19 +90,16 @@ fn status(
     let (mut status, condition) = match shown {
         Ok(source) => {
             let claim = &dataset.metadata.name;
-            let (phase, why) = binding.obstacle(claim).unwrap_or_else(|| match dataset::reason(source) {
+            let (phase, why) = binding.claim_blocker(claim).unwrap_or_else(|| match dataset::reason(source) {
                 SOURCE_UNREADABLE => (
                     source.phase,
-                    (
-                        SOURCE_UNREADABLE.to_owned(),
-                        "the sources of the Dataset that it shows cannot be listed".to_owned(),
-                    ),
+                    (SOURCE_UNREADABLE.to_owned(), "the sources of the referenced Dataset cannot be listed".to_owned()),
                 ),
                 ENGINE_NOT_READY => (
                     source.phase,
                     (ENGINE_NOT_READY.to_owned(), "the referenced Dataset's engine is not ready".to_owned()),
                 ),
-                _ => (DatasetPhase::Bound, (SERVED.to_owned(), format!("pods read it by the claim \"{claim}\""))),
+                _ => (DatasetPhase::Bound, (SERVED.to_owned(), format!("pods read it through the claim \"{claim}\""))),
             });
             let is = if phase == DatasetPhase::Bound { ConditionStatus::True } else { ConditionStatus::False };
             (DatasetStatus { phase, ..source.clone() }, readiness(is, generation, why, now))
@@ -127,7 +124,7 @@ impl Context {
         &self,
         object: &DynamicObject,
         dataset: &Dataset,
-        of: Result<Named, Refused>,
+        of: Result<NamespacedName, Refused>,
     ) -> Result<Action, Error> {
         let meta = &dataset.metadata;
         let source = match &of {
@@ -137,27 +134,28 @@ impl Context {
         let source = source.map(|source| read(&source)).transpose()?;
         let shown = of.as_ref().map_err(Clone::clone).and_then(|of| {
             let status = shown(source.as_ref(), of, &meta.namespace)?;
-            let known_as = self.known_as(&of.0, &of.1).ok_or_else(|| not_bound(of))?;
+            let known_as = self.hub_name_of(&of.0, &of.1).ok_or_else(|| not_bound(of))?;
             // The kubelet takes two volumes with one handle for the same, and a pod that has both never starts.
             Ok((status, format!("{}/{known_as}#{}/{}", of.0, meta.namespace, meta.name)))
         });
         let is_served = shown.is_ok();
         let binding = match &shown {
             Ok((_, handle)) => self.serve(dataset, handle).await?,
-            Err(_) => self.withdraw(dataset).await.map(|()| Binding::Terminating)?,
+            Err(_) => self.unbind(dataset).await.map(|()| Binding::Terminating)?,
         };
         let status = status(dataset, shown.map(|(status, _)| status), &binding, now());
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
         }
         if let Ok(of) = of {
-            self.now_shown((meta.namespace.clone(), meta.name.clone()), DatasetReference { of, is_served }).await;
+            self.record_reference((meta.namespace.clone(), meta.name.clone()), DatasetReference { of, is_served })
+                .await;
         }
         Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
     }
 
     /// Records a reference and, if it changed, enqueues the source, whose status lists its references.
-    async fn now_shown(&self, by: Named, showing: DatasetReference) {
+    async fn record_reference(&self, by: NamespacedName, showing: DatasetReference) {
         let of = showing.of.clone();
         let before = self.references().insert(by, showing.clone());
         if before.as_ref() != Some(&showing) {
@@ -166,30 +164,30 @@ impl Context {
     }
 
     /// Whether a Dataset still exists and references `of`.
-    fn still_shows(&self, (namespace, name): &Named, of: &Named) -> bool {
+    fn still_references(&self, (namespace, name): &NamespacedName, of: &NamespacedName) -> bool {
         let object = self.datasets.get(&reference(&self.kind, namespace, name));
         let dataset = object.and_then(|object| read(&object).ok());
         dataset.and_then(|dataset| refers_to(&dataset)).is_some_and(|shown| shown.as_ref() == Ok(of))
     }
 
     /// The source of a served reference Dataset.
-    pub(crate) fn shows(&self, namespace: &str, name: &str) -> Option<Named> {
+    pub(crate) fn shows(&self, namespace: &str, name: &str) -> Option<NamespacedName> {
         let by = (namespace.to_owned(), name.to_owned());
         let showing = self.references().get(&by).filter(|showing| showing.is_served).cloned()?;
-        self.still_shows(&by, &showing.of).then_some(showing.of)
+        self.still_references(&by, &showing.of).then_some(showing.of)
     }
 
     /// The Datasets that reference this one, and whether each is served.
-    pub(crate) fn shown_by(&self, namespace: &str, name: &str) -> Vec<(Named, bool)> {
+    pub(crate) fn referenced_by(&self, namespace: &str, name: &str) -> Vec<(NamespacedName, bool)> {
         let mut references = self.references();
         let is_its = |showing: &DatasetReference| (&*showing.of.0, &*showing.of.1) == (namespace, name);
-        references.retain(|by, showing| !is_its(showing) || self.still_shows(by, &showing.of));
+        references.retain(|by, showing| !is_its(showing) || self.still_references(by, &showing.of));
         let its = references.iter().filter(|(_, showing)| is_its(showing));
         its.map(|(by, showing)| (by.clone(), showing.is_served)).collect()
     }
 
     /// Enqueues a Dataset.
-    pub(crate) async fn wake(&self, (namespace, name): &Named) {
+    pub(crate) async fn wake(&self, (namespace, name): &NamespacedName) {
         // The receiver is gone during shutdown.
         let _ = self.news.send(reference(&self.kind, namespace, name)).await;
     }

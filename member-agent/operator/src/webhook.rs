@@ -53,13 +53,13 @@ const REQUIRED: (&str, &str, &str) = ("fluid.io/dataset.", ".sched", "required")
 /// Fluid's annotation of a pod with the datasets that it reads.
 const IN_USE: &str = "fluid.io/datasets-in-use";
 /// Body limit: the API server's largest object plus the review envelope.
-const MOST_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 /// The webhook timeout, after which the pod is admitted unchanged.
 const TIMEOUT_SECONDS: u32 = 2;
 /// Interval for reapplying the configuration, in case it was edited.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(600);
 /// Time for API servers to pick up a new CA bundle.
-const SETTLE: Duration = Duration::from_secs(10);
+const CA_PROPAGATION_DELAY: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(5);
 
 /// How the webhook is reached.
@@ -68,21 +68,21 @@ pub struct Config {
     /// Where it listens.
     pub listen: SocketAddr,
     /// How API servers reach it; defaults to the listen address.
-    pub way: Option<Way>,
+    pub way: Option<WebhookEndpoint>,
     /// Namespace and name of the ConfigMap with the profile, in Fluid's format. Fluid's defaults apply if it is absent.
     pub profile: (String, String),
 }
 
 /// How API servers reach the webhook.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Way {
+pub enum WebhookEndpoint {
     /// `HOST:PORT`.
     Address(String),
     /// Port 443 of a Service.
     Service { namespace: String, name: String },
 }
 
-impl Way {
+impl WebhookEndpoint {
     /// The host name that API servers connect to.
     fn host(&self) -> String {
         match self {
@@ -156,7 +156,7 @@ impl Webhook {
         let read = |name: &str| {
             let (namespace, dataset) =
                 self.context.shows(namespace, name).unwrap_or_else(|| (namespace.to_owned(), name.to_owned()));
-            let known_as = self.context.known_as(&namespace, &dataset)?;
+            let known_as = self.context.hub_name_of(&namespace, &dataset)?;
             let held = dataset_states.get(&(namespace, known_as))?.held.as_ref()?;
             let mut nodes: BTreeMap<String, u64> = BTreeMap::new();
             for usage in &held.nodes {
@@ -179,7 +179,7 @@ impl Webhook {
         }
         let data = self.data(&namespace, &pod, &datasets);
         let profile = self.profile.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let affinity::Placed { pod: mut wanted, warnings } =
+        let affinity::Placed { pod: mut desired, warnings } =
             affinity::place(&pod, &data, &profile, |node| self.labels(node));
         let mounted = sidecar::mounted(&pod, &datasets);
         if !mounted.is_empty()
@@ -188,13 +188,13 @@ impl Webhook {
             let machines = self.nodes.state();
             let machines =
                 machines.iter().map(|node| (node.metadata.name.as_deref().unwrap_or_default(), node.labels()));
-            match sidecar::choose(&wanted, machines) {
-                ServedBy::Machine => sidecar::require_agent_node(&mut wanted),
-                ServedBy::Sidecar(why) => sidecar::add(&mut wanted, why, &mounted, &sidecar),
+            match sidecar::choose(&desired, machines) {
+                ServedBy::Machine => sidecar::require_agent_node(&mut desired),
+                ServedBy::Sidecar(why) => sidecar::add(&mut desired, why, &mounted, &sidecar),
             }
         }
-        wanted["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
-        let patch = serde_json::to_vec(&json_patch::diff(&pod, &wanted)).map(|patch| BASE64_STANDARD.encode(patch));
+        desired["metadata"]["annotations"][IN_USE] = datasets.iter().copied().collect::<Vec<_>>().join(",").into();
+        let patch = serde_json::to_vec(&json_patch::diff(&pod, &desired)).map(|patch| BASE64_STANDARD.encode(patch));
         Answer { uid, allowed: true, patch_type: patch.is_ok().then_some("JSONPatch"), patch: patch.ok(), warnings }
     }
 
@@ -223,13 +223,13 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &C
     listener.set_nonblocking(true)?;
     let way = match &config.way {
         Some(way) => way.clone(),
-        None => Way::Address(listener.local_addr()?.to_string()),
+        None => WebhookEndpoint::Address(listener.local_addr()?.to_string()),
     };
     let first = Certificate::new(way.host()).map_err(io::Error::other)?;
     let tls = RustlsConfig::from_config(first.server().map_err(io::Error::other)?);
     let client = context.client.clone();
     let webhook = Arc::new(Webhook { context, nodes, profile: RwLock::default() });
-    let routes = Router::new().route(PATH, post(answer)).layer(DefaultBodyLimit::max(MOST_BYTES));
+    let routes = Router::new().route(PATH, post(answer)).layer(DefaultBodyLimit::max(MAX_BYTES));
     let server = axum_server::from_tcp_rustls(listener, tls.clone())?;
     let (namespace, name) = &config.profile;
     let profiles = kube::runtime::watcher::watch_object(Api::<ConfigMap>::namespaced(client.clone(), namespace), name);
@@ -251,7 +251,7 @@ pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &C
 }
 
 /// Keeps the webhook registered, and adds each new certificate to the CA bundle before serving it.
-async fn introduce(client: &Client, way: &Way, mut shown: Certificate, tls: &RustlsConfig) {
+async fn introduce(client: &Client, way: &WebhookEndpoint, mut shown: Certificate, tls: &RustlsConfig) {
     let mut next = None;
     loop {
         let known: String = std::iter::once(&shown).chain(&next).map(Certificate::pem).collect();
@@ -264,7 +264,7 @@ async fn introduce(client: &Client, way: &Way, mut shown: Certificate, tls: &Rus
             continue;
         }
         if let Some(certificate) = next.take() {
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(CA_PROPAGATION_DELAY).await;
             match certificate.server() {
                 Ok(server) => {
                     tls.reload_from_config(server);
@@ -283,9 +283,9 @@ async fn introduce(client: &Client, way: &Way, mut shown: Certificate, tls: &Rus
     }
 }
 
-async fn register(client: &Client, way: &Way, known: &str) -> Result<(), Error> {
+async fn register(client: &Client, way: &WebhookEndpoint, known: &str) -> Result<(), Error> {
     let claims = "has(object.spec.volumes) && object.spec.volumes.exists(volume, has(volume.persistentVolumeClaim))";
-    let wanted = json!({
+    let desired = json!({
         "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
         "metadata": { "name": CONFIGURATION, "labels": { MANAGED_BY: MANAGER } },
         "webhooks": [{
@@ -299,7 +299,7 @@ async fn register(client: &Client, way: &Way, known: &str) -> Result<(), Error> 
         }],
     });
     let configurations = Api::<MutatingWebhookConfiguration>::all(client.clone());
-    let applied = configurations.patch(CONFIGURATION, &apply_params(), &Patch::Apply(wanted)).await;
+    let applied = configurations.patch(CONFIGURATION, &apply_params(), &Patch::Apply(desired)).await;
     applied.map(drop).map_err(Error::api("register the webhook"))
 }
 
@@ -308,6 +308,6 @@ pub(crate) async fn forget(client: &Client) -> Result<(), Error> {
     let configurations = Api::<MutatingWebhookConfiguration>::all(client.clone());
     match configurations.delete(CONFIGURATION, &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-        gone => gone.map(drop).map_err(Error::api("take the webhook away")),
+        gone => gone.map(drop).map_err(Error::api("unregister the webhook")),
     }
 }

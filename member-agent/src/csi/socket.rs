@@ -9,7 +9,7 @@ use tokio::net::UnixListener;
 /// The name that PersistentVolumes, StorageClasses and the CSIDriver object know the driver by.
 pub const DRIVER: &str = "csi.fluvial.io";
 /// Maximum length of a Unix socket path.
-const MOST_SOCKET_BYTES: usize = 107;
+const MAX_SOCKET_BYTES: usize = 107;
 
 /// A driver socket could not be bound.
 #[derive(Debug, thiserror::Error)]
@@ -23,8 +23,8 @@ pub struct Error {
 /// Binds a socket, replacing any stale one from a previous agent.
 pub(super) fn listen(socket: &Path) -> Result<UnixListener, Error> {
     let make = || {
-        if socket.as_os_str().len() > MOST_SOCKET_BYTES {
-            let message = format!("the path is too long for a socket: at most {MOST_SOCKET_BYTES} bytes");
+        if socket.as_os_str().len() > MAX_SOCKET_BYTES {
+            let message = format!("the path is too long for a socket: at most {MAX_SOCKET_BYTES} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         if let Some(folder) = socket.parent() {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use fluvial_engine::Warmed;
+use fluvial_engine::PrefetchProgress;
 use fluvial_model::manifest::{BlockHash, Entry, RelativePath};
 use fluvial_model::share::RANGE_BYTES;
 use fluvial_transfer::TransferError;
@@ -58,7 +58,11 @@ pub(crate) enum Pass {
 
 impl Prefetch<'_> {
     /// Counts or reads this worker's ranges.
-    pub(crate) async fn run(&self, pass: Pass, progress: &watch::Sender<Warmed>) -> Result<(), TransferError> {
+    pub(crate) async fn run(
+        &self,
+        pass: Pass,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<(), TransferError> {
         let mut paths: Vec<&Path> = self.paths.iter().map(|path| Path::new(path.as_str())).collect();
         paths.sort();
         paths.dedup_by(|inner, outer| inner.starts_with(outer));
@@ -72,7 +76,12 @@ impl Prefetch<'_> {
         Ok(())
     }
 
-    async fn visit(&self, range: Range, pass: Pass, progress: &watch::Sender<Warmed>) -> Result<(), TransferError> {
+    async fn visit(
+        &self,
+        range: Range,
+        pass: Pass,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<(), TransferError> {
         let (path, is_first, length) = (range.file.clone(), range.offset == 0, range.length);
         if pass == Pass::Read
             && let Err(error) = tokio::task::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
@@ -97,7 +106,12 @@ impl Prefetch<'_> {
         TransferError::io("load", "the dataset's engine", &path.to_string_lossy(), error)
     }
 
-    async fn visit_tree(&self, path: &Path, pass: Pass, progress: &watch::Sender<Warmed>) -> Result<(), TransferError> {
+    async fn visit_tree(
+        &self,
+        path: &Path,
+        pass: Pass,
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<(), TransferError> {
         let root = self.serving.directory.join(path);
         let (mount, target) = (self.serving.directory.clone(), root.clone());
         let inspect =

@@ -28,7 +28,7 @@ pub enum Error {
     Identity(#[source] identity::Error),
     #[error("join: prepare tls")]
     Tls(#[source] fluvial_certs::tls::Error),
-    #[error("join: read what the cluster gives this pod: {file}")]
+    #[error("join: read the pod's join settings: {file}")]
     Given {
         file: String,
         #[source]
@@ -119,7 +119,7 @@ pub(super) async fn ask(channel: Channel, request: JoinRequest) -> Result<JoinRe
 
 /// Validates and persists the join response. Its roots must include a CA with the key `pin`. `member` is the cluster
 /// agent's address, if known.
-pub(super) fn settle(
+pub(super) fn persist_response(
     newcomer: JoiningAgent,
     pin: Option<SpkiPin>,
     member: Option<String>,

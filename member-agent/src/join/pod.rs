@@ -11,7 +11,7 @@ use fluvial_proto::v1::{JoinRequest, JoinResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::exchange::{Error, Joined, JoiningAgent, ask, settle};
+use super::exchange::{Error, Joined, JoiningAgent, ask, persist_response};
 use crate::connect;
 
 /// Retry delay: the cluster agent may start later than its nodes.
@@ -81,7 +81,7 @@ fn read(given: &Path, name: &str) -> Result<String, Error> {
 
 async fn join(config: &PodConfig) -> Result<Joined, Error> {
     let (newcomer, member, answer) = request_join(config).await?;
-    settle(newcomer, None, Some(member), answer)
+    persist_response(newcomer, None, Some(member), answer)
 }
 
 /// Repeats the join with the same key, to recheck what the pod is authorized for.
@@ -106,7 +106,7 @@ async fn request_join(
     let newcomer = JoiningAgent::new(data_dir, Some(cluster.clone()), Some(node.to_owned()))?;
     let wrong = |why: &str| Error::Answer { why: why.to_owned() };
     let roots = bundle::parse_roots(&read(given, "ca.pem")?).map_err(|_| wrong("its roots cannot be read"))?;
-    let trust_domain = TrustDomain::new(trust_domain).map_err(|_| wrong("its trust domain is none"))?;
+    let trust_domain = TrustDomain::new(trust_domain).map_err(|_| wrong("its trust domain is invalid"))?;
     let expected = Identity::Cluster { name: cluster.clone() };
     let tls = newcomer_client_config(&roots, trust_domain, expected, ALPN_H2).map_err(Error::Tls)?;
     let member = connect::address(&read(given, "member")?).map_err(Error::Connect)?;

@@ -91,7 +91,7 @@ fn assignments(connection: &Connection, held: &mut LedgerState) -> Result<(), Fa
             generation: read(row.get(1)?),
             work: serde_json::from_str(&work).map_err(content)?,
             secrets: serde_json::from_str(&secrets).map_err(content)?,
-            withdrawn: row.get(4)?,
+            unassigned: row.get(4)?,
             id,
         }));
     }
@@ -132,9 +132,9 @@ fn put(connection: &Connection, change: &Change) -> Result<(), Fault> {
         execute("INSERT OR REPLACE INTO state(name, value) VALUES(?1, ?2)", params![name, stored(value)])
     };
     match change {
-        Change::Assign(Assignment { id, generation, work, secrets, withdrawn }) => execute(
+        Change::Assign(Assignment { id, generation, work, secrets, unassigned }) => execute(
             "INSERT OR REPLACE INTO assignments(id, generation, work, secrets, withdrawn) VALUES(?1, ?2, ?3, ?4, ?5)",
-            params![id, stored(*generation), json(id, work)?, json(id, secrets)?, withdrawn],
+            params![id, stored(*generation), json(id, work)?, json(id, secrets)?, unassigned],
         )?,
         Change::StoreReport(id, StoredReport { generation, sequence, report }) => execute(
             "INSERT OR REPLACE INTO reports(id, generation, sequence, report, stored) VALUES(?1, ?2, ?3, ?4, 0)",

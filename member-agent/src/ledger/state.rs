@@ -110,7 +110,7 @@ impl LedgerState {
     }
 
     /// Entries with this id prefix, in id order.
-    pub(super) fn beginning<'a>(&'a self, with: &'a str) -> impl Iterator<Item = &'a Entry> {
+    pub(super) fn with_prefix<'a>(&'a self, with: &'a str) -> impl Iterator<Item = &'a Entry> {
         let from = (Bound::Included(with), Bound::Unbounded);
         self.entries.range::<str, _>(from).take_while(move |(id, _)| id.starts_with(with)).map(|(_, entry)| entry)
     }

@@ -25,11 +25,17 @@ fn scan(name: &str, assignment_generation: u64, content: i64) -> Assignment {
         request: String::new(),
         sources: Vec::new(),
     });
-    Assignment { id: work.id(), generation: assignment_generation, work, secrets: Secrets::default(), withdrawn: false }
+    Assignment {
+        id: work.id(),
+        generation: assignment_generation,
+        work,
+        secrets: Secrets::default(),
+        unassigned: false,
+    }
 }
 
-fn withdrawn(assignment: &Assignment) -> Assignment {
-    Assignment { withdrawn: true, ..assignment.clone() }
+fn unassigned(assignment: &Assignment) -> Assignment {
+    Assignment { unassigned: true, ..assignment.clone() }
 }
 
 fn last_report(text: &str) -> Report {
@@ -81,8 +87,8 @@ fn stale_and_conflicting_generations_are_rejected() {
         (scan("a", 2, 2), Acceptance::Stale),
         (scan("a", 4, 2), Acceptance::Accept),
     ];
-    for (offered, expected) in cases {
-        assert_eq!(ledger.assign(&offered, true).unwrap(), expected, "{offered:?}");
+    for (incoming, expected) in cases {
+        assert_eq!(ledger.assign(&incoming, true).unwrap(), expected, "{incoming:?}");
     }
     assert_eq!(all(&ledger), [scan("a", 4, 2)]);
 }
@@ -92,12 +98,12 @@ fn late_message_does_not_revive_unassigned_work() {
     let (_dir, ledger) = open();
     let a = scan("a", 3, 1);
     ledger.assign(&a, true).unwrap();
-    ledger.withdraw(&a.id, 2).unwrap();
+    ledger.unassign(&a.id, 2).unwrap();
     assert_eq!(all(&ledger), std::slice::from_ref(&a), "an older withdrawal is late as well");
-    ledger.withdraw(&a.id, 5).unwrap();
+    ledger.unassign(&a.id, 5).unwrap();
     assert_eq!(ledger.assign(&scan("a", 4, 1), true).unwrap(), Acceptance::Stale);
     assert_eq!(ledger.assign(&scan("a", 5, 1), true).unwrap(), Acceptance::Contradiction);
-    assert_eq!(all(&ledger), [Assignment { generation: 5, ..withdrawn(&a) }]);
+    assert_eq!(all(&ledger), [Assignment { generation: 5, ..unassigned(&a) }]);
     assert_eq!(ledger.assign(&scan("a", 6, 1), true).unwrap(), Acceptance::Accept);
 }
 
@@ -121,7 +127,7 @@ fn completed_full_sync_unassigns_missing_entries() {
     let ledger = Ledger::open(dir.path()).unwrap();
     assert_eq!(all(&ledger), [a.clone(), b.clone()]);
     ledger.synced(Position { epoch: 2, cursor: 5 }, Some(&HashSet::from([b.id.clone()]))).unwrap();
-    assert_eq!(all(&ledger), [withdrawn(&a), b.clone()]);
+    assert_eq!(all(&ledger), [unassigned(&a), b.clone()]);
     ledger.forget(&b.id, 1).unwrap();
     ledger.forget(&a.id, 1).unwrap();
     assert_eq!(all(&ledger), [b], "only what is withdrawn is forgotten");
@@ -143,7 +149,7 @@ fn changed_since_reports_updates_and_removals() {
     let second = ledger.changed_since(first.sequence);
     assert_eq!((ids(&second), second.forgotten), (vec!["a".to_owned()], false), "b is as it was");
     assert_eq!(second.entries[0].last_report.as_ref().unwrap().report, last_report("x"));
-    ledger.withdraw(&a.id, 1).unwrap();
+    ledger.unassign(&a.id, 1).unwrap();
     ledger.forget(&a.id, 1).unwrap();
     let third = ledger.changed_since(second.sequence);
     assert_eq!((ids(&third), third.forgotten), (vec![], true));
@@ -221,7 +227,7 @@ fn reports_from_older_generations_are_ignored() {
     ledger.assign(&a, true).unwrap();
     ledger.report(&a.id, 1, &last_report("late")).unwrap();
     ledger.report("remove/x/y/z", 1, &Report::Remove(RemoveReport { removed: true, problem: None })).unwrap();
-    ledger.withdraw(&a.id, 2).unwrap();
+    ledger.unassign(&a.id, 2).unwrap();
     ledger.report(&a.id, 2, &last_report("late as well")).unwrap();
     assert_eq!(ledger.unsent(10, &nobody()), []);
 }
@@ -233,13 +239,13 @@ proptest! {
         let (_dir, ledger) = open();
         let mut highest = 0;
         for (generation, content, take_back) in offers {
-            let offered = scan("a", generation, content);
+            let incoming = scan("a", generation, content);
             if take_back {
-                ledger.withdraw(&offered.id, generation).unwrap();
+                ledger.unassign(&incoming.id, generation).unwrap();
             } else {
-                ledger.assign(&offered, true).unwrap();
+                ledger.assign(&incoming, true).unwrap();
             }
-            let now = ledger.assignment(&offered.id).map_or(0, |known| known.generation);
+            let now = ledger.assignment(&incoming.id).map_or(0, |known| known.generation);
             prop_assert!(now >= highest);
             highest = now;
         }
@@ -252,8 +258,8 @@ fn newest_epoch_is_persisted_and_never_decreases() {
     {
         let ledger = Ledger::open(dir.path()).unwrap();
         assert_eq!(ledger.newest_epoch(), 0);
-        assert_eq!(ledger.met(3).unwrap(), 3);
-        assert_eq!(ledger.met(2).unwrap(), 3);
+        assert_eq!(ledger.record_epoch(3).unwrap(), 3);
+        assert_eq!(ledger.record_epoch(2).unwrap(), 3);
     }
     let ledger = Ledger::open(dir.path()).unwrap();
     assert_eq!(ledger.newest_epoch(), 3);

@@ -58,7 +58,7 @@ pub struct Assignment {
     /// Credentials for the work's storage backends.
     pub secrets: Secrets,
     /// Unassigned, with cleanup still pending.
-    pub withdrawn: bool,
+    pub unassigned: bool,
 }
 
 /// The agent's position in the hub's assignment stream.

@@ -37,7 +37,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Minimum interval between peer list updates, per listed node. With 1,000 nodes that is 10 s, and 10 MB/s in total.
 const NODE_LIST_DELAY_PER_NODE: Duration = Duration::from_millis(10);
 /// Poll interval for changes to the cluster's Secrets.
-const SECRETS_EVERY: Duration = Duration::from_secs(15);
+const SECRETS_INTERVAL: Duration = Duration::from_secs(15);
 /// Size limit for the exported PVC list, which any pod can add to: a quarter of a node's message size limit.
 const MAX_EXPORT_LIST_BYTES: usize = 1 << 20;
 
@@ -59,7 +59,7 @@ fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
         Some(Identity::Claims { cluster: theirs, namespace }) if theirs == cluster => {
             Ok(Caller::Exporter(namespace.clone()))
         }
-        _ => Err(refused_to(cluster)),
+        _ => Err(permission_denied(cluster)),
     }
 }
 
@@ -67,11 +67,11 @@ fn caller<T>(cluster: &str, request: &Request<T>) -> Result<Caller, Status> {
 fn node<T>(cluster: &str, request: &Request<T>) -> Result<String, Status> {
     match caller(cluster, request)? {
         Caller::Node(name) => Ok(name),
-        Caller::Reader(_) | Caller::Exporter(_) => Err(refused_to(cluster)),
+        Caller::Reader(_) | Caller::Exporter(_) => Err(permission_denied(cluster)),
     }
 }
 
-fn refused_to(cluster: &str) -> Status {
+fn permission_denied(cluster: &str) -> Status {
     Status::permission_denied(format!("only a node of cluster \"{cluster}\" may call this method"))
 }
 
@@ -118,7 +118,7 @@ impl AgentService for Nodes {
         let mut blocks = Vec::new();
         while let Some(block) = given.message().await? {
             if blocks.len() == blocks::BLOCKS_PER_CALL {
-                return Err(Status::invalid_argument("more blocks than a call may have"));
+                return Err(Status::invalid_argument("too many blocks in one call"));
             }
             blocks.push(block);
         }
@@ -134,22 +134,22 @@ impl AgentService for Nodes {
     }
 
     async fn offer(&self, _: Request<v1::Offering>) -> Result<Response<v1::Taken>, Status> {
-        Err(Status::unimplemented("a cluster's agent alone offers datasets"))
+        Err(Status::unimplemented("only a cluster's agent can register datasets"))
     }
 
     async fn offer_operation(
         &self,
         _: Request<v1::OperationOffering>,
     ) -> Result<Response<v1::OperationStanding>, Status> {
-        Err(Status::unimplemented("a cluster's agent alone offers operations"))
+        Err(Status::unimplemented("only a cluster's agent can register operations"))
     }
 
     async fn keep_offers(&self, _: Request<v1::Offered>) -> Result<Response<v1::KeptOffers>, Status> {
-        Err(Status::unimplemented("a cluster's agent alone offers datasets"))
+        Err(Status::unimplemented("only a cluster's agent can register datasets"))
     }
 
     async fn admit_node(&self, _: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-        Err(Status::unimplemented("a cluster's agent alone vouches for nodes"))
+        Err(Status::unimplemented("only a cluster's agent can admit nodes"))
     }
 
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
@@ -217,7 +217,7 @@ impl Session {
         let mut reported = Instant::now();
         self.assign(true).await?;
         self.publish(Outbound::Synced(v1::Synced { revision: position.cursor })).await?;
-        let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_EVERY, SECRETS_EVERY);
+        let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
         let silence = tokio::time::sleep(UNREACHABLE_AFTER);
         tokio::pin!(silence);
         loop {
@@ -269,7 +269,7 @@ impl Session {
                     Node { name: report.address.clone(), address: report.address, claims, ..Node::default() };
                 let bytes = |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
                 if table.exporters.values().chain([&exporter]).map(bytes).sum::<usize>() > MAX_EXPORT_LIST_BYTES {
-                    let message = "the cluster's pods export more claims than its nodes can be told about";
+                    let message = "the cluster's pods export more claims than fit in the node list";
                     return Err(Status::resource_exhausted(message));
                 }
                 table.exporters.insert(self.number, exporter);
@@ -345,7 +345,7 @@ impl Session {
     fn part(&self, assignment: &Assignment) -> Option<Assignment> {
         // A non-caching cluster agent keeps an unassigned cache until it has no readers, so its nodes keep it too.
         let is_kept = !self.nodes.shared.caches && matches!(assignment.work, Work::Cache(_) | Work::Engine(_));
-        if assignment.withdrawn && !is_kept {
+        if assignment.unassigned && !is_kept {
             return None;
         }
         match &self.caller {
@@ -473,7 +473,7 @@ fn reader_assignment(assignment: &Assignment, uid: &str) -> Option<Assignment> {
 
 /// Whether the work involves this node. `scans` is set for the one node that scans common folders.
 fn concerns(work: &Work, node: &str, scans: bool) -> bool {
-    match work.itself() {
+    match work.underlying() {
         Work::Cache(_) | Work::Engine(_) => true,
         // Fluid performs the loads of adopted datasets.
         Work::Load(load) => !load.adopted,

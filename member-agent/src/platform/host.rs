@@ -9,7 +9,7 @@ pub use fluvial_engine::Watermarks;
 use nix::sys::statvfs::statvfs;
 
 /// The default tier is no larger than this.
-const DEFAULT_QUOTA_MOST: u64 = 20 << 30;
+const MAX_DEFAULT_QUOTA: u64 = 20 << 30;
 /// And no larger than the free space divided by this.
 const DEFAULT_QUOTA_DIVISOR: u64 = 2;
 
@@ -54,9 +54,9 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
         quota_bytes: None,
         watermarks: Watermarks::default(),
     }];
-    let wanted = if configured.is_empty() { &default } else { configured };
+    let desired = if configured.is_empty() { &default } else { configured };
     let mut tiers: Vec<Tier> = Vec::new();
-    for TierConfig { medium, dir, quota_bytes, watermarks } in wanted {
+    for TierConfig { medium, dir, quota_bytes, watermarks } in desired {
         let shown = || dir.display().to_string();
         if !["MEM", "SSD", "HDD"].contains(&medium.as_str()) {
             return Err(Error::Medium { dir: shown(), medium: medium.clone() });
@@ -79,7 +79,7 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
 /// The tier's own files count as free, or its quota would shrink with every restart. They are added up only while it matters.
 fn default_quota(dir: &Path, free: u64) -> u64 {
     let (mut usable, mut folders) = (free, vec![dir.to_owned()]);
-    while usable / DEFAULT_QUOTA_DIVISOR < DEFAULT_QUOTA_MOST
+    while usable / DEFAULT_QUOTA_DIVISOR < MAX_DEFAULT_QUOTA
         && let Some(folder) = folders.pop()
     {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -90,7 +90,7 @@ fn default_quota(dir: &Path, free: u64) -> u64 {
             }
         }
     }
-    (usable / DEFAULT_QUOTA_DIVISOR).min(DEFAULT_QUOTA_MOST)
+    (usable / DEFAULT_QUOTA_DIVISOR).min(MAX_DEFAULT_QUOTA)
 }
 
 /// Bytes that an ordinary user can still write there.

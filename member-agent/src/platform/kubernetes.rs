@@ -21,12 +21,12 @@ use fluvial_model::desired::{Endpoint, Work};
 use fluvial_model::engines::EngineWork;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
 use fluvial_model::migration::outside;
-use fluvial_model::offer::Offer;
-use fluvial_model::offer::operation::{Offered as _, OperationOffer};
+use fluvial_model::registration::DatasetRegistration;
+use fluvial_model::registration::operation::{HubOperation as _, OperationRegistration};
 use fluvial_model::report::{Problem, Report};
 use fluvial_model::resource::Resource;
 use fluvial_model::route::mount_endpoints;
-use fluvial_operator::agent::{Adopted, Agent, DatasetState, EnabledEngines, Named, Refusal};
+use fluvial_operator::agent::{Adopted, Agent, DatasetState, EnabledEngines, NamespacedName, Refusal};
 use fluvial_operator::engines::EnginePods;
 use fluvial_operator::webhook::sidecar::Sidecar;
 use fluvial_operator::{Service, crd, webhook};
@@ -145,7 +145,7 @@ struct SecretCache {
     /// Engines that mount their own sources, without their topology.
     engines: HashMap<EngineWork, Instant>,
     /// Whole Secrets, so that the keys of one change together.
-    secrets: HashMap<Named, (Instant, BTreeMap<String, ByteString>)>,
+    secrets: HashMap<NamespacedName, (Instant, BTreeMap<String, ByteString>)>,
 }
 
 /// Handle to the Kubernetes cluster. Clones share state.
@@ -165,7 +165,7 @@ pub struct Kubernetes {
     data_dir: PathBuf,
     remembered: Arc<Mutex<SecretCache>>,
     /// The status of the datasets that Fluid serves, by their name on the hub.
-    adopted: Arc<Mutex<HashMap<Named, Adopted>>>,
+    adopted: Arc<Mutex<HashMap<NamespacedName, Adopted>>>,
     /// Cancelled when the cluster starts leaving the fleet.
     leaving: CancellationToken,
     /// Whether all objects created in the cluster have been removed.
@@ -190,7 +190,7 @@ impl Kubernetes {
         let mut webhook = platform.webhook.clone();
         if let Some(webhook) = webhook.as_mut().filter(|_| platform.installed) {
             let (namespace, name) = (client.default_namespace().to_owned(), MEMBER.to_owned());
-            webhook.way.get_or_insert(webhook::Way::Service { namespace, name });
+            webhook.way.get_or_insert(webhook::WebhookEndpoint::Service { namespace, name });
         }
         let leaving = CancellationToken::new();
         if data_dir.join(LEAVING).exists() {
@@ -246,7 +246,7 @@ impl Kubernetes {
             () = keep => {}
             () = self.sweep_engine_pods() => {}
         }
-        self.clear_up().await;
+        self.clean_up().await;
     }
 
     /// Starts leaving the fleet, and waits until all objects created in the cluster are removed.
@@ -261,7 +261,7 @@ impl Kubernetes {
         Ok(())
     }
 
-    async fn clear_up(&self) {
+    async fn clean_up(&self) {
         loop {
             match fluvial_operator::leave(&self.client, self.service, self.engines().runtime_kinds()).await {
                 Ok(remains) if remains.in_use == 0 => break,
@@ -276,13 +276,13 @@ impl Kubernetes {
         let Some(installation) = &self.installation else { return };
         // The hub gets the report, waits for the caches to be removed, and unassigns the leave work last.
         let let_go = async {
-            while !self.ledger.beginning("leave/").is_empty() || !self.engine_datasets().is_empty() {
+            while !self.ledger.with_prefix("leave/").is_empty() || !self.engine_datasets().is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, let_go).await;
         while let Err(error) = installation.remove().await {
-            tracing::error!(error = &error as &dyn std::error::Error, "the agent is not taken away yet");
+            tracing::error!(error = &error as &dyn std::error::Error, "the agent is not uninstalled yet");
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -308,7 +308,7 @@ impl Kubernetes {
     /// # Errors
     /// If a secret is missing, or no object in the cluster uses it for that endpoint.
     pub async fn complete(&self, work: &Work, secrets: &mut Secrets) -> Result<(), Problem> {
-        let target = match work.itself() {
+        let target = match work.underlying() {
             Work::Migrate(migrate) => Some(&migrate.target),
             _ => None,
         };
@@ -342,7 +342,7 @@ impl Kubernetes {
             return Ok(value);
         }
         let found = Api::<Secret>::namespaced(self.client.clone(), namespace).get_opt(name).await;
-        let data = found.map_err(|error| away(&error))?.and_then(|secret| secret.data).unwrap_or_default();
+        let data = found.map_err(|error| api_problem(&error))?.and_then(|secret| secret.data).unwrap_or_default();
         let value = text(&data);
         let mut remembered = self.remembered();
         remembered.secrets.retain(|_, (at, _)| at.elapsed() < SECRET_TTL);
@@ -357,7 +357,7 @@ impl Kubernetes {
         self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn all_adopted(&self) -> std::sync::MutexGuard<'_, HashMap<Named, Adopted>> {
+    fn all_adopted(&self) -> std::sync::MutexGuard<'_, HashMap<NamespacedName, Adopted>> {
         self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -365,7 +365,7 @@ impl Kubernetes {
     async fn all<R: Resource>(&self, namespace: &str) -> Result<Vec<R>, Problem> {
         let kind = fluvial_operator::resource(&R::INFO);
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), namespace, &kind);
-        let all = objects.list(&ListParams::default()).await.map_err(|error| away(&error))?;
+        let all = objects.list(&ListParams::default()).await.map_err(|error| api_problem(&error))?;
         let read = |object: &DynamicObject| R::from_value(&serde_json::to_value(object).ok()?).ok();
         Ok(all.items.iter().filter_map(read).collect())
     }
@@ -378,7 +378,8 @@ impl Kubernetes {
         }
         let mut datasets: Vec<Dataset> = self.all(namespace).await?;
         for dataset in &mut datasets {
-            dataset.spec = Offer { spec: dataset.spec.clone(), ..Offer::default() }.spec(&self.cluster);
+            dataset.spec = DatasetRegistration { spec: dataset.spec.clone(), ..DatasetRegistration::default() }
+                .spec(&self.cluster);
         }
         let is_read = datasets.iter().any(|dataset| mount_endpoints(dataset).contains(endpoint));
         let (kind, is_there) = match is_for {
@@ -419,7 +420,7 @@ fn problem(reason: &str, message: String, retrying: bool) -> Problem {
 }
 
 /// Maps an API server error to a retryable problem.
-fn away(error: &kube::Error) -> Problem {
+fn api_problem(error: &kube::Error) -> Problem {
     problem("Unreachable", format!("query the cluster's API server: {}", chain(error)), true)
 }
 
@@ -429,7 +430,7 @@ fn refused(error: &kube::Error) -> Problem {
         kube::Error::Api(status) if [400, 403, 404, 422].contains(&status.code) => {
             problem("Refused", format!("the cluster rejected it: {}", status.message), false)
         }
-        error => away(error),
+        error => api_problem(error),
     }
 }
 
@@ -455,7 +456,7 @@ fn refusal(error: &blocks::Error) -> Refusal {
 
 #[async_trait]
 impl Agent for Kubernetes {
-    async fn offer(&self, offer: &Offer) -> Result<String, Refusal> {
+    async fn offer(&self, offer: &DatasetRegistration) -> Result<String, Refusal> {
         const OP: &str = "offer a dataset";
         let offer = serde_json::to_vec(offer).map_err(|error| Refusal::Final(error.to_string()))?.into();
         let call = async |mut client: blocks::Client| client.offer(Offering { offer }).await;
@@ -463,7 +464,7 @@ impl Agent for Kubernetes {
         Ok(taken.into_inner().name)
     }
 
-    async fn operate(&self, offer: &OperationOffer) -> Result<Value, Refusal> {
+    async fn operate(&self, offer: &OperationRegistration) -> Result<Value, Refusal> {
         const OP: &str = "offer an operation";
         let unreadable = |error: serde_json::Error| Refusal::Final(error.to_string());
         let offer = serde_json::to_vec(offer).map_err(unreadable)?.into();
@@ -472,15 +473,17 @@ impl Agent for Kubernetes {
         serde_json::from_slice(&state.get_ref().status).map_err(unreadable)
     }
 
-    async fn keep_offers(&self, names: &[Named], operations: &[Named]) -> Result<(), Refusal> {
+    async fn keep_offers(&self, names: &[NamespacedName], operations: &[NamespacedName]) -> Result<(), Refusal> {
         const OP: &str = "send the inventory";
-        let offered = |(namespace, name): &Named| OfferedName { namespace: namespace.clone(), name: name.clone() };
-        let there: HashSet<&Named> = names.iter().collect();
+        let offered =
+            |(namespace, name): &NamespacedName| OfferedName { namespace: namespace.clone(), name: name.clone() };
+        let existing: HashSet<&NamespacedName> = names.iter().collect();
         let [names, operations] = [names, operations].map(|named| named.iter().map(offered).collect());
         let call = async |mut client: blocks::Client| client.keep_offers(Offered { names, operations }).await;
         let kept = self.link.call(OP, call).await.map_err(|error| refusal(&error))?;
-        let is_there =
-            |(namespace, _): &Named, reported: &Adopted| there.contains(&(namespace.clone(), reported.name.clone()));
+        let is_there = |(namespace, _): &NamespacedName, reported: &Adopted| {
+            existing.contains(&(namespace.clone(), reported.name.clone()))
+        };
         self.all_adopted().retain(|known_as, reported| is_there(known_as, reported));
         let let_go = kept.into_inner().let_go;
         if let_go > 0 {
@@ -489,7 +492,7 @@ impl Agent for Kubernetes {
         Ok(())
     }
 
-    fn note_adopted(&self, dataset: Named, reported: Option<Adopted>) {
+    fn note_adopted(&self, dataset: NamespacedName, reported: Option<Adopted>) {
         match reported {
             Some(reported) => self.all_adopted().insert(dataset, reported),
             None => self.all_adopted().remove(&dataset),
@@ -503,19 +506,19 @@ impl Agent for Kubernetes {
     fn sidecar(&self) -> Option<Sidecar> {
         let (installation, image) = self.installation.as_ref().zip(self.sidecar_image.as_ref())?;
         installation.sidecar(&self.data_dir, image).unwrap_or_else(|error| {
-            tracing::error!(error = &error as &dyn std::error::Error, "no pod can read by itself");
+            tracing::error!(error = &error as &dyn std::error::Error, "sidecars are unavailable");
             None
         })
     }
 
-    fn dataset_states(&self) -> Option<BTreeMap<Named, DatasetState>> {
+    fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>> {
         if self.ledger.position().cursor == 0 {
             return None;
         }
-        let mut dataset_states: BTreeMap<Named, DatasetState> = BTreeMap::new();
-        let (caches, scans) = (self.ledger.beginning("cache/"), self.ledger.beginning("scan/"));
+        let mut dataset_states: BTreeMap<NamespacedName, DatasetState> = BTreeMap::new();
+        let (caches, scans) = (self.ledger.with_prefix("cache/"), self.ledger.with_prefix("scan/"));
         for Entry { assignment, last_report, .. } in
-            caches.into_iter().chain(scans).chain(self.ledger.beginning("engine/"))
+            caches.into_iter().chain(scans).chain(self.ledger.with_prefix("engine/"))
         {
             let dataset = assignment.work.dataset();
             let state = dataset_states.entry((dataset.namespace.clone(), dataset.name.clone())).or_default();

@@ -96,7 +96,7 @@ impl JobSpec {
             |of: &Map<String, Value>, name: &str| of.get(name).and_then(Value::as_array).cloned().unwrap_or_default();
         check_volumes("job.podSpec.volumes", &list(&pod, "volumes"))?;
         if !list(&pod, "initContainers").is_empty() {
-            let why = "a process of a machine supports none: set spec.cluster to run it in a Kubernetes cluster";
+            let why = "is not supported for a host process: set spec.cluster to run it in a Kubernetes cluster";
             return Err(unsupported("job.podSpec.initContainers", why));
         }
         let containers = list(&pod, "containers");
@@ -135,7 +135,7 @@ impl JobSpec {
 /// Allows only PVC volumes, which are datasets. Host files are visible anyway, and other volume types need a pod.
 fn check_volumes(field: &str, volumes: &[Value]) -> Result<(), Problem> {
     let other = volumes.iter().any(|volume| volume.get("persistentVolumeClaim").is_none());
-    let why = "a process of a machine has none but the claims of datasets";
+    let why = "a host process supports only the claims of datasets";
     if other { Err(unsupported(field, why)) } else { Ok(()) }
 }
 

@@ -9,14 +9,14 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::unistd::{Whence, lseek};
 
 /// Minimum bytes retained.
-const KEPT: u64 = 64 << 20;
+const RETAINED_BYTES: u64 = 64 << 20;
 /// Trim granularity.
 const STEP: u64 = 16 << 20;
 
 /// Frees the oldest data of a log that starts at `begins`, and returns the new start offset.
 pub(super) fn trim(log: &File, begins: u64) -> io::Result<u64> {
     let size = log.metadata()?.len();
-    let until = size.saturating_sub(KEPT) / STEP * STEP;
+    let until = size.saturating_sub(RETAINED_BYTES) / STEP * STEP;
     if until <= begins {
         return Ok(begins);
     }
@@ -57,7 +57,7 @@ mod tests {
         let path = folder.path().join("log");
         assert_eq!(read(&path, 7, 10).unwrap(), (7, Vec::new()));
         let log = File::create(&path).unwrap();
-        let last = KEPT + 2 * STEP + 5;
+        let last = RETAINED_BYTES + 2 * STEP + 5;
         // Whole steps of text at the beginning, in the middle, and at the end.
         for at in [0, STEP, 2 * STEP, last] {
             log.write_all_at(b"line\n", at).unwrap();

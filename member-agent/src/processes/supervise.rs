@@ -52,8 +52,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Grace period between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(10);
 /// Initial retry backoff; doubles after each run.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
-const PAUSE_LONGEST: Duration = Duration::from_secs(300);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
 /// Builds the report of a failed job.
 fn failed(reason: &str, message: String) -> ProcessReport {
@@ -106,12 +106,12 @@ pub(super) fn runs(folder: &Path) -> u32 {
 /// If the directory cannot be read or written.
 pub fn supervise(folder: &Path) -> io::Result<()> {
     let alive = File::options().create(true).append(true).open(folder.join(ALIVE))?;
-    let patience = Instant::now() + WAIT_TIMEOUT;
+    let timeout = Instant::now() + WAIT_TIMEOUT;
     loop {
         match alive.try_lock() {
             Ok(()) => break,
             // A liveness probe holds the lock only briefly. If it stays locked, the job is already running.
-            Err(TryLockError::WouldBlock) if Instant::now() < patience => std::thread::sleep(POLL_INTERVAL),
+            Err(TryLockError::WouldBlock) if Instant::now() < timeout => std::thread::sleep(POLL_INTERVAL),
             Err(TryLockError::WouldBlock) => return Ok(()),
             Err(TryLockError::Error(error)) => return Err(error),
         }
@@ -163,7 +163,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         return Ok(over(stop));
     }
     enter(folder, orders)?;
-    let mut pause = PAUSE_FIRST;
+    let mut pause = INITIAL_BACKOFF;
     loop {
         started += 1;
         write(folder, RUNS, &started.to_string())?;
@@ -180,7 +180,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
             return Ok(Some(failed("ExitCode", message)));
         }
         let again = Instant::now() + pause;
-        pause = (pause * 2).min(PAUSE_LONGEST);
+        pause = (pause * 2).min(MAX_BACKOFF);
         while Instant::now() < again {
             if let Some(stop) = look() {
                 return Ok(over(stop));
@@ -234,7 +234,7 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
         .map_err(|error| describe("create a private namespace for mounts (the agent must run as root)", error))?;
     // Propagate host unmounts; otherwise this namespace would pin every host disk until the job ends.
     mount(none, Path::new("/"), none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
-        .map_err(|error| describe("keep its mounts to itself", error))?;
+        .map_err(|error| describe("make its mounts private", error))?;
     let own = folder.join(OWN);
     fs::create_dir_all(&own)?;
     if let Some(script) = &orders.script {
@@ -321,8 +321,8 @@ fn end(child: &mut Child) -> io::Result<()> {
     signal(child, Signal::SIGTERM);
     // A stopped process handles SIGTERM only after it resumes.
     signal(child, Signal::SIGCONT);
-    let patience = Instant::now() + GRACE;
-    while Instant::now() < patience {
+    let timeout = Instant::now() + GRACE;
+    while Instant::now() < timeout {
         if child.try_wait()?.is_some() {
             return Ok(());
         }

@@ -251,7 +251,7 @@ impl Reader {
                 Err(EngineError::TierFailed { .. }) => return Ok(None),
                 Err(error) => return Err(error.into()),
             },
-            Some(Contents::Through(_)) | None => return Ok(None),
+            Some(Contents::Uncached(_)) | None => return Ok(None),
         };
         let read = move || {
             let mut data = vec![0; usize::try_from(length).ok()?];
@@ -293,7 +293,7 @@ impl Reader {
         let (file, counter) = match contents {
             Some(Contents::Complete(file)) => (Some(file), &files.cache_bytes),
             Some(Contents::Filling(..)) => return Ok(None),
-            Some(Contents::Through(_)) | None => {
+            Some(Contents::Uncached(_)) | None => {
                 let file = self.view.sources().await?.open_local(version, &self.path, &self.file).await?;
                 (file.map(Arc::new), &files.source_bytes)
             }

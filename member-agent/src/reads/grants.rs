@@ -1,6 +1,6 @@
 //! Asks the hub what an access key may read, and remembers the answers briefly.
 //!
-//! Invariants: while a hub answers, a revoked right or a new version takes effect within [`FRESH`]; while none does, an
+//! Invariants: while a hub answers, a revoked right or a new version takes effect within [`CACHE_TTL`]; while none does, an
 //! answer is used for at most [`STALE`]; no answer outlives its key.
 
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use super::files::{Files, View};
 use crate::blocks::HubLink;
 
 /// How long an answer is used without asking again.
-const FRESH: Duration = Duration::from_secs(2);
+const CACHE_TTL: Duration = Duration::from_secs(2);
 /// How long an answer is used while no hub responds, and how often one is tried meanwhile.
 const STALE: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_secs(15);
@@ -146,7 +146,7 @@ impl Grants {
             may_list: answer.may_list,
         });
         let ends = now + STALE.min(Duration::from_millis(answer.valid_ms));
-        *slot = Some(Lease { grant: grant.clone(), refresh_at: Instant::now() + FRESH, ends });
+        *slot = Some(Lease { grant: grant.clone(), refresh_at: Instant::now() + CACHE_TTL, ends });
         Ok(grant)
     }
 

@@ -161,7 +161,7 @@ impl S3 for Api {
         let rest = futures::stream::try_unfold(chunks, |mut chunks| async move {
             Ok::<_, ReadError>(chunks.next().await?.map(|chunk| (chunk, chunks)))
         });
-        let rest = rest.inspect_err(|error| tracing::warn!(%error, "a download breaks off"));
+        let rest = rest.inspect_err(|error| tracing::warn!(%error, "a download was interrupted"));
         let body = Some(dto::StreamingBlob::wrap(futures::stream::iter(first.map(Ok)).chain(rest)));
         let output = dto::GetObjectOutput { body, content_range: answer.content_range(&file), ..Default::default() };
         Ok(S3Response::with_headers(output, headers))

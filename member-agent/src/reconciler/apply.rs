@@ -110,7 +110,7 @@ impl Runner {
     }
 
     /// Waits for a task to exit and returns the assignments to reconcile. Pends forever if there are no tasks.
-    pub async fn one_ended(&mut self) -> Due {
+    pub async fn next_exit(&mut self) -> Due {
         let Some(joined) = self.tasks.join_next_with_id().await else { return std::future::pending().await };
         let (task, outcome) = match joined {
             Ok((task, outcome)) => (task, outcome),

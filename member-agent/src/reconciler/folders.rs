@@ -19,7 +19,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     let mut folders = work.endpoints().map(|endpoint| &endpoint.uri).filter(|uri| uri.is_folder());
     if let Some(uri) = folders.find(is_hidden) {
         let allowed = allowed.unwrap_or(Path::new("/")).display();
-        let message = format!("{uri} is not below {allowed}, all that this cluster shows of its machines");
+        let message = format!("{uri} is not below {allowed}, the only host directory that this cluster allows");
         return Some(problem("AccessDenied", message));
     }
     if caches || matches!(work, Work::Cache(_) | Work::Engine(_)) {
@@ -29,7 +29,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
     let mut others = work.endpoints().skip(work.sources().len()).map(|endpoint| &endpoint.uri);
     let uri = others.find(|uri| uri.is_folder())?;
     let message = format!(
-        "{uri} is a folder of machines, and the agent of this cluster, which would use it, is on none of them: use a location in an object store"
+        "{uri} is a host directory, which this cluster's agent cannot access: use a location in an object store"
     );
     Some(problem("Unreachable", message))
 }

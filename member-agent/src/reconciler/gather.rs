@@ -43,15 +43,15 @@ pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
 
 fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
     let (assignment, report) = (&entry.assignment, entry.last_report.as_deref());
-    let doing = if assignment.withdrawn { TaskKind::Cleaning } else { TaskKind::Working };
+    let doing = if assignment.unassigned { TaskKind::Cleaning } else { TaskKind::Working };
     let ended_here = ended.get(&assignment.id) == Some(&(assignment.generation, doing));
-    let finished_before = !assignment.withdrawn
+    let finished_before = !assignment.unassigned
         && report.is_some_and(|stored| stored.generation == assignment.generation && finished(&stored.report));
     Assigned {
         id: assignment.id.clone(),
         generation: assignment.generation,
-        withdrawn: assignment.withdrawn,
-        leaves_traces: match assignment.work.itself() {
+        unassigned: assignment.unassigned,
+        leaves_traces: match assignment.work.underlying() {
             Work::Cache(_)
             | Work::Engine(_)
             | Work::Migrate(_)

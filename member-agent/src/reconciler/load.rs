@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_engine::{EngineError, WarmRequest, Warmed};
+use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use fluvial_model::desired::{CacheWork, DatasetKey, LoadWork, Work};
 use fluvial_model::kinds;
 use fluvial_model::manifest::lookup;
@@ -26,7 +26,7 @@ impl WorkContext {
         loop {
             if self.env.caches && workers.is_local_worker(uid) {
                 tokio::select! {
-                    loaded = Box::pin(self.bring(id, generation, work, quota)) => return loaded,
+                    loaded = Box::pin(self.run_prefetch(id, generation, work, quota)) => return loaded,
                     () = workers.until_kept(uid, false) => {}
                 }
             }
@@ -40,51 +40,57 @@ impl WorkContext {
         }
     }
 
-    async fn bring(&self, id: &str, generation: u64, work: &LoadWork, quota: Option<u64>) -> Result<Report, WorkError> {
-        let request = WarmRequest {
+    async fn run_prefetch(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &LoadWork,
+        quota: Option<u64>,
+    ) -> Result<Report, WorkError> {
+        let request = PrefetchRequest {
             uid: work.dataset.uid.clone(),
             root: work.root.parse()?,
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             page_cache: work.page_cache,
             most_bytes: quota,
         };
-        let progress = watch::Sender::new(Warmed::default());
-        let news = progress.subscribe();
-        let began = Instant::now();
-        let warm = async {
+        let progress = watch::Sender::new(PrefetchProgress::default());
+        let changes = progress.subscribe();
+        let started = Instant::now();
+        let prefetch = async {
             if let Some(external) = self.cache_of(&work.dataset)?.and_then(|cache| cache.external) {
                 return self.load_engine(&request.uid, &external, &request.paths, &progress).await;
             }
             loop {
-                match self.engine.warm(&request, &progress).await {
+                match self.engine.prefetch(&request, &progress).await {
                     Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. }) => {
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
-                    warmed => return Ok(warmed?),
+                    prefetched => return Ok(prefetched?),
                 }
             }
         };
-        tokio::pin!(warm);
+        tokio::pin!(prefetch);
         let mut tick = ticker();
-        let warmed = loop {
+        let prefetched = loop {
             tokio::select! {
-                warmed = &mut warm => break warmed?,
+                prefetched = &mut prefetch => break prefetched?,
                 _ = tick.tick() => {
-                    let now = report(work, &news.borrow(), began.elapsed());
+                    let now = report(work, &changes.borrow(), started.elapsed());
                     self.publish(id, generation, Report::Load(now)).await?;
                 }
             }
         };
-        let mut last = report(work, &warmed, began.elapsed());
+        let mut last = report(work, &prefetched, started.elapsed());
         last.progress.eta_seconds = None;
         last.phase = LoadPhase::Done;
-        if warmed.page_cache_left_out > 0 {
+        if prefetched.page_cache_left_out > 0 {
             last.message = format!(
                 "{} bytes are on disk only: the page cache had room for {} bytes, half of what is available",
-                warmed.page_cache_left_out, warmed.page_cache_room
+                prefetched.page_cache_left_out, prefetched.page_cache_budget
             );
         }
-        if let Some(mut message) = warmed.without_room {
+        if let Some(mut message) = prefetched.without_space {
             if let Some(quota) = quota {
                 message += &format!("; the runtime's tieredstore limits the dataset to {quota} bytes on each node");
             }
@@ -101,7 +107,7 @@ impl WorkContext {
     }
 
     /// The problem of a load that names a path which its version does not have.
-    async fn missing_target(&self, request: &WarmRequest) -> Option<Problem> {
+    async fn missing_target(&self, request: &PrefetchRequest) -> Option<Problem> {
         let (blocks, root, paths) = (self.blocks.clone(), request.root, request.paths.clone());
         let find = move || paths.into_iter().find(|path| lookup(root, path, &blocks.getter()) == Ok(None));
         let path = tokio::task::spawn_blocking(find).await.ok()??;
@@ -114,7 +120,7 @@ impl WorkContext {
     fn cache_of(&self, dataset: &DatasetKey) -> Result<Option<CacheWork>, WorkError> {
         let cache = self.ledger.assignment(&dataset.cache_id());
         let Some(Work::Cache(cache)) = cache.map(|assignment| assignment.work) else { return Ok(None) };
-        self.env.workers.want(&cache);
+        self.env.workers.set_desired(&cache);
         if cache.replicas == Some(0) {
             let message =
                 "the dataset's runtime has no replicas, so no node keeps the dataset: scale out the runtime".to_owned();
@@ -131,23 +137,23 @@ impl WorkContext {
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a rate for people")]
-fn report(work: &LoadWork, warmed: &Warmed, took: Duration) -> LoadReport {
-    let rate = if took.is_zero() { 0.0 } else { warmed.bytes_done as f64 / took.as_secs_f64() };
-    let left = warmed.bytes_total.saturating_sub(warmed.bytes_done) as f64;
+#[allow(clippy::cast_precision_loss, reason = "the rate is only displayed")]
+fn report(work: &LoadWork, prefetched: &PrefetchProgress, took: Duration) -> LoadReport {
+    let rate = if took.is_zero() { 0.0 } else { prefetched.bytes_done as f64 / took.as_secs_f64() };
+    let left = prefetched.bytes_total.saturating_sub(prefetched.bytes_done) as f64;
     LoadReport {
         phase: LoadPhase::Loading,
         idle: false,
         root: work.root.clone(),
         progress: kinds::Progress {
-            files_done: warmed.files_done,
-            files_total: warmed.files_total,
-            bytes_done: warmed.bytes_done,
-            bytes_total: warmed.bytes_total,
+            files_done: prefetched.files_done,
+            files_total: prefetched.files_total,
+            bytes_done: prefetched.bytes_done,
+            bytes_total: prefetched.bytes_total,
             bytes_per_second: rate,
             eta_seconds: (rate > 0.0).then(|| left / rate),
         },
-        page_cache_bytes: work.page_cache.then_some(warmed.page_cache_bytes),
+        page_cache_bytes: work.page_cache.then_some(prefetched.page_cache_bytes),
         message: String::new(),
         problem: None,
     }

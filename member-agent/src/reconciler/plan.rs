@@ -29,7 +29,7 @@ pub struct Assigned {
     pub id: String,
     pub generation: u64,
     /// Whether the hub has unassigned it.
-    pub withdrawn: bool,
+    pub unassigned: bool,
     /// Whether unassigning it requires cleanup.
     pub leaves_traces: bool,
     /// Whether this generation's work, or its cleanup if unassigned, is finished.
@@ -55,7 +55,7 @@ pub enum Step {
     Start { id: String, generation: u64 },
     /// Start removing what the work left, and forget it afterwards.
     Clean { id: String, generation: u64 },
-    /// Remove the withdrawn assignment from the ledger.
+    /// Remove the unassigned entry from the ledger.
     Forget { id: String, generation: u64 },
 }
 
@@ -68,8 +68,8 @@ pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
     let mut steps: Vec<Step> = orphans.map(|task| Step::Stop { id: task.id.clone() }).collect();
     for assigned in assigned {
         let step = match tasks.get(assigned.id.as_str()) {
-            Some(task) => beside(assigned, task),
-            None => alone(assigned),
+            Some(task) => step_with_task(assigned, task),
+            None => step_without_task(assigned),
         };
         steps.extend(step);
     }
@@ -78,18 +78,18 @@ pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
 }
 
 /// The step for an assignment with a running task.
-fn beside(assigned: &Assigned, task: &Running) -> Option<Step> {
+fn step_with_task(assigned: &Assigned, task: &Running) -> Option<Step> {
     let stop = match (task.stopping, task.doing) {
         (true, _) | (false, TaskKind::Cleaning) => false,
-        (false, TaskKind::Working) => assigned.withdrawn || task.generation != assigned.generation,
+        (false, TaskKind::Working) => assigned.unassigned || task.generation != assigned.generation,
     };
     stop.then(|| Step::Stop { id: assigned.id.clone() })
 }
 
 /// The step for an assignment without a task.
-fn alone(assigned: &Assigned) -> Option<Step> {
+fn step_without_task(assigned: &Assigned) -> Option<Step> {
     let (id, generation) = (assigned.id.clone(), assigned.generation);
-    match (assigned.withdrawn, assigned.settled) {
+    match (assigned.unassigned, assigned.settled) {
         (false, false) => Some(Step::Start { id, generation }),
         (false, true) => None,
         (true, false) if assigned.leaves_traces => Some(Step::Clean { id, generation }),
@@ -103,8 +103,8 @@ mod tests {
 
     use super::*;
 
-    fn assigned(generation: u64, withdrawn: bool, leaves_traces: bool, settled: bool) -> Assigned {
-        Assigned { id: "a".to_owned(), generation, withdrawn, leaves_traces, settled }
+    fn assigned(generation: u64, unassigned: bool, leaves_traces: bool, settled: bool) -> Assigned {
+        Assigned { id: "a".to_owned(), generation, unassigned, leaves_traces, settled }
     }
 
     fn running(generation: u64, doing: TaskKind, stopping: bool) -> Running {
@@ -174,12 +174,8 @@ mod tests {
 
     fn worlds() -> impl Strategy<Value = (Vec<Assigned>, Vec<Running>)> {
         let assigned =
-            (0u8..6, 1u64..4, any::<[bool; 3]>()).prop_map(|(id, generation, [withdrawn, traces, settled])| Assigned {
-                id: id.to_string(),
-                generation,
-                withdrawn,
-                leaves_traces: traces,
-                settled,
+            (0u8..6, 1u64..4, any::<[bool; 3]>()).prop_map(|(id, generation, [unassigned, traces, settled])| {
+                Assigned { id: id.to_string(), generation, unassigned, leaves_traces: traces, settled }
             });
         let running =
             (0u8..6, 1u64..4, any::<[bool; 2]>()).prop_map(|(id, generation, [cleaning, stopping])| Running {
@@ -224,12 +220,12 @@ mod tests {
                 done(&steps, &mut assigned, &mut running);
                 // Tasks that were told to stop end, and clean-ups end with the assignment forgotten.
                 for task in running.iter().filter(|task| task.doing == TaskKind::Cleaning && !task.stopping) {
-                    assigned.retain(|assigned| !(assigned.withdrawn && assigned.id == task.id));
+                    assigned.retain(|assigned| !(assigned.unassigned && assigned.id == task.id));
                 }
                 running.retain(|task| !task.stopping && task.doing == TaskKind::Working);
             }
             let wanted: Vec<_> = assigned.iter().filter(|a| !a.settled).map(|a| (a.id.clone(), a.generation)).collect();
-            prop_assert!(assigned.iter().all(|a| !a.withdrawn));
+            prop_assert!(assigned.iter().all(|a| !a.unassigned));
             for (id, generation) in wanted {
                 prop_assert!(running.iter().any(|task| task.id == id && task.generation == generation));
             }

@@ -15,7 +15,7 @@ use crate::ledger::{Assignment, Ledger, Secrets};
 use crate::platform::kubernetes::Kubernetes;
 
 /// How often the values are compared. Most comparisons are answered from memory.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The secrets that long-lived work was started with.
 pub(super) struct Rotation {
@@ -36,10 +36,10 @@ impl Rotation {
 
     /// The assignment, if it is long-lived and names a Secret of a cluster.
     fn watched(&self, id: &str) -> Option<Assignment> {
-        self.ledger.assignment(id).filter(|Assignment { work, withdrawn, .. }| {
+        self.ledger.assignment(id).filter(|Assignment { work, unassigned, .. }| {
             let mut secrets = work.endpoints().flat_map(|endpoint| endpoint.secrets.values());
             let is_long_lived = matches!(work, Work::Cache(_) | Work::Engine(_) | Work::Mount(_) | Work::Serve(_));
-            !withdrawn && is_long_lived && secrets.any(|secret| !secret.cluster.is_empty())
+            !unassigned && is_long_lived && secrets.any(|secret| !secret.cluster.is_empty())
         })
     }
 
@@ -62,7 +62,7 @@ impl Rotation {
     pub(super) async fn changed(&self) -> BTreeSet<String> {
         let mut changed = BTreeSet::new();
         while changed.is_empty() {
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             self.in_use().retain(|id, _| self.watched(id).is_some());
             let in_use = self.in_use().clone();
             for (id, used) in in_use {

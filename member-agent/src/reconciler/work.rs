@@ -3,7 +3,7 @@
 //!
 //! Each attempt rereads its assignment from the ledger to pick up changed secrets, and each result is in the ledger
 //! before the task ends. Transient failures are reported and retried indefinitely, with backoff up to
-//! [`RETRY_LONGEST`]; failures that need user action end the work.
+//! [`MAX_RETRY_DELAY`]; failures that need user action end the work.
 
 mod adopted;
 mod backup;
@@ -44,16 +44,16 @@ pub use self::context::{TaskEnvironment, WorkContext};
 pub(crate) use self::reads::CachedAt;
 
 /// Initial retry backoff.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum retry backoff.
-const RETRY_LONGEST: Duration = Duration::from_secs(30);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Attempts of a migration or backup that may end with a changing source before it fails.
 const CHANGED_ATTEMPTS: u32 = 3;
 
 impl WorkContext {
     /// Does an assignment at this generation, until it is done, cannot be done, or is cancelled.
     pub(super) async fn work(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
-        let mut pause = RETRY_FIRST;
+        let mut pause = INITIAL_RETRY_DELAY;
         let mut changed_attempts = 0;
         let mut reported = None;
         loop {
@@ -97,7 +97,7 @@ impl WorkContext {
             if let Some(work) = work
                 && let Err(error) = self.publish(id, generation, self.failure(id, &work, problem).await).await
             {
-                tracing::error!(id, error = &error as &dyn std::error::Error, "the problem could not be noted");
+                tracing::error!(id, error = &error as &dyn std::error::Error, "cannot record the problem");
             }
             if !retrying {
                 return Outcome::Settled;
@@ -110,7 +110,7 @@ impl WorkContext {
 
     /// Cleans up after unassigned work, then removes it from the ledger.
     pub(super) async fn clean(&self, id: &str, generation: u64, cancel: CancellationToken) -> Outcome {
-        let mut pause = RETRY_FIRST;
+        let mut pause = INITIAL_RETRY_DELAY;
         loop {
             let cleaned = tokio::select! {
                 biased;
@@ -162,7 +162,7 @@ impl WorkContext {
     ) -> Result<(), (Option<Work>, WorkError)> {
         let assignment = self.ledger.assignment(id);
         // If the assignment changed since planning, leave it to the next pass.
-        let Some(assignment) = assignment.filter(|a| a.generation == generation && !a.withdrawn) else {
+        let Some(assignment) = assignment.filter(|a| a.generation == generation && !a.unassigned) else {
             return Err((None, WorkError::Cancelled));
         };
         let Assignment { work, mut secrets, .. } = assignment;
@@ -176,8 +176,9 @@ impl WorkContext {
         }
         if let Work::Paused(PausedWork { paused }) = &work {
             // The previous task has already stopped in a resumable state.
-            let rests = if let Work::Process(process) = &**paused { self.pause_process(process).await } else { Ok(()) };
-            return rests.map_err(|error| (Some(work), error));
+            let pause_result =
+                if let Work::Process(process) = &**paused { self.pause_process(process).await } else { Ok(()) };
+            return pause_result.map_err(|error| (Some(work), error));
         }
         let done = match &work {
             Work::Scan(scan) if !self.env.caches && is_on_machines(scan) => self.scan_elsewhere(id, generation).await,
@@ -216,7 +217,7 @@ impl WorkContext {
 
     /// Builds the failure report for a piece of work.
     async fn failure(&self, id: &str, work: &Work, problem: Problem) -> Report {
-        match work.itself() {
+        match work.underlying() {
             Work::Scan(scan) => {
                 let (generation, request) = (scan.generation, scan.request.clone());
                 Report::Scan(ScanReport {
@@ -335,7 +336,7 @@ impl WorkContext {
 
     async fn clean_up_work(&self, id: &str) -> Result<(), WorkError> {
         let Some(assignment) = self.ledger.assignment(id) else { return Ok(()) };
-        match assignment.work.itself() {
+        match assignment.work.underlying() {
             Work::Cache(work) => {
                 self.engine.evict(&work.dataset.uid).await?;
                 self.env.workers.forget(&work.dataset.uid);
@@ -403,7 +404,7 @@ fn copy_of(stored: &StoredReport) -> Option<&MigrateReport> {
 async fn wait(pause: &mut Duration, cancel: &CancellationToken) -> bool {
     // Jitter, so that tasks that failed together do not retry together.
     let now = pause.mul_f64(rand::random_range(0.5..1.0));
-    *pause = (*pause * 2).min(RETRY_LONGEST);
+    *pause = (*pause * 2).min(MAX_RETRY_DELAY);
     tokio::select! {
         () = cancel.cancelled() => false,
         () = tokio::time::sleep(now) => true,

@@ -54,7 +54,7 @@ impl RelayBackend {
         TransferError::Unreachable { op, backend: self.name.clone(), why: format!("no answer within {within:?}") }
     }
 
-    fn strange(&self, op: &'static str, path: &RelativePath) -> TransferError {
+    fn invalid_entry(&self, op: &'static str, path: &RelativePath) -> TransferError {
         let code = "an entry that no dataset can hold".to_owned();
         TransferError::Server { op, backend: self.name.clone(), path: path.to_string(), status: 400, code }
     }
@@ -94,13 +94,13 @@ impl RelayBackend {
         let (mut found, mut data) = (None, BytesMut::new());
         while let Some(chunk) = self.next(OP, path, &mut answers, ANSWER).await? {
             if let Some(entry) = chunk.found {
-                found = Some(from_wire(entry).ok_or_else(|| self.strange(OP, path))?);
+                found = Some(from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?);
             }
             if data.is_empty() && chunk.data.len() == length {
                 return Ok((found, chunk.data));
             }
             if data.len() + chunk.data.len() > length {
-                return Err(self.strange(OP, path));
+                return Err(self.invalid_entry(OP, path));
             }
             if data.is_empty() {
                 data.reserve(length);
@@ -130,7 +130,7 @@ impl Source for RelayBackend {
         let mut pages = self.call(OP, &root, client.list(request)).await?;
         while let Some(page) = self.next(OP, &root, &mut pages, NEXT_PAGE).await? {
             for entry in page.entries {
-                let entry = from_wire(entry).ok_or_else(|| self.strange(OP, &root))?;
+                let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, &root))?;
                 if found.send(entry).await.is_err() {
                     return Ok(());
                 }
@@ -145,7 +145,7 @@ impl Source for RelayBackend {
             v1::RelayStatRequest { operation: self.operation.clone(), source: self.source, path: path.to_string() };
         let mut client = self.client.clone();
         let entry = self.call(OP, path, client.stat(request)).await?;
-        from_wire(entry).ok_or_else(|| self.strange(OP, path))
+        from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))
     }
 
     async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
@@ -167,7 +167,7 @@ impl Source for RelayBackend {
             ..v1::RelayReadRequest::default()
         };
         let (found, data) = self.read_all(path, request).await?;
-        Ok((found.ok_or_else(|| self.strange("read", path))?, data))
+        Ok((found.ok_or_else(|| self.invalid_entry("read", path))?, data))
     }
 
     async fn read(

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::RelayBackend;
 use super::serve::ENGINE_EXPORT;
-use crate::share::{SILENT_FOR, Sharing};
+use crate::share::{Sharing, UNRESPONSIVE_BACKOFF};
 
 /// How long a reader waits for an exporter.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,14 +62,14 @@ impl ExportedBackend {
     fn relay(&self) -> Result<(String, RelayBackend), TransferError> {
         let (exporter, none) = match &self.namespace {
             Some(namespace) => (
-                self.sharing.giving(&format!("{namespace}/{}", self.path)),
+                self.sharing.exporter_of(&format!("{namespace}/{}", self.path)),
                 "no pod exports the claim to read from (yet): check the namespace's Deployments with the label \
                  fluvial.io/claims-of, which are created by an agent installed in its cluster",
             ),
             None if let Some(uid) = self.path.strip_prefix(ENGINE_EXPORT) => {
                 (self.sharing.master(uid), "its first worker is not connected")
             }
-            None => (self.sharing.machine(), "none of them is here (yet), or none answers"),
+            None => (self.sharing.machine(), "no node is connected and responding"),
         };
         let (exporter, channel) = exporter.ok_or_else(|| TransferError::Unreachable {
             op: "reach",
@@ -94,7 +94,7 @@ impl ExportedBackend {
                 return answer;
             }
             if let Some(exporter) = exporter {
-                self.sharing.exclude_node(&exporter, SILENT_FOR);
+                self.sharing.exclude_node(&exporter, UNRESPONSIVE_BACKOFF);
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }

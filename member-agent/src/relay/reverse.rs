@@ -25,7 +25,7 @@ use crate::connect;
 use crate::dial::{self, Dialler};
 
 /// Timeout for an incoming reverse connection. Exceeds the dialler's maximum backoff.
-const DIALLED_WITHIN: Duration = Duration::from_secs(15);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A cluster, and the operation for which its agent dials.
 type Key = (String, String);
@@ -67,14 +67,14 @@ impl ReverseConnections {
     /// Waits until the agent of `cluster` dials for `operation`.
     async fn next(&self, cluster: &str, operation: &str) -> io::Result<DuplexStream> {
         if !self.port {
-            return Err(io::Error::other("this agent has no port to be dialled at"));
+            return Err(io::Error::other("this agent has no port for incoming connections"));
         }
         let _no_more = WaiterGuard(self);
         let (sender, receiver) = oneshot::channel();
         // Replaces any earlier waiter: an operation has one channel.
         self.all().insert((cluster.to_owned(), operation.to_owned()), sender);
-        let dialled = tokio::time::timeout(DIALLED_WITHIN, receiver).await;
-        let message = || io::Error::other(format!("the agent of {cluster} did not dial within {DIALLED_WITHIN:?}"));
+        let dialled = tokio::time::timeout(DIAL_TIMEOUT, receiver).await;
+        let message = || io::Error::other(format!("the agent of {cluster} did not dial within {DIAL_TIMEOUT:?}"));
         dialled.ok().and_then(Result::ok).ok_or_else(message)
     }
 

@@ -64,7 +64,7 @@ impl Claims {
 
 /// Directories exported without an assignment to any authorized caller. Requests put the path in the operation field.
 #[derive(Debug, Clone, Default)]
-pub enum Given {
+pub enum StaticExports {
     #[default]
     Nothing,
     /// Host directories by absolute path, optionally restricted to one root, and the mounts of engines.
@@ -72,7 +72,7 @@ pub enum Given {
     Claims(Claims),
 }
 
-impl Given {
+impl StaticExports {
     fn open(&self, asked: &str) -> Option<Result<Arc<dyn StorageBackend>, Status>> {
         match self {
             Self::Nothing => None,
@@ -91,14 +91,14 @@ impl Given {
 /// The relay service. Clones share state.
 #[derive(Clone)]
 pub struct Relays {
-    given: Given,
+    given: StaticExports,
     serving: Arc<Mutex<HashMap<String, Arc<Serving>>>>,
     reads: Arc<Semaphore>,
 }
 
 impl Default for Relays {
     fn default() -> Self {
-        Self::new(MemoryLimit::default().relayed(), Given::Nothing)
+        Self::new(MemoryLimit::default().relayed(), StaticExports::Nothing)
     }
 }
 
@@ -122,7 +122,7 @@ impl Drop for Served {
 impl Relays {
     /// Creates the service, with at most `chunks` concurrent reads across all peers.
     #[must_use]
-    pub fn new(chunks: usize, given: Given) -> Self {
+    pub fn new(chunks: usize, given: StaticExports) -> Self {
         Self { given, serving: Arc::default(), reads: Arc::new(Semaphore::new(chunks)) }
     }
 
@@ -205,7 +205,7 @@ fn path(text: &str) -> Result<RelativePath, Status> {
     RelativePath::parse(text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The state of an in-flight read.
 struct Reading {
@@ -238,8 +238,8 @@ impl Reading {
 
 #[tonic::async_trait]
 impl RelayService for Relays {
-    type ListStream = Answers<v1::RelayEntries>;
-    type ReadStream = Answers<v1::RelayChunk>;
+    type ListStream = ResponseStream<v1::RelayEntries>;
+    type ReadStream = ResponseStream<v1::RelayChunk>;
 
     async fn list(&self, request: Request<v1::RelayListRequest>) -> Result<Response<Self::ListStream>, Status> {
         let asked = request.get_ref();

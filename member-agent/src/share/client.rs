@@ -23,9 +23,9 @@ const FIRST: Duration = Duration::from_secs(15);
 /// Timeout between chunks.
 const NEXT: Duration = Duration::from_secs(5);
 /// How long an unresponsive node is excluded.
-pub(crate) const SILENT_FOR: Duration = Duration::from_secs(10);
+pub(crate) const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(10);
 /// How long a node that returned corrupt data is excluded.
-const DISTRUSTED_FOR: Duration = Duration::from_secs(600);
+const CORRUPTION_BACKOFF: Duration = Duration::from_secs(600);
 
 /// The client for reading from peer nodes.
 pub struct Sharing {
@@ -100,8 +100,8 @@ impl Sharing {
     }
 
     /// The name of and a channel to the pod that exports `NAMESPACE/CLAIM/DIR`, if any.
-    pub(crate) fn giving(&self, folder: &str) -> Option<(String, Channel)> {
-        let pod = self.workers.giving(folder)?;
+    pub(crate) fn exporter_of(&self, folder: &str) -> Option<(String, Channel)> {
+        let pod = self.workers.exporter_of(folder)?;
         let channel = self.channel(&pod)?;
         Some((pod.name, channel))
     }
@@ -133,7 +133,7 @@ impl Sharing {
             tracing::debug!(node = node.name, why = status.message(), "a node failed to serve what it owns");
             let silent = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
             if silent.contains(&status.code()) {
-                self.exclude_node(&node.name, SILENT_FOR);
+                self.exclude_node(&node.name, UNRESPONSIVE_BACKOFF);
             }
         }
         Some((node.name, given))
@@ -178,6 +178,6 @@ impl Peers for Sharing {
     }
 
     fn distrust(&self, node: &str) {
-        self.exclude_node(node, DISTRUSTED_FOR);
+        self.exclude_node(node, CORRUPTION_BACKOFF);
     }
 }

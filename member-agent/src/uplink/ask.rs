@@ -13,7 +13,7 @@ use crate::processes::{self, Processes};
 use crate::reads::Files;
 
 /// Maximum reply size in bytes.
-pub const LONGEST_READ: u32 = 1 << 20;
+pub const MAX_READ: u32 = 1 << 20;
 /// How long reading may take.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -38,7 +38,7 @@ pub(super) fn busy(ask: &Ask) -> AskReply {
 pub(super) async fn answer(ask: Ask, process: Bytes, logs: Logs, files: Option<Arc<Files>>) -> AskReply {
     let answer = match (ask.question, files) {
         (Some(Question::ReadFile(question)), Some(files)) => {
-            let question = ReadFile { length: question.length.min(LONGEST_READ), ..question };
+            let question = ReadFile { length: question.length.min(MAX_READ), ..question };
             match tokio::time::timeout(READ_TIMEOUT, Box::pin(files.read_file(question))).await {
                 Ok(answer) => answer,
                 Err(_) => Err(problem("Unreachable", format!("read file: no answer within {READ_TIMEOUT:?}"))),
@@ -72,7 +72,7 @@ async fn read_log(ReadLog { operation, offset, length }: ReadLog, logs: Logs) ->
     if !operation.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-') {
         return Err(problem("Invalid", "read log: invalid operation id".to_owned()));
     }
-    let length = length.min(LONGEST_READ);
+    let length = length.min(MAX_READ);
     let Logs { processes, kubernetes } = logs;
     if let Some(kubernetes) = kubernetes {
         let text = kubernetes.process_log(&operation, offset, length).await?;

@@ -5,13 +5,13 @@ use std::time::Duration;
 /// Minimum backoff.
 const SHORTEST: Duration = Duration::from_millis(200);
 /// Maximum backoff.
-const LONGEST: Duration = Duration::from_secs(15);
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
 /// Exponential backoff with full jitter after `failures` consecutive failures, never below the minimum.
 #[must_use]
 pub fn after(failures: u32, chance: f64) -> Duration {
     let doubled = 2u32.checked_pow(failures).and_then(|factor| SHORTEST.checked_mul(factor));
-    doubled.unwrap_or(LONGEST).min(LONGEST).mul_f64(chance.clamp(0.0, 1.0)).max(SHORTEST)
+    doubled.unwrap_or(MAX_BACKOFF).min(MAX_BACKOFF).mul_f64(chance.clamp(0.0, 1.0)).max(SHORTEST)
 }
 
 /// Applies ±25% jitter.
@@ -30,6 +30,9 @@ mod tests {
         assert_eq!(longest, [200, 400, 1600, 12_800, 15_000, 15_000, 15_000]);
         assert_eq!(after(7, 0.5), Duration::from_millis(7500));
         assert_eq!(after(7, 0.0), SHORTEST);
-        assert_eq!((spread(LONGEST, 0.0), spread(LONGEST, 1.0)), (LONGEST.mul_f64(0.75), LONGEST.mul_f64(1.25)));
+        assert_eq!(
+            (spread(MAX_BACKOFF, 0.0), spread(MAX_BACKOFF, 1.0)),
+            (MAX_BACKOFF.mul_f64(0.75), MAX_BACKOFF.mul_f64(1.25))
+        );
     }
 }

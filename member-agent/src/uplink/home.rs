@@ -16,10 +16,10 @@ use crate::connect;
 use crate::join::join_again;
 
 /// How long one hub may take.
-const ANSWER: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a node asks a hub.
-enum Question {
+enum HubRequest {
     FindMember,
     Renew(String),
 }
@@ -31,30 +31,30 @@ enum Answer {
 }
 
 /// Asks the hubs, one after another, until one answers.
-async fn ask(uplink: &Uplink, question: &Question) -> Result<Answer, Status> {
+async fn ask(uplink: &Uplink, question: &HubRequest) -> Result<Answer, Status> {
     let mut last = Status::unavailable("no hub is known: join again");
     for hub in &uplink.agent.hubs {
-        match tokio::time::timeout(ANSWER, Box::pin(ask_hub(uplink, hub, question))).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(ask_hub(uplink, hub, question))).await {
             Ok(Ok(answer)) => return Ok(answer),
             // A refusal says more than another hub's absence.
             _ if matches!(last.code(), Code::Unauthenticated | Code::PermissionDenied) => {}
             Ok(Err(status)) => last = status,
-            Err(_) => last = Status::deadline_exceeded(format!("hub {hub} did not answer within {ANSWER:?}")),
+            Err(_) => last = Status::deadline_exceeded(format!("hub {hub} did not answer within {RESPONSE_TIMEOUT:?}")),
         }
     }
     Err(last)
 }
 
-async fn ask_hub(uplink: &Uplink, hub: &str, question: &Question) -> Result<Answer, Status> {
+async fn ask_hub(uplink: &Uplink, hub: &str, question: &HubRequest) -> Result<Answer, Status> {
     let channel = connect::connect(hub, uplink.credentials.client_config()).await;
     let channel = channel.map_err(|error| Status::unavailable(chain(&error)))?;
     let mut client = NodeServiceClient::new(channel);
     match question {
-        Question::FindMember => {
+        HubRequest::FindMember => {
             let found = client.find_member(v1::FindMemberRequest {}).await?.into_inner();
             Ok(Answer::Member(found.address))
         }
-        Question::Renew(csr) => {
+        HubRequest::Renew(csr) => {
             let renewed = client.renew_node(v1::RenewNodeRequest { csr: csr.clone() }).await?.into_inner();
             Ok(Answer::Certificate(v1::RenewResponse { certificate: renewed.certificate, ca: renewed.ca }))
         }
@@ -66,7 +66,7 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> 
     if uplink.pod.is_some() {
         return uplink.agent.member.clone().ok_or(SessionError::Homeless);
     }
-    let found = match ask(uplink, &Question::FindMember).await {
+    let found = match ask(uplink, &HubRequest::FindMember).await {
         Ok(Answer::Member(address)) => Ok(address),
         Ok(Answer::Certificate(_)) => Ok(String::new()),
         Err(status) => Err(status),
@@ -100,7 +100,7 @@ pub(super) async fn renew(uplink: &Uplink, csr: String) -> Result<v1::RenewRespo
         let joined = join_again(pod).await.map_err(|error| Status::unavailable(chain(&error)))?;
         return Ok(v1::RenewResponse { certificate: joined.certificate, ca: joined.ca });
     }
-    match ask(uplink, &Question::Renew(csr)).await? {
+    match ask(uplink, &HubRequest::Renew(csr)).await? {
         Answer::Certificate(renewed) => Ok(renewed),
         Answer::Member(_) => Err(Status::internal("a hub sent the response to another request")),
     }

@@ -9,19 +9,19 @@ use crate::{connect, identity, ledger};
 pub(crate) enum SessionError {
     #[error("reach hub")]
     Connect(#[source] connect::Error),
-    #[error("hold session: the hub refuses or is gone")]
+    #[error("hub session: the hub refused or is unreachable")]
     Refused(#[source] Box<tonic::Status>),
-    #[error("hold session: no message from the hub for {0:?}")]
+    #[error("hub session: no message from the hub for {0:?}")]
     Silent(Duration),
-    #[error("hold session: the hub takes no messages")]
+    #[error("hub session: the hub is not accepting messages")]
     Stuck,
-    #[error("hold session: closed by the hub")]
+    #[error("hub session: closed by the hub")]
     Closed,
-    #[error("hold session: {0}")]
+    #[error("hub session: {0}")]
     Protocol(&'static str),
-    #[error("find the cluster's agent: it listens nowhere: run it with --listen and --advertise")]
+    #[error("find the cluster's agent: it has no listen address: run it with --listen and --advertise")]
     Homeless,
-    #[error("hold session: use ledger")]
+    #[error("hub session: use ledger")]
     Ledger(#[source] ledger::Error),
     #[error("replace the expired certificate")]
     Renewal(#[source] RenewalError),

@@ -31,22 +31,22 @@ use crate::connect;
 use crate::ledger::{Assignment, Ledger, Position, Secrets, Unsent};
 
 /// Idle timeout (three heartbeats), after which the hub is considered dead.
-const SILENCE: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a hub may take to open the session.
-const OPENING: Duration = Duration::from_secs(10);
-/// Outbound queue length. Reports are a few KiB; replies are up to 1 MiB, and there are at most [`ASKS`] of them.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Outbound queue length. Reports are a few KiB; replies are up to 1 MiB, and there are at most [`MAX_CONCURRENT_QUERIES`] of them.
 const OUTBOUND: usize = 64;
 /// Maximum in-flight reports.
 const REPORTS: usize = 32;
 /// Timeout after which an unacknowledged report is resent.
 const REPORT_AGAIN: Duration = Duration::from_secs(30);
 /// Maximum concurrent queries: 8 × 1 MiB.
-const ASKS: usize = 8;
+const MAX_CONCURRENT_QUERIES: usize = 8;
 /// Queries that wait for one of those to end: as many as a hub sends ahead.
-const QUEUED_ASKS: usize = 64;
+const MAX_QUEUED_QUERIES: usize = 64;
 
 /// The reason given for refusing a change from a recovering hub.
-const KEPT: &str = "it is kept as it is until the restored hub has caught up";
+const RECOVERY_REFUSAL: &str = "it is kept as it is until the restored hub has caught up";
 
 struct Session<'a> {
     uplink: &'a mut Uplink,
@@ -88,7 +88,7 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
         out.try_send(envelope(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
         let mut client = AgentServiceClient::new(channel.clone());
         let open = Box::pin(client.session(ReceiverStream::new(queue)));
-        let opened = tokio::time::timeout(OPENING, open).await.map_err(|_| SessionError::Silent(OPENING))?;
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, open).await.map_err(|_| SessionError::Silent(OPEN_TIMEOUT))?;
         Ok::<_, SessionError>((channel, opened.map_err(|status| SessionError::Refused(Box::new(status)))?.into_inner()))
     };
     let (channel, received) = tokio::select! {
@@ -114,8 +114,8 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
 }
 
 /// Whether to keep `held` when a recovering hub offers different work for its id.
-fn keeps(held: &Assignment, offered: &Assignment) -> bool {
-    !held.withdrawn && held.work != offered.work && matches!(held.work, Work::Cache(_) | Work::Mount(_))
+fn keeps(held: &Assignment, incoming: &Assignment) -> bool {
+    !held.unassigned && held.work != incoming.work && matches!(held.work, Work::Cache(_) | Work::Mount(_))
 }
 
 fn envelope(message: Outbound) -> AgentMessage {
@@ -129,11 +129,11 @@ fn profile(report: &AgentReport) -> bytes::Bytes {
 impl Session<'_> {
     async fn run(mut self, channel: Channel, mut received: Streaming<HubMessage>) -> Result<Ended, SessionError> {
         let cancel = self.uplink.cancel.clone();
-        let mut news = self.uplink.ledger.news();
+        let mut changes = self.uplink.ledger.news();
         let mut profiles = self.uplink.profile.clone();
         let mut beat = tokio::time::interval(HEARTBEAT);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let silence = tokio::time::sleep(SILENCE);
+        let silence = tokio::time::sleep(IDLE_TIMEOUT);
         tokio::pin!(silence);
         // Drawn once for this session: each certificate gets a session of its own.
         let jitter = rand::random();
@@ -144,7 +144,7 @@ impl Session<'_> {
                 biased;
                 () = cancel.cancelled() => return Ok(Ended::Stop),
                 message = received.message() => {
-                    silence.as_mut().reset(Instant::now() + SILENCE);
+                    silence.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
                     let message = message.map_err(|status| SessionError::Refused(Box::new(status)))?.ok_or(SessionError::Closed)?;
                     if let Some(ended) = self.receive(message, &channel).await? {
                         return Ok(ended);
@@ -153,7 +153,7 @@ impl Session<'_> {
                         renewal.as_mut().reset(Instant::now() + wait);
                     }
                 }
-                () = &mut silence => return Err(SessionError::Silent(SILENCE)),
+                () = &mut silence => return Err(SessionError::Silent(IDLE_TIMEOUT)),
                 Some(answer) = self.asks.join_next() => {
                     self.start_ask();
                     if let Ok(answer) = answer {
@@ -172,8 +172,8 @@ impl Session<'_> {
                     self.send(Outbound::Heartbeat(Heartbeat { sequence: self.heartbeats })).await?;
                     self.send_reports().await?;
                 }
-                Ok(()) = news.changed() => {
-                    news.borrow_and_update();
+                Ok(()) = changes.changed() => {
+                    changes.borrow_and_update();
                     self.send_reports().await?;
                 }
                 Ok(()) = profiles.changed() => {
@@ -205,7 +205,7 @@ impl Session<'_> {
     }
 
     async fn send(&self, message: Outbound) -> Result<(), SessionError> {
-        let sent = tokio::time::timeout(SILENCE, self.out.send(envelope(message))).await;
+        let sent = tokio::time::timeout(IDLE_TIMEOUT, self.out.send(envelope(message))).await;
         sent.map_err(|_| SessionError::Stuck)?.map_err(|_| SessionError::Closed)
     }
 
@@ -241,19 +241,19 @@ impl Session<'_> {
             Some(Inbound::Assign(assign)) => self.assign(assign).await?,
             // Defer unassignment until the hub has recovered.
             Some(Inbound::Withdraw(withdraw)) if self.keeping => {
-                self.acknowledge(withdraw.id, withdraw.generation, KEPT.to_owned()).await?;
+                self.acknowledge(withdraw.id, withdraw.generation, RECOVERY_REFUSAL.to_owned()).await?;
             }
             Some(Inbound::Withdraw(withdraw)) => {
                 if let Some(mentioned) = &mut self.mentioned {
                     mentioned.remove(&withdraw.id);
                 }
                 let (id, generation) = (withdraw.id.clone(), withdraw.generation);
-                self.ledger(move |ledger| ledger.withdraw(&id, generation)).await?;
+                self.ledger(move |ledger| ledger.unassign(&id, generation)).await?;
                 self.acknowledge(withdraw.id, withdraw.generation, String::new()).await?;
             }
             Some(Inbound::Rates(rates)) => self.uplink.rates.receive(rates),
             Some(Inbound::Synced(synced)) => self.synced(synced.revision).await?,
-            Some(Inbound::Ask(question)) if self.queued_asks.len() >= QUEUED_ASKS => {
+            Some(Inbound::Ask(question)) if self.queued_asks.len() >= MAX_QUEUED_QUERIES => {
                 self.send(Outbound::Reply(ask::busy(&question))).await?
             }
             Some(Inbound::Ask(question)) => {
@@ -273,7 +273,7 @@ impl Session<'_> {
 
     /// Starts the oldest queued query, if there is room.
     fn start_ask(&mut self) {
-        if self.asks.len() < ASKS
+        if self.asks.len() < MAX_CONCURRENT_QUERIES
             && let Some(question) = self.queued_asks.pop_front()
         {
             let process = self.uplink.profile.borrow().process.clone();
@@ -290,14 +290,15 @@ impl Session<'_> {
 
     async fn welcome(&mut self, welcome: Welcome, channel: &Channel) -> Result<(), SessionError> {
         let epoch = welcome.epoch;
-        let (position, newest) = (self.uplink.ledger.position(), self.ledger(move |ledger| ledger.met(epoch)).await?);
+        let (position, newest) =
+            (self.uplink.ledger.position(), self.ledger(move |ledger| ledger.record_epoch(epoch)).await?);
         if epoch < newest {
             return Err(SessionError::Protocol("the hub is one of the hubs replaced by a restore"));
         }
         self.same_history = epoch == position.epoch;
         self.keeping = welcome.recovering && !self.same_history;
         if !self.same_history && !welcome.full {
-            return Err(SessionError::Protocol("the hub has another history but did not send a full sync"));
+            return Err(SessionError::Protocol("the hub has a different epoch but did not send a full sync"));
         }
         if welcome.full {
             self.mentioned = Some(HashSet::new());
@@ -348,15 +349,15 @@ impl Session<'_> {
             }
         };
         let secrets = Secrets(secrets.into_iter().collect());
-        let offered = Assignment { id: id.clone(), generation, work, secrets, withdrawn: false };
-        if self.keeping && self.uplink.ledger.assignment(&id).is_some_and(|held| keeps(&held, &offered)) {
-            return self.acknowledge(id, generation, KEPT.to_owned()).await;
+        let incoming = Assignment { id: id.clone(), generation, work, secrets, unassigned: false };
+        if self.keeping && self.uplink.ledger.assignment(&id).is_some_and(|held| keeps(&held, &incoming)) {
+            return self.acknowledge(id, generation, RECOVERY_REFUSAL.to_owned()).await;
         }
         if known_bug!(AcknowledgeBeforeLedger) {
             self.acknowledge(id.clone(), generation, String::new()).await?;
         }
         let same_history = self.same_history;
-        let accepted = self.ledger(move |ledger| ledger.assign(&offered, same_history)).await?;
+        let accepted = self.ledger(move |ledger| ledger.assign(&incoming, same_history)).await?;
         let refused = match accepted {
             Acceptance::Accept | Acceptance::Duplicate => String::new(),
             Acceptance::Stale => "a later generation is known".to_owned(),

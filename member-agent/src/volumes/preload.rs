@@ -6,7 +6,7 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-use fluvial_engine::{EngineError, WarmRequest, Warmed};
+use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use fluvial_model::causes::chain;
 use fluvial_model::dataset_controller::human_bytes;
 use fluvial_model::desired::{CacheWork, DatasetKey};
@@ -28,7 +28,7 @@ impl Volumes {
     /// # Errors
     /// If it is not loaded by `until`. Loading continues.
     pub(super) async fn until_loaded(&self, dataset: &DatasetKey, until: Instant) -> Result<(), Error> {
-        let Some((root, tier)) = self.wanted_first(dataset) else { return Ok(()) };
+        let Some((root, tier)) = self.preload_target(dataset) else { return Ok(()) };
         let mut state = {
             let mut loads = self.loads();
             match loads.get(&dataset.uid) {
@@ -52,7 +52,7 @@ impl Volumes {
     }
 
     /// The version and tier to load before pods start, if any.
-    fn wanted_first(&self, dataset: &DatasetKey) -> Option<(Root, LoadTier)> {
+    fn preload_target(&self, dataset: &DatasetKey) -> Option<(Root, LoadTier)> {
         let (CacheWork { load_first: Some(tier), root, .. }, _) = self.shared.cache_work(dataset)? else {
             return None;
         };
@@ -71,12 +71,13 @@ impl Volumes {
 
     async fn load(&self, dataset: DatasetKey, root: Root, tier: LoadTier, updates: watch::Sender<LoadProgress>) {
         let page_cache = tier == LoadTier::PageCache;
-        let request = WarmRequest { uid: dataset.uid.clone(), root, paths: Vec::new(), page_cache, most_bytes: None };
-        let progress = watch::Sender::new(Warmed::default());
-        let mut news = progress.subscribe();
-        let warm = async {
+        let request =
+            PrefetchRequest { uid: dataset.uid.clone(), root, paths: Vec::new(), page_cache, most_bytes: None };
+        let progress = watch::Sender::new(PrefetchProgress::default());
+        let mut changes = progress.subscribe();
+        let prefetch = async {
             loop {
-                match self.shared.engine.warm(&request, &progress).await {
+                match self.shared.engine.prefetch(&request, &progress).await {
                     Err(error) if error.is_transient() || matches!(error, EngineError::NotPrepared { .. }) => {
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
@@ -84,19 +85,21 @@ impl Volumes {
                 }
             }
         };
-        tokio::pin!(warm);
+        tokio::pin!(prefetch);
         let ended = loop {
             tokio::select! {
-                ended = &mut warm => break ended,
-                Ok(()) = news.changed() => {
-                    let Warmed { bytes_done, bytes_total, .. } = *news.borrow_and_update();
+                ended = &mut prefetch => break ended,
+                Ok(()) = changes.changed() => {
+                    let PrefetchProgress { bytes_done, bytes_total, .. } = *changes.borrow_and_update();
                     updates.send_replace(LoadProgress { over: false, bytes_done, bytes_total });
                 }
             }
         };
         let left_out = match ended {
-            Ok(Warmed { without_room, page_cache_left_out: 0, .. }) => without_room,
-            Ok(Warmed { page_cache_left_out, .. }) => Some(format!("{page_cache_left_out} bytes are on disk only")),
+            Ok(PrefetchProgress { without_space, page_cache_left_out: 0, .. }) => without_space,
+            Ok(PrefetchProgress { page_cache_left_out, .. }) => {
+                Some(format!("{page_cache_left_out} bytes are on disk only"))
+            }
             Err(error) => Some(chain(&error)),
         };
         if let Some(why) = left_out {

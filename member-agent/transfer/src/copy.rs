@@ -115,7 +115,7 @@ async fn run(
     round::run(job, ctx, sources, target, nothing_there).await
 }
 
-/// Ends a job for good: aborts what is under way at the target and removes what the job wrote.
+/// Abandons a job: aborts uploads at the target and removes what the job wrote.
 ///
 /// # Errors
 /// What the target or the journal report; the call can be repeated.

@@ -17,16 +17,16 @@ pub enum Ungranted {
     TooLarge { parts: usize },
 }
 
-/// Returns the permissions in `wanted` that `owned` lacks, or `None` if all are covered. As in Kubernetes, each
+/// Returns the permissions in `requested` that `owned` lacks, or `None` if all are covered. As in Kubernetes, each
 /// combination of verb, group, resource and name must be covered by a single owned rule.
 #[must_use]
-pub fn ungranted(owned: &[&PolicyRule], wanted: &[PolicyRule]) -> Option<Ungranted> {
-    let parts = wanted.iter().map(count).fold(0_usize, usize::saturating_add);
+pub fn ungranted(owned: &[&PolicyRule], requested: &[PolicyRule]) -> Option<Ungranted> {
+    let parts = requested.iter().map(count).fold(0_usize, usize::saturating_add);
     if parts > MAX_PARTS {
         return Some(Ungranted::TooLarge { parts });
     }
     let missing: Vec<PolicyRule> =
-        wanted.iter().flat_map(split).filter(|part| !owned.iter().any(|rule| covers(rule, part))).collect();
+        requested.iter().flat_map(split).filter(|part| !owned.iter().any(|rule| covers(rule, part))).collect();
     (!missing.is_empty()).then_some(Ungranted::Parts(missing))
 }
 
@@ -69,7 +69,7 @@ fn covers(owned: &PolicyRule, part: &PolicyRule) -> bool {
         || (!part.resource_names.is_empty() && part.resource_names.iter().all(|n| owned.resource_names.contains(n)));
     part.verbs.iter().all(|verb| has(&owned.verbs, verb))
         && part.api_groups.iter().all(|group| has(&owned.api_groups, group))
-        && part.resources.iter().all(|wanted| owned.resources.iter().any(|known| covers_resource(known, wanted)))
+        && part.resources.iter().all(|requested| owned.resources.iter().any(|known| covers_resource(known, requested)))
         && (part.resources.is_empty() || names)
         && part
             .non_resource_urls
@@ -77,8 +77,8 @@ fn covers(owned: &PolicyRule, part: &PolicyRule) -> bool {
             .all(|path| owned.non_resource_urls.iter().any(|known| path_matches(known, path)))
 }
 
-/// Whether the resource pattern `known` matches everything that `wanted` matches.
-fn covers_resource(known: &str, wanted: &str) -> bool {
-    let subresources = known.strip_prefix("*/").zip(wanted.split_once('/'));
-    known == ANY || known == wanted || subresources.is_some_and(|(known, (_, wanted))| known == wanted)
+/// Whether the resource pattern `known` matches everything that `requested` matches.
+fn covers_resource(known: &str, requested: &str) -> bool {
+    let subresources = known.strip_prefix("*/").zip(requested.split_once('/'));
+    known == ANY || known == requested || subresources.is_some_and(|(known, (_, requested))| known == requested)
 }

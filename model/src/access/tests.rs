@@ -167,14 +167,14 @@ fn privilege_escalation_is_detected() {
     // `*/status` covers that subresource of each kind, and nothing else.
     let part = |resource: &str| rule(&["get"], &["*"], &[resource], &[]);
     assert_eq!(ungranted(&[&part("*/status")], &[part("datasets/status")]), None);
-    for wanted in [part("datasets/scale"), part("*/scale"), part("datasets"), part("*")] {
-        assert!(ungranted(&[&part("*/status")], std::slice::from_ref(&wanted)).is_some(), "{wanted:?}");
+    for requested in [part("datasets/scale"), part("*/scale"), part("datasets"), part("*")] {
+        assert!(ungranted(&[&part("*/status")], std::slice::from_ref(&requested)).is_some(), "{requested:?}");
     }
     assert!(ungranted(&[&part("datasets/status")], &[part("*/status")]).is_some());
     // Only the missing permissions are reported.
-    let wanted = rule(&["get", "delete"], &["data.fluid.io"], &["datasets"], &[]);
+    let requested = rule(&["get", "delete"], &["data.fluid.io"], &["datasets"], &[]);
     let missing = rule(&["delete"], &["data.fluid.io"], &["datasets"], &[]);
-    assert_eq!(ungranted(&[&get_list], &[wanted]), Some(Ungranted::Parts(vec![missing])));
+    assert_eq!(ungranted(&[&get_list], &[requested]), Some(Ungranted::Parts(vec![missing])));
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn a_role_too_large_to_compare_is_refused() {
 }
 
 fn any_rule() -> impl Strategy<Value = PolicyRule> {
-    let list = |words: &[&str], least: usize| subsequence(texts(words), least..=words.len().min(2));
+    let list = |words: &[&str], min: usize| subsequence(texts(words), min..=words.len().min(2));
     (
         list(&["get", "list", "*"], 1),
         list(&["", "g", "*"], 0),
@@ -226,20 +226,20 @@ proptest! {
     #[test]
     fn accepted_grant_never_exceeds_owned_permissions(
         owned in prop::collection::vec(any_rule(), 0..4),
-        wanted in prop::collection::vec(any_rule(), 1..3),
+        requested in prop::collection::vec(any_rule(), 1..3),
         actions in prop::collection::vec(any_action(), 1..40),
     ) {
         let owned: Vec<&PolicyRule> = owned.iter().collect();
-        let missing = match ungranted(&owned, &wanted) {
+        let missing = match ungranted(&owned, &requested) {
             None => Vec::new(),
             Some(Ungranted::Parts(parts)) => parts,
             Some(too_large @ Ungranted::TooLarge { .. }) => panic!("{too_large:?}"),
         };
         for action in actions {
             // Each action that the new role allows is either allowed for its author or reported as missing.
-            if wanted.iter().any(|rule| rule.allows(action)) {
+            if requested.iter().any(|rule| rule.allows(action)) {
                 let known = owned.iter().copied().chain(&missing).any(|rule| rule.allows(action));
-                prop_assert!(known, "{action:?} is allowed by {wanted:?}, not by {owned:?}");
+                prop_assert!(known, "{action:?} is allowed by {requested:?}, not by {owned:?}");
             }
         }
     }

@@ -17,7 +17,7 @@ pub enum Fault {
     Cut { last: u64, head: u64 },
     #[error("record {head} differs from the saved head: the audit log was rewritten")]
     OtherHead { head: u64 },
-    #[error("record {head} was pruned, and only records from {first} onward are kept: note a newer head")]
+    #[error("record {head} was pruned, and only records from {first} onward are kept: save a newer head")]
     HeadTooOld { head: u64, first: u64 },
 }
 

@@ -47,7 +47,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     {
         fold(inputs, &mut status, work, report);
     }
-    let Some((request, task)) = wanted(inputs, &status) else { return Plan { status, assignment: None } };
+    let Some((request, task)) = next_task(inputs, &status) else { return Plan { status, assignment: None } };
     let kept = inputs.assigned.map(|(cluster, _)| cluster).filter(|name| inputs.clusters.contains_key(*name));
     let chosen = match repository.spec.cluster.as_str() {
         "" => kept
@@ -70,7 +70,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
 }
 
 /// The next task and its request ID; `None` if nothing is pending.
-fn wanted(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(String, RepositoryTask)> {
+fn next_task(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> Option<(String, RepositoryTask)> {
     let repository = inputs.repository;
     let list = list_request(inputs);
     if status.list_handled != list {

@@ -15,7 +15,7 @@ use crate::kinds::{
     BackupRepository, Cluster, DataRestore, DataRestoreStatus, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
     MigrateVerify, OperationPhase, Storage, StorageSpec,
 };
-use crate::migration::{DEFAULT_STREAMS, doing};
+use crate::migration::{DEFAULT_STREAMS, phase_reason};
 use crate::report::{MigratePhase, RestoreReport, Version};
 use crate::route::{self, Source};
 use crate::uri::Uri;
@@ -87,7 +87,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     };
     if !spec.storage.is_empty() && !spec.paths.is_empty() && inputs.dataset.is_some() {
         let message = format!(
-            "dataset {} is there already: part of a snapshot cannot become its version; name a new dataset or a \
+            "dataset {} already exists: part of a snapshot cannot become its version; name a new dataset or a \
              directory",
             spec.dataset
         );
@@ -199,7 +199,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
         }
         _ if cancelling && !stop => keep(status, true),
         phase => {
-            status.operation.record_progress(doing(phase, stop), &copy.progress, problem);
+            status.operation.record_progress(phase_reason(phase, stop), &copy.progress, problem);
             keep(status, stop)
         }
     }
@@ -257,11 +257,11 @@ fn complete(
         Some(_) if !work.copy.dataset.uid.is_empty() => {
             return Err(("DatasetNotFound", "the dataset was deleted meanwhile".to_owned()));
         }
-        Some(_) => return Err(("DatasetExists", "a dataset of this name was made meanwhile".to_owned())),
+        Some(_) => return Err(("DatasetExists", "a dataset of this name was created meanwhile".to_owned())),
         None if !work.copy.dataset.uid.is_empty() => {
             return Err(("DatasetNotFound", "the dataset was deleted meanwhile".to_owned()));
         }
-        None => made(inputs, report.catalog.as_deref(), &version, home),
+        None => recreated_dataset(inputs, report.catalog.as_deref(), &version, home),
     };
     dataset.status.get_or_insert_default().top_mode = report.top_mode;
     let mut next = finish(inputs, status, OperationPhase::Complete, "Restored", &message);
@@ -281,7 +281,7 @@ fn filled(mut status: DatasetStatus, version: &Version, home: Home) -> DatasetSt
 
 /// Recreates a dataset from the metadata in a snapshot, or without mounts if there is none. Its version is the restored
 /// one; its mounts are scanned only on request.
-fn made(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Version, home: Home) -> Dataset {
+fn recreated_dataset(inputs: &Inputs<'_>, catalog: Option<&str>, version: &Version, home: Home) -> Dataset {
     let metadata = &inputs.operation.metadata;
     let entry: Option<Dataset> = catalog.and_then(|text| serde_json::from_str(text).ok());
     let spec = entry.as_ref().map_or_else(DatasetSpec::default, |entry| entry.spec.clone());

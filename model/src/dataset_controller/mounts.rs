@@ -24,7 +24,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let waits = |message: String| (DatasetMountPhase::Pending, message);
         let fails = |message: String| (DatasetMountPhase::Failed, message);
         let source = route::nearest(&sources, cluster);
-        let earlier = rival(inputs, mount);
+        let earlier = conflicting_mount(inputs, mount);
         // A mount shows a version unless it writes, or its engine has a cache of its own.
         let homes = match runtimes::assigned(next, cluster) {
             Some((engine, access)) if access != Access::Cached || writes::wanted(inputs, mount) => {
@@ -35,7 +35,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let current = match (inputs.clusters.get(cluster), &next.status.root, source) {
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
             (Some(known), ..) if !can_mount(known) => {
-                fails(format!("cluster \"{cluster}\" is leaving or mounts by pods, not by directories"))
+                fails(format!("cluster \"{cluster}\" is leaving, or mounts datasets only into pods"))
             }
             _ if earlier.is_some() => fails(format!(
                 "mount \"{}\" has this directory already",
@@ -98,7 +98,7 @@ fn assign(
 }
 
 /// An earlier mount of the same dataset on the same directory, if any.
-fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
+fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
     let age = |mount: &DatasetMount| {
         let current = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
         (!current, mount.metadata.creation_timestamp, mount.metadata.uid.clone())

@@ -26,14 +26,14 @@ pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
 /// When [`request`] starts returning a scan if the dataset does not change; `None` if never.
 #[must_use]
 pub fn due(dataset: &Dataset) -> Option<Timestamp> {
-    const AT_ONCE: Option<Timestamp> = Some(Timestamp::MIN);
-    let Some(status) = &dataset.status else { return AT_ONCE };
+    const IMMEDIATELY: Option<Timestamp> = Some(Timestamp::MIN);
+    let Some(status) = &dataset.status else { return IMMEDIATELY };
     let unknown = status.observed_generation != dataset.metadata.generation || status.root.is_none();
     if unknown || requested(dataset) != status.rescan_handled {
-        return AT_ONCE;
+        return IMMEDIATELY;
     }
     let after = |rest: SignedDuration| status.scanned_time.and_then(|time| time.checked_add(rest).ok());
-    [every(&dataset.metadata).and_then(after), poll_interval(status).and_then(after), noticed(status)]
+    [every(&dataset.metadata).and_then(after), poll_interval(status).and_then(after), scan_due_for_change(status)]
         .into_iter()
         .flatten()
         .min()
@@ -57,14 +57,14 @@ pub(crate) fn requested(dataset: &Dataset) -> String {
 
 /// When to scan for a reported change that the last scan may have missed. Changes come in bursts, so such scans are at
 /// least [`MIN_INTERVAL`] apart.
-fn noticed(status: &DatasetStatus) -> Option<Timestamp> {
-    let rest_ends = || status.scanned_time.and_then(|time| time.checked_add(MIN_INTERVAL).ok());
-    let due = if status.listing_changes.is_some() { None } else { rest_ends() };
+fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
+    let debounce_ends = || status.scanned_time.and_then(|time| time.checked_add(MIN_INTERVAL).ok());
+    let due = if status.listing_changes.is_some() { None } else { debounce_ends() };
     (status.source_changes > status.listed_changes).then(|| due.unwrap_or(Timestamp::MIN))
 }
 
 /// Records a change at the sources. Returns `false` if a scan that will cover it is already pending.
-pub fn notice(status: &mut DatasetStatus) -> bool {
+pub fn record_change(status: &mut DatasetStatus) -> bool {
     let seen = status.listing_changes.unwrap_or(status.listed_changes);
     let news = status.source_changes <= seen;
     if news {

@@ -13,12 +13,12 @@ use crate::desired::Work;
 use crate::engines::{self, Access, Definition, EngineMount, EngineWork, Runtime, Sources};
 use crate::kinds::{ClusterState, Dataset, DatasetStatus};
 use crate::report::Report;
-use crate::{offer, route};
+use crate::{registration, route};
 
 /// Assigns the dataset's engines and writes `status.engines` and the condition.
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let dataset = inputs.dataset;
-    let owner = offer::cluster_of(dataset);
+    let owner = registration::cluster_of(dataset);
     let registered: Vec<_> =
         dataset.spec.runtimes.iter().filter_map(|bound| Runtime::registered(bound, owner?)).collect();
     next.status.engines.clear();
@@ -75,7 +75,7 @@ fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Ve
     let mut clusters: Vec<_> = inputs.clusters.iter().collect();
     clusters.retain(|(name, cluster)| {
         // A cluster registers a runtime with its engine only if that is enabled.
-        let is_enabled = offer::cluster_of(inputs.dataset) == Some(name)
+        let is_enabled = registration::cluster_of(inputs.dataset) == Some(name)
             || cluster.status.as_ref().is_some_and(|status| status.engines.contains(engine));
         is_enabled
             && cluster.state() != ClusterState::Leaving
@@ -150,7 +150,9 @@ fn assign(
         settings: runtime.settings.honoured(honours),
         writable: is_writable(inputs) && mounts.iter().any(|mount| !mount.read_only),
         mounts,
-        worker_nodes: Limits::of(&dataset.spec).worker_nodes.filter(|_| offer::cluster_of(dataset) == Some(cluster)),
+        worker_nodes: Limits::of(&dataset.spec)
+            .worker_nodes
+            .filter(|_| registration::cluster_of(dataset) == Some(cluster)),
         free_request: dataset.metadata.annotations.get(engines::FREE_REQUESTED).cloned().unwrap_or_default(),
         topology: None,
     };
@@ -230,7 +232,7 @@ mod tests {
         assert!(reconcile(dataset, Some("a"), &[]).is_empty());
         let conditions = json!(dataset.status)["conditions"].to_string();
         assert!(conditions.contains("juicefs is not enabled in cluster a"), "{conditions}");
-        dataset.metadata.labels.insert(offer::CLUSTER_LABEL.to_owned(), "b".to_owned());
+        dataset.metadata.labels.insert(registration::CLUSTER_LABEL.to_owned(), "b".to_owned());
         assert_eq!(reconcile(dataset, None, &["b"]), ["c"], "the hub's runtime does not serve a cluster's own Dataset");
     }
 }

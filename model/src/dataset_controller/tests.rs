@@ -143,7 +143,7 @@ fn next_scan_time_is_known_in_advance() {
         change(&mut dataset);
         rescan::due(&dataset).map(|due| due.as_second().max(-1))
     };
-    let notice = |dataset: &mut Dataset| assert!(rescan::notice(dataset.status.as_mut().unwrap()));
+    let notice = |dataset: &mut Dataset| assert!(rescan::record_change(dataset.status.as_mut().unwrap()));
     let ask = |dataset: &mut Dataset, key: &str, text: &str| {
         dataset.metadata.annotations.insert(key.into(), text.into());
     };
@@ -329,15 +329,15 @@ fn sources_are_rescanned_periodically() {
 }
 
 /// Records a source change notification.
-fn notice(world: &mut World) -> bool {
-    rescan::notice(world.dataset.status.as_mut().unwrap())
+fn record_change(world: &mut World) -> bool {
+    rescan::record_change(world.dataset.status.as_mut().unwrap())
 }
 
 #[test]
 fn repeated_change_notifications_trigger_one_scan() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
-    assert_eq!([notice(&mut world), notice(&mut world), notice(&mut world)], [true, false, false]);
+    assert_eq!([record_change(&mut world), record_change(&mut world), record_change(&mut world)], [true, false, false]);
     assert!(world.plan().assignments.is_empty(), "not so soon after the last listing");
     world.now = Timestamp::from_second(5).unwrap();
     list_again(&mut world, "other");
@@ -350,12 +350,12 @@ fn repeated_change_notifications_trigger_one_scan() {
 fn change_during_a_scan_queues_another_without_interrupting() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
-    notice(&mut world);
+    record_change(&mut world);
     world.now = Timestamp::from_second(60).unwrap();
     let started = world.plan();
     world.dataset.status = Some(started.status.clone());
-    assert!(notice(&mut world), "the listing may have passed the place already");
-    assert!(!notice(&mut world));
+    assert!(record_change(&mut world), "the listing may have passed the place already");
+    assert!(!record_change(&mut world));
     assert_eq!(world.plan().assignments, started.assignments, "the same scan goes on");
     list_again(&mut world, "other");
     assert!(world.plan().assignments.is_empty());
@@ -530,7 +530,7 @@ fn registering_cluster_scans_and_caches_only_with_a_runtime() {
     let (scan, cache) = ([("b".to_owned(), "scan".to_owned())], [("b".to_owned(), "cache".to_owned())]);
     for (uri, option) in [("s3://bucket/set", Some("access_key_id")), ("file:///data", None)] {
         let mut world = World::new(uri, &["a", "b"]);
-        world.dataset.metadata.labels.insert(offer::CLUSTER_LABEL.to_owned(), "b".to_owned());
+        world.dataset.metadata.labels.insert(registration::CLUSTER_LABEL.to_owned(), "b".to_owned());
         let value_from = EncryptOptionSource { secret_key_ref: keys.clone() };
         let options = option.map(|name: &str| EncryptOption { name: name.to_owned(), value_from });
         world.dataset.spec.mounts[0].encrypt_options = options.into_iter().collect();

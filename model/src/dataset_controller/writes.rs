@@ -27,7 +27,7 @@ pub enum WriteAccess {
 /// The most permissive write access among a dataset's access modes.
 #[must_use]
 pub fn access(modes: &[String]) -> WriteAccess {
-    let has = |wanted: &str| modes.iter().any(|mode| mode == wanted);
+    let has = |desired: &str| modes.iter().any(|mode| mode == desired);
     if has("ReadWriteMany") {
         WriteAccess::Many
     } else if has("ReadWriteOnce") || has("ReadWriteOncePod") {
@@ -74,7 +74,7 @@ pub(super) fn homes(inputs: &Inputs<'_>, status: &DatasetStatus, mount: &Dataset
         let Some(owner) = &status.source_cluster else {
             return Err(Refusal::Waits("waiting until the dataset's sources are listed".to_owned()));
         };
-        if !sees(inputs, &mount.spec.cluster, owner) {
+        if !share_file_system(inputs, &mount.spec.cluster, owner) {
             return fails(format!(
                 "cluster \"{}\" does not reach {}, which is on cluster \"{owner}\": mount the dataset there, or with \
                  --read-only",
@@ -97,7 +97,7 @@ pub(super) fn through_engine(inputs: &Inputs<'_>, engine: &EngineWork, mount: &D
 
 fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), Refusal> {
     if access(&inputs.dataset.spec.access_modes) == WriteAccess::Once
-        && let Some(first) = rival(inputs, mount)
+        && let Some(first) = conflicting_mount(inputs, mount)
     {
         return Err(Refusal::Fails(format!(
             "mount \"{}\" on cluster \"{}\" writes to the dataset already, and its access mode is ReadWriteOnce: \
@@ -156,7 +156,7 @@ pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus, engine: Op
 }
 
 /// Whether two clusters see the same files: they are one, or their agents run on one machine.
-fn sees(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
+fn share_file_system(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
     let machine = |name: &str| {
         let status = inputs.clusters.get(name).and_then(|cluster: &Cluster| cluster.status.as_ref());
         status.map(|status| status.machine.clone()).filter(|machine| !machine.is_empty())
@@ -165,7 +165,7 @@ fn sees(inputs: &Inputs<'_>, cluster: &str, owner: &str) -> bool {
 }
 
 /// An earlier writable mount of the dataset, if any.
-fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
+fn conflicting_mount<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMount> {
     let age = |mount: &DatasetMount| {
         let current = mount.status.as_ref().is_some_and(|status| status.phase == DatasetMountPhase::Mounted);
         (!current, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
@@ -175,10 +175,10 @@ fn rival<'a>(inputs: &Inputs<'a>, mount: &DatasetMount) -> Option<&'a DatasetMou
 
 /// Records writes since the last reconcile as a source change. The removal of a mount that has written also counts,
 /// because its last writes may be unreported.
-pub(super) fn notice(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
+pub(super) fn record_change(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
     let written = written(inputs);
     if status.writes_noticed != written {
-        rescan::notice(status);
+        rescan::record_change(status);
         status.writes_noticed = written;
     }
 }

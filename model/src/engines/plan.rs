@@ -101,7 +101,7 @@ pub struct Plan {
     pub master: Option<Probe>,
     /// The node begins to serve only when each answer contains its text.
     pub startup: Vec<(Probe, String)>,
-    /// The questions whose answers tell the cache's usage.
+    /// The queries that report the cache's usage.
     pub usage: Vec<Probe>,
     /// The name of a control file in the mount, which applications must not reach.
     pub control_file: Option<&'static str>,

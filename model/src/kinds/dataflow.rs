@@ -250,7 +250,7 @@ impl DataFlow {
         let at = Path::root("spec").key("steps");
         let steps = &self.spec.steps;
         if steps.is_empty() {
-            errors.required(&at, "what is to be done");
+            errors.required(&at, "the steps to run");
         }
         if steps.len() > MAX_STEPS {
             errors.push(&at, format!("too many items: {}, must have at most {MAX_STEPS}", steps.len()));

@@ -272,7 +272,7 @@ impl DataMigrate {
                     errors.invalid(&to.key("dataset").key("path"), &dataset.path, problem);
                 }
             }
-            _ => errors.required(&to.key("dataset").key("name"), "the dataset that gets what is there"),
+            _ => errors.required(&to.key("dataset").key("name"), "the dataset to copy into"),
         }
         if self.spec.mode == MigrateMode::Move {
             errors.push(&spec.key("mode"), "must be copy: what is at the location stays in place");
@@ -318,7 +318,7 @@ impl ExternalStorage {
         validate_uri(&self.normalized().uri, &at.key("uri"), errors);
         validate_options(&self.options, &self.encrypt_options, at, errors);
         if Uri::parse(&self.uri).is_ok_and(|uri| uri.is_folder()) {
-            errors.invalid(&at.key("uri"), &self.uri, "is a folder of a machine: make a Storage of it");
+            errors.invalid(&at.key("uri"), &self.uri, "is a host directory: create a Storage for it");
         }
     }
 }
@@ -382,7 +382,7 @@ impl Resource for DataMigrate {
         if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {
             errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
-        if self.spec.max_cost.is_some_and(|most| !most.is_finite() || most < 0.0) {
+        if self.spec.max_cost.is_some_and(|max| !max.is_finite() || max < 0.0) {
             errors.push(&spec.key("maxCost"), "must not be less than nothing");
         }
         operation::check_run_after(OperationKind::DataMigrate, &self.metadata, self.spec.run_after.as_ref(), errors);

@@ -30,7 +30,7 @@ const RETRIES: u32 = 3;
 const MAX_RETRIES: u32 = 100;
 
 /// The status message for a paused process that runs in pods, which cannot be suspended.
-pub const PODS_END: &str = "its pods end, and others begin from the start when `spec.pause` is taken back";
+pub const PODS_END: &str = "its pods are stopped, and restart from the beginning when `spec.pause` is cleared";
 
 /// What is run over which dataset. Ours: `cluster`, `retries`, `timeoutSeconds`, `dryRun`, `cancel`, `trigger`.
 #[skip_serializing_none]
@@ -212,7 +212,7 @@ impl DataProcessSpec {
         let mount_path = &self.dataset.mount_path;
         let goes_astray = |path: &str| path.split('/').any(|part| part == ".." || part == ".") || path.contains('\0');
         if mount_path.is_empty() {
-            errors.required(&at.key("mountPath"), "the path at which the dataset is seen, such as /data");
+            errors.required(&at.key("mountPath"), "the path at which the dataset is mounted, such as /data");
         } else if !mount_path.starts_with('/') || mount_path.trim_matches('/').is_empty() || goes_astray(mount_path) {
             errors.invalid(
                 &at.key("mountPath"),
@@ -251,7 +251,7 @@ impl Processor {
                 let taken = |mount: &VolumeMount| mount.0.get("mountPath").is_some_and(|path| path == mount_path);
                 for (number, _) in script.volume_mounts.iter().flatten().enumerate().filter(|(_, mount)| taken(mount)) {
                     let at = at.key("script").key("volumeMounts").index(number).key("mountPath");
-                    errors.invalid(&at, mount_path, "is where the dataset is seen");
+                    errors.invalid(&at, mount_path, "is where the dataset is mounted");
                 }
             }
         }

@@ -81,7 +81,7 @@ pub enum ClaimProblem {
     Audience { expected: String },
     #[error("the token has expired: ask your identity provider for another one")]
     Expired,
-    #[error("the token is not good yet")]
+    #[error("the token is not valid yet")]
     NotYet,
     #[error("the token has no text value in claim \"{claim}\"")]
     NoName { claim: String },
@@ -92,7 +92,7 @@ pub enum ClaimProblem {
          more than {MAX_NAME} bytes"
     )]
     Name { name: String },
-    #[error("the token has {count} groups, at most {MAX_GROUPS} are taken")]
+    #[error("the token has {count} groups, at most {MAX_GROUPS} are allowed")]
     Groups { count: usize },
 }
 

@@ -61,7 +61,7 @@ pub enum LinkCapacity {
 impl LinkSpec {
     /// The Link's capacity at a point in time. The first matching window applies.
     #[must_use]
-    pub fn carries(&self, at: Timestamp) -> LinkCapacity {
+    pub fn capacity_at(&self, at: Timestamp) -> LinkCapacity {
         if self.windows.is_empty() {
             return LinkCapacity::Upto(self.bandwidth_bytes_per_second);
         }

@@ -380,7 +380,7 @@ impl OperationStatus {
     }
 
     /// Bytes per second since it began, all waiting included.
-    #[allow(clippy::cast_precision_loss, reason = "a rate for people")]
+    #[allow(clippy::cast_precision_loss, reason = "the rate is only displayed")]
     pub(crate) fn average_rate(&self, now: Timestamp) -> f64 {
         let took = self.started_time.map_or(0.0, |start| now.duration_since(start).as_secs_f64());
         if took > 0.0 { self.progress.bytes_done as f64 / took } else { 0.0 }

@@ -83,7 +83,7 @@ impl Resource for Quota {
                 "the maximum number of objects of at least one kind, such as datasets: 100; or monthlyCost",
             );
         }
-        if self.spec.monthly_cost.is_some_and(|most| !most.is_finite() || most < 0.0) {
+        if self.spec.monthly_cost.is_some_and(|max| !max.is_finite() || max < 0.0) {
             errors.push(&Path::root("spec").key("monthlyCost"), "must not be less than nothing");
         }
         for plural in self.spec.objects.keys().filter(|plural| counted(plural).is_none()) {

@@ -212,7 +212,7 @@ fn validate_role_ref(role: &RoleRef, scope: Scope, errors: &mut FieldErrors) {
 
 fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {
     if subject.name.is_empty() {
-        errors.required(&at.key("name"), "who it is for");
+        errors.required(&at.key("name"), "the subject's name");
     }
     let group = match subject.kind.as_str() {
         "User" | "Group" => RBAC_GROUP,
@@ -224,7 +224,11 @@ fn validate_subject(subject: &Subject, at: &Path, errors: &mut FieldErrors) {
         errors.invalid(&at.key("apiGroup"), &subject.api_group, format!("must be \"{group}\""));
     }
     if (subject.kind == "ServiceAccount") == subject.namespace.is_empty() {
-        errors.invalid(&at.key("namespace"), &subject.namespace, "is for a ServiceAccount, and needed there");
+        errors.invalid(
+            &at.key("namespace"),
+            &subject.namespace,
+            "is required for a ServiceAccount, and not allowed otherwise",
+        );
     }
 }
 

@@ -35,7 +35,7 @@ pub struct SourceHookSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SourceHookStatus {
-    /// The time of the last authenticated call, to within [`NOTED_EVERY`].
+    /// The time of the last authenticated call, to within [`STATUS_INTERVAL`].
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub called_time: Option<Timestamp>,
@@ -56,14 +56,14 @@ const MAX_EVENT_TYPES: usize = 64;
 const RECENT: usize = 500;
 
 /// Minimum interval between status updates for calls, since stores call once per written object.
-pub const NOTED_EVERY: SignedDuration = SignedDuration::from_secs(10);
+pub const STATUS_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 impl SourceHook {
     /// The status with a call at `now` recorded; `None` if the last one was recorded too recently.
     #[must_use]
     pub fn called(&self, now: Timestamp, message: &str) -> Option<SourceHookStatus> {
         let last = self.status.as_ref().and_then(|status| status.called_time);
-        let due = last.is_none_or(|last| now.duration_since(last).abs() >= NOTED_EVERY);
+        let due = last.is_none_or(|last| now.duration_since(last).abs() >= STATUS_INTERVAL);
         let known = self.status.clone().unwrap_or_default();
         due.then(|| SourceHookStatus { called_time: Some(now), message: message.to_owned(), ..known })
     }
@@ -72,7 +72,11 @@ impl SourceHook {
     ///
     /// # Errors
     /// If the limit on event types is exceeded.
-    pub fn heard(&self, events: &[CloudEvent], now: Timestamp) -> Result<Option<(SourceHookStatus, usize)>, String> {
+    pub fn record_events(
+        &self,
+        events: &[CloudEvent],
+        now: Timestamp,
+    ) -> Result<Option<(SourceHookStatus, usize)>, String> {
         let mut status = self.status.clone().unwrap_or_default();
         let mut new = 0;
         for event in events {
@@ -141,13 +145,13 @@ mod tests {
         let mut hook = SourceHook::new("n", "h", SourceHookSpec::default());
         hook.status = hook.called(Timestamp::UNIX_EPOCH, "about a bucket");
         let (status, new) = hook
-            .heard(&[event("1", "built"), event("2", "built"), event("1", "built")], Timestamp::UNIX_EPOCH)
+            .record_events(&[event("1", "built"), event("2", "built"), event("1", "built")], Timestamp::UNIX_EPOCH)
             .unwrap()
             .unwrap();
         assert_eq!((new, status.events["built"], status.message.as_str()), (2, 2, "about a bucket"));
         hook.status = Some(status);
-        assert_eq!(hook.heard(&[event("2", "built")], Timestamp::UNIX_EPOCH), Ok(None));
+        assert_eq!(hook.record_events(&[event("2", "built")], Timestamp::UNIX_EPOCH), Ok(None));
         let many: Vec<_> = (0..MAX_EVENT_TYPES).map(|n| event(&format!("x{n}"), &n.to_string())).collect();
-        assert!(hook.heard(&many, Timestamp::UNIX_EPOCH).is_err());
+        assert!(hook.record_events(&many, Timestamp::UNIX_EPOCH).is_err());
     }
 }

@@ -219,7 +219,7 @@ pub(super) fn check(
         errors.invalid(&Path::root("metadata").key("name"), &metadata.name, why);
     }
     if runs_after {
-        let why = "cannot be given to what runs again and again: use policy OnEvent, with the event OperationEnded";
+        let why = "cannot be given to what is recurring: use policy OnEvent, with the event OperationEnded";
         errors.push(&spec.key("runAfter"), why);
     }
     let (at, given) = (spec.key("trigger"), &repetition.trigger);

@@ -97,7 +97,7 @@ pub fn arrived(operation: &DataMigrate, before: OperationPhase, dataset: &Datase
     let is_complete = operation.phase() == OperationPhase::Complete && before != OperationPhase::Complete;
     let has_arrived = is_complete && !operation.spec.dry_run && operation.spec.to.dataset.is_some();
     let mut status = dataset.status.clone().filter(|_| has_arrived)?;
-    rescan::notice(&mut status);
+    rescan::record_change(&mut status);
     Some(status)
 }
 
@@ -116,15 +116,19 @@ pub(super) fn route(
     if !target.spec.cluster.is_empty() {
         return route::direct(sources, target, clusters);
     }
-    let mut keepers = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
-    let found = match keepers.find(|owner| !owner.is_empty()) {
-        Some(owner) => by_keeper(sources, &of(owner), clusters),
+    let mut owners = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
+    let found = match owners.find(|owner| !owner.is_empty()) {
+        Some(owner) => route_by_owner(sources, &of(owner), clusters),
         None => route::by_any(sources, of, clusters),
     };
     found.map(|route| Route { name: "push", ..route })
 }
 
-fn by_keeper(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, Cluster>) -> Result<Route, NoRoute> {
+fn route_by_owner(
+    sources: &[Source],
+    target: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+) -> Result<Route, NoRoute> {
     let owner = &target.spec.cluster;
     let alone = clusters.get_key_value(owner).map(|(name, cluster)| (name.clone(), cluster.clone()));
     route::direct(sources, target, &alone.into_iter().collect()).map_err(|none| {

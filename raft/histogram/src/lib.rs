@@ -34,7 +34,7 @@ fn bucket(value: u64) -> usize {
 }
 
 /// The lower bound of a bucket.
-fn least(bucket: usize) -> u64 {
+fn lower_bound(bucket: usize) -> u64 {
     if bucket < FINE {
         return bucket as u64;
     }
@@ -76,7 +76,7 @@ impl<T> Histogram<T> {
             passed = passed.saturating_add(*count);
             passed >= wanted
         });
-        found.map_or(0, least)
+        found.map_or(0, min)
     }
 
     /// The common percentiles.
@@ -165,9 +165,9 @@ mod tests {
     fn every_value_is_in_the_bucket_that_begins_at_or_below_it() {
         for value in (0..5000).chain([u64::MAX, u64::MAX - 1, 1 << 63, (1 << 63) - 1, 1 << 32]) {
             let bucket = bucket(value);
-            assert!(bucket < BUCKETS && least(bucket) <= value, "{value}");
-            assert!(bucket + 1 == BUCKETS || value < least(bucket + 1), "{value}");
-            assert!(value - least(bucket) <= value / 4, "{value}");
+            assert!(bucket < BUCKETS && lower_bound(bucket) <= value, "{value}");
+            assert!(bucket + 1 == BUCKETS || value < lower_bound(bucket + 1), "{value}");
+            assert!(value - lower_bound(bucket) <= value / 4, "{value}");
         }
     }
 

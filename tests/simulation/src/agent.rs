@@ -188,8 +188,8 @@ impl Worker {
         }
     }
 
-    async fn work(&self, Assignment { id, generation, withdrawn, .. }: Assignment) -> Result<(), Error> {
-        if withdrawn {
+    async fn work(&self, Assignment { id, generation, unassigned, .. }: Assignment) -> Result<(), Error> {
+        if unassigned {
             // Simulate a slow cleanup.
             if self.stage.below(4) == 0 {
                 {

@@ -73,7 +73,7 @@ fn wanted(kv: &KeyValue, secret: Option<&(u64, String)>) -> Option<(String, Assi
     let secret = secret.filter(|_| !names.is_empty());
     let generation = kv.mod_revision.0.max(secret.map_or(0, |(revision, _)| *revision));
     let secrets = Secrets(names.into_iter().zip(secret.map(|(_, text)| text.clone())).collect());
-    Some((id.to_owned(), Assignment { id: id.to_owned(), generation, work, secrets, withdrawn: false }))
+    Some((id.to_owned(), Assignment { id: id.to_owned(), generation, work, secrets, unassigned: false }))
 }
 
 fn report(kv: &KeyValue) -> Option<(String, StoredReport)> {

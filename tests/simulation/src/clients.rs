@@ -20,12 +20,12 @@ const REGISTERS: u64 = 3;
 const PAIR: [&str; 2] = ["r/pair-a", "r/pair-b"];
 const PAIR_NAME: &str = "r/pair";
 /// The request timeout.
-const PATIENCE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Runs `request` at the node; none if it died with the node, or took too long.
 pub async fn ask<T: Send + 'static>(seat: &Seat, request: impl Future<Output = T> + Send + 'static) -> Option<T> {
     let running = seat.runtime.spawn(request);
-    tokio::time::timeout(PATIENCE, running).await.ok()?.ok()
+    tokio::time::timeout(TIMEOUT, running).await.ok()?.ok()
 }
 
 fn bytes(value: u64) -> Vec<u8> {

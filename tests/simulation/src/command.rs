@@ -97,8 +97,8 @@ pub fn main() -> ExitCode {
 
 fn simulate(runner: &Runner, arguments: &Seeds) -> bool {
     let options = |seed| Options { seed, seconds: arguments.seconds, bug: arguments.bug };
-    let began = Instant::now();
-    let end = arguments.minutes.map(|minutes| began + Duration::from_secs_f64(minutes * 60.0));
+    let started = Instant::now();
+    let end = arguments.minutes.map(|minutes| started + Duration::from_secs_f64(minutes * 60.0));
     let mut given = arguments.seeds.iter().copied();
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
     // Two runs get distinct seeds unless they use over a million per second.
@@ -129,7 +129,7 @@ fn simulate(runner: &Runner, arguments: &Seeds) -> bool {
         true
     });
     let hours = totals.get("virtual milliseconds").copied().unwrap_or(0) as f64 / 3_600_000.0;
-    println!("seeds {seeds}, failed {failed:?}, virtual hours {hours:.2}, seconds {}", began.elapsed().as_secs());
+    println!("seeds {seeds}, failed {failed:?}, virtual hours {hours:.2}, seconds {}", started.elapsed().as_secs());
     for (name, number) in &totals {
         println!("  {name}: {number}");
     }
@@ -150,9 +150,9 @@ fn show(runner: &Runner, options: Options, report: &Report) {
 }
 
 /// Whether some seed finds the bug.
-fn find(runner: &Runner, bug: Bug, most: u64, seconds: u64) -> bool {
-    let began = Instant::now();
-    let mut seeds = (1..=most).map(|seed| Options { seed, seconds, bug: Some(bug) });
+fn find(runner: &Runner, bug: Bug, max: u64, seconds: u64) -> bool {
+    let started = Instant::now();
+    let mut seeds = (1..=max).map(|seed| Options { seed, seconds, bug: Some(bug) });
     let (mut tried, mut found) = (0, None);
     runner.run_all(
         move || seeds.next(),
@@ -164,7 +164,7 @@ fn find(runner: &Runner, bug: Bug, most: u64, seconds: u64) -> bool {
             found.is_none()
         },
     );
-    let seconds = began.elapsed().as_secs();
+    let seconds = started.elapsed().as_secs();
     match &found {
         Some((seed, fault)) => println!("{bug:?}: found by seed {seed} ({tried} tried, {seconds} s): {fault}"),
         None => println!("{bug:?}: NOT FOUND in {tried} seeds, {seconds} s"),

@@ -26,6 +26,8 @@ pub mod command;
 #[cfg(debug_assertions)]
 pub mod disk;
 #[cfg(debug_assertions)]
+mod faults;
+#[cfg(debug_assertions)]
 pub mod figures;
 #[cfg(debug_assertions)]
 pub mod fleet;
@@ -53,7 +55,5 @@ mod settle;
 pub mod stage;
 #[cfg(debug_assertions)]
 pub mod stored;
-#[cfg(debug_assertions)]
-mod weather;
 #[cfg(debug_assertions)]
 pub mod world;

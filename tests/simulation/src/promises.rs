@@ -62,7 +62,7 @@ impl Promises {
     pub fn look(&mut self, ledger: &[Assignment], cursor: u64) -> Result<(), String> {
         let cluster = &self.cluster;
         let upto = |known: &BTreeMap<String, u64>, id: &str| known.get(id).copied().unwrap_or(0);
-        for Assignment { id, generation, work, withdrawn, .. } in ledger {
+        for Assignment { id, generation, work, unassigned, .. } in ledger {
             let (before, forgotten) = (upto(&self.held, id), upto(&self.forgotten, id));
             if work.dataset().namespace != *cluster {
                 return Err(format!("the agent of {cluster} holds {id}, which is not for it"));
@@ -70,10 +70,10 @@ impl Promises {
             if *generation < before {
                 return Err(format!("{cluster}: {id} went back from generation {before} to {generation}"));
             }
-            if !withdrawn && *generation <= forgotten {
+            if !unassigned && *generation <= forgotten {
                 return Err(format!("{cluster}: {id} is taken up again at {generation}, and was gone at {forgotten}"));
             }
-            if *withdrawn && version(work) > upto(&self.removing, id) {
+            if *unassigned && version(work) > upto(&self.removing, id) {
                 return Err(format!("{cluster}: {id} at {generation} is taken back, and nobody asked for that"));
             }
         }
@@ -107,7 +107,7 @@ impl Promises {
                     held.map_or(0, |held| held.generation).max(gone) < revision
                         && self.removing.get(id).is_none_or(|removing| *removing < version)
                 }
-                Change::Removed(last) => held.is_some_and(|held| !held.withdrawn && version(&held.work) <= last),
+                Change::Removed(last) => held.is_some_and(|held| !held.unassigned && version(&held.work) <= last),
             };
             if missed {
                 return Err(format!(
@@ -128,9 +128,9 @@ mod tests {
     use super::*;
     use crate::assignments::work;
 
-    fn held(cluster: &str, generation: u64, withdrawn: bool) -> Assignment {
+    fn held(cluster: &str, generation: u64, unassigned: bool) -> Assignment {
         let work = work(cluster, 1, generation);
-        Assignment { id: work.id(), generation, work, secrets: Secrets::default(), withdrawn }
+        Assignment { id: work.id(), generation, work, secrets: Secrets::default(), unassigned }
     }
 
     fn broken(change: impl FnOnce(&mut Promises, &str), then: &[Assignment]) -> String {
@@ -172,7 +172,7 @@ mod tests {
             promises.written.insert(ledger.generation);
             promises.acknowledged.entry(first.id.clone()).or_default().insert(ledger.generation);
             promises.removing.insert(first.id.clone(), ledger.generation);
-            let change = if ledger.withdrawn { Change::Removed(5) } else { Change::Assigned(ledger.generation) };
+            let change = if ledger.unassigned { Change::Removed(5) } else { Change::Assigned(ledger.generation) };
             promises.changes.entry(first.id.clone()).or_default().insert(ledger.generation, change);
             promises.look(&[ledger], 9).unwrap();
             if forgets > 0 {

@@ -37,7 +37,7 @@ impl World {
             }
         }
         let deadline = self.now + SETTLED;
-        let began = self.now;
+        let started = self.now;
         for _ in 0..2000 {
             self.tick()?;
         }
@@ -69,13 +69,13 @@ impl World {
                 self.tick()?;
             }
         }
-        self.figures.add("milliseconds until well", self.now - began);
+        self.figures.add("milliseconds until well", self.now - started);
         self.stage.trace.record(format_args!("the store is well"));
-        self.agree(began)
+        self.agree(started)
     }
 
     /// Waits until agents have their assignments and the store has their reports.
-    fn agree(&mut self, began: u64) -> Result<(), String> {
+    fn agree(&mut self, started: u64) -> Result<(), String> {
         let deadline = self.now + AGREED;
         for id in self.agents.keys().copied().collect::<Vec<_>>() {
             loop {
@@ -96,7 +96,7 @@ impl World {
                 }
             }
         }
-        self.figures.add("milliseconds until agreed", self.now - began);
+        self.figures.add("milliseconds until agreed", self.now - started);
         self.stage.trace.record(format_args!("all is well"));
         Ok(())
     }

@@ -42,7 +42,7 @@ pub async fn watch(stage: Arc<Stage>, promises: Arc<Mutex<Promises>>) {
     }
 }
 
-/// The first confirmed report in `said` that is not in the store.
+/// The first confirmed report that is not in the store.
 async fn missing(
     store: RaftStore,
     cluster: String,

@@ -27,7 +27,7 @@ const API_SERVICE: &str = "10.0.0.1";
 const REQUESTS_PER_SECOND: u32 = 2000;
 /// The node monitor grace period. Fake nodes send heartbeats only every ten minutes, and a timed-out node's pods never
 /// become ready again.
-const NODE_SILENCE: &str = "1h";
+const NODE_IDLE_TIMEOUT: &str = "1h";
 /// kwok's parallelism for fake nodes and their pods.
 const AT_A_TIME: u32 = 16;
 /// Extra timeout per fake node.
@@ -211,7 +211,7 @@ impl Cluster {
             ("service-account-private-key-file", &key),
             ("use-service-account-credentials", "true"),
             ("leader-elect", "false"),
-            ("node-monitor-grace-period", NODE_SILENCE),
+            ("node-monitor-grace-period", NODE_IDLE_TIMEOUT),
             ("kube-api-qps", &requests),
             ("kube-api-burst", &requests),
         ];

@@ -111,7 +111,7 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     let object = new.to_value().context("writing the dataset as JSON")?;
     let created =
         options::create_with(client, &objects::path(&Dataset::INFO, namespace, None), &object, &secret).await?;
-    let new = Dataset::from_value(&created).context("reading the hub's answer")?;
+    let new = Dataset::from_value(&created).context("reading the hub's response")?;
     replace(client, &old, &new)
         .await
         .with_context(|| format!("\"{new_name}\" was created, but \"{name}\" still exists"))?;
@@ -121,7 +121,7 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
 /// Fails if something is tied to the dataset that cannot follow it to another name.
 async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
     let (namespace, name) = (&dataset.metadata.namespace, dataset.metadata.name.as_str());
-    if let Some(cluster) = fluvial_model::offer::cluster_of(dataset) {
+    if let Some(cluster) = fluvial_model::registration::cluster_of(dataset) {
         bail!("it is defined in the Kubernetes cluster \"{cluster}\"");
     }
     for mount in objects::list::<DatasetMount>(client, namespace).await? {

@@ -81,7 +81,7 @@ pub(crate) async fn scanned(
                     bail!("dataset \"{name}\": {last}{next}");
                 }
             }
-            Err(failure) if failure.may_pass() => last = failure.to_string(),
+            Err(failure) if failure.is_transient() => last = failure.to_string(),
             Err(failure) => return Err(failure.into()),
         }
         if Instant::now() >= deadline {

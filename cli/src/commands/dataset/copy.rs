@@ -15,7 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
 use serde_json::{Value, json};
 
-use super::tree::{PAGE, chunk, joined, open, place, text};
+use super::tree::{PAGE, chunk, joined, open, split_dataset_path, text};
 use crate::args::Namespace;
 use crate::client::{self, JSON};
 use crate::output;
@@ -49,7 +49,7 @@ struct Download<'a> {
 }
 
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
-    let ((name, source), namespace) = (place(&arguments.place), arguments.namespace.of(client));
+    let ((name, source), namespace) = (split_dataset_path(&arguments.place), arguments.namespace.of(client));
     let source = source.trim_matches('/');
     let root = match arguments.root {
         Some(root) => root,
@@ -86,7 +86,7 @@ impl Download<'_> {
         let mut page =
             client::get(self.client, &client::with_query(&format!("{}/tree", self.dataset), query), JSON).await?;
         let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
-            bail!("the hub's answer has no items")
+            bail!("the hub's response has no items")
         };
         Ok((items, page["next"].as_str().map(str::to_owned)))
     }
@@ -163,7 +163,7 @@ impl Download<'_> {
         while let Some(data) = chunk(&mut body, &url).await? {
             file.write_all(&data)?;
         }
-        ensure!(entry["size"] == file.as_file().metadata()?.len(), "the hub's answer ended early");
+        ensure!(entry["size"] == file.as_file().metadata()?.len(), "the hub's response ended early");
         file.as_file().set_permissions(Permissions::from_mode(mode.unwrap_or(0o644)))?;
         if let Ok(time) = text(entry, "mtime").parse::<jiff::Timestamp>()
             && let Ok(nanos) = u64::try_from(time.as_nanosecond())

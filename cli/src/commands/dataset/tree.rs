@@ -65,12 +65,12 @@ pub(crate) struct Diff {
     output: Listing,
 }
 
-pub(super) fn place(text: &str) -> (&str, &str) {
+pub(super) fn split_dataset_path(text: &str) -> (&str, &str) {
     text.split_once(':').unwrap_or((text, ""))
 }
 
 pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
-    let (name, directory) = place(&arguments.place);
+    let (name, directory) = split_dataset_path(&arguments.place);
     let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
     let mut version = arguments.root.clone();
     // Directories that are still to be listed, the next one last.
@@ -148,7 +148,7 @@ fn line(item: &Value, long: bool) -> String {
 pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     let (name, file) = match &arguments.path {
         Some(path) => (arguments.name.as_str(), path.as_str()),
-        None => place(&arguments.name),
+        None => split_dataset_path(&arguments.name),
     };
     if file.is_empty() {
         bail!("a file is required: fluvial dataset cat {name} PATH");
@@ -157,7 +157,9 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     query.extend(arguments.root.as_deref().map(|root| ("root", root)));
     let url = client::with_query(&format!("{}/file", path(arguments.namespace.of(client), name)?), query);
     let mut body = open(client, &url).await?;
-    while let Some(chunk) = chunk(&mut body, &url).await.with_context(|| format!("{file}: the answer breaks off"))? {
+    while let Some(chunk) =
+        chunk(&mut body, &url).await.with_context(|| format!("{file}: the response was interrupted"))?
+    {
         output::write(&chunk)?;
     }
     Ok(())
@@ -199,10 +201,10 @@ pub(super) async fn diff(client: &Client, arguments: Diff) -> Result<()> {
         let lines: Vec<u8> = held.drain(..=end).collect();
         let mut shown = String::new();
         for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            let change: Value = serde_json::from_slice(line).context("reading a line of the difference")?;
+            let change: Value = serde_json::from_slice(line).context("reading a line of the diff")?;
             if let Some(error) = change.get("error") {
                 output::print(&shown)?;
-                bail!("the difference breaks off: {}", output::cell(error));
+                bail!("the diff was interrupted: {}", output::cell(error));
             }
             shown.push_str(&match arguments.output {
                 Listing::Json => format!("{change}\n"),
@@ -257,8 +259,8 @@ mod tests {
 
     #[test]
     fn argument_splits_into_dataset_and_path() {
-        assert_eq!(place("d"), ("d", ""));
-        assert_eq!(place("d:a:b/c"), ("d", "a:b/c"));
+        assert_eq!(split_dataset_path("d"), ("d", ""));
+        assert_eq!(split_dataset_path("d:a:b/c"), ("d", "a:b/c"));
         assert_eq!(joined("", "a"), "a");
         assert_eq!(joined("a", "b"), "a/b");
         assert_eq!(joined("a", ""), "a");

@@ -111,7 +111,7 @@ async fn ask(copies: &[Row]) -> Result<bool> {
     for Row { namespace, dataset, uri, bytes } in copies {
         eprintln!("  {namespace}/{dataset}: {} ({})", output::plain(uri), output::bytes(*bytes));
     }
-    eprint!("[k]eep the files, [r]emove them for good, or [c]ancel? ");
+    eprint!("[k]eep the files, [r]emove them permanently, or [c]ancel? ");
     let line = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     match line.transpose().context("reading the answer")?.unwrap_or_default().trim() {
         "k" | "keep" => Ok(false),

@@ -173,7 +173,7 @@ impl S3 for Bucket {
         }
         let prefix = input.prefix.clone().unwrap_or_default();
         let after = input.continuation_token.clone().or_else(|| input.start_after.clone());
-        let most = usize::try_from(input.max_keys.unwrap_or(PAGE).clamp(0, PAGE)).unwrap_or_default();
+        let max = usize::try_from(input.max_keys.unwrap_or(PAGE).clamp(0, PAGE)).unwrap_or_default();
         let in_url = input.encoding_type.as_ref().is_some_and(|kind| kind.as_str() == EncodingType::URL);
         let index = self.index();
         let from = match &after {
@@ -183,7 +183,7 @@ impl S3 for Bucket {
         let mut found = index.objects.range((from, Bound::Unbounded)).take_while(|(key, _)| key.starts_with(&prefix));
         let mut last = None;
         let mut contents = Vec::new();
-        for (key, object) in found.by_ref().take(most) {
+        for (key, object) in found.by_ref().take(max) {
             last = Some(key.clone());
             contents.push(s3s::dto::Object {
                 key: Some(if in_url { encoded(key) } else { key.clone() }),
@@ -193,7 +193,7 @@ impl S3 for Bucket {
                 ..Default::default()
             });
         }
-        let more = most > 0 && found.next().is_some();
+        let more = max > 0 && found.next().is_some();
         Ok(S3Response::new(ListObjectsV2Output {
             key_count: i32::try_from(contents.len()).ok(),
             max_keys: input.max_keys,

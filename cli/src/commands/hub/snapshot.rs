@@ -71,13 +71,13 @@ pub(crate) enum Command {
 pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Save { file, password } => {
-            let password = given(&password)?;
+            let password = read_password(&password)?;
             let client = client::connect(kubeconfig).await?;
             let contents = save(&client, &file, password).await?;
             output::print(&format!("{} has {}", file.display(), summary(&contents)))
         }
         Command::Restore { file, data_dir, listen, kubeconfig, advertise, password, settle } => {
-            let password = given(&password)?;
+            let password = read_password(&password)?;
             let options = RestoreOptions { file, password, data_dir: data_dir.clone(), listen, advertise, settle };
             // Restoring does blocking I/O and is CPU-heavy.
             let report = tokio::task::spawn_blocking(move || snapshot::restore(options)).await??;
@@ -110,7 +110,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 
 /// Reads a password from `env:NAME` or `file:PATH`. Anything else exits with a usage error that does not echo the
 /// input, which may be the password.
-fn given(text: &str) -> Result<SecretString> {
+fn read_password(text: &str) -> Result<SecretString> {
     if !["env:", "file:", "@"].iter().any(|prefix| text.starts_with(prefix)) {
         let message = "--password: expected env:NAME or file:PATH; others can see what is on a command line\n";
         clap::Error::raw(ErrorKind::ValueValidation, message).exit()

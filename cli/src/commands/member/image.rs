@@ -45,7 +45,7 @@ impl Options {
 
 /// The fully qualified image name, with registry and tag.
 fn full_name(name: &str) -> Result<String> {
-    let wrong = || format!("--image {name} is not a valid name of an image: write REGISTRY/NAME:VERSION");
+    let wrong = || format!("--image {name} is not a valid image name: write REGISTRY/NAME:VERSION");
     ensure!(!name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '@'), wrong());
     let (registry, path) = match name.split_once('/') {
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest.to_owned()),
@@ -82,7 +82,7 @@ fn layer(program: &Path) -> Result<Vec<u8>> {
         add(at, 0o755, content)?;
     }
     add(AUTHORITIES, 0o644, pem::encode_many(&authorities).as_bytes())?;
-    add(sbom::PLACE, 0o644, &sbom::bill(&libraries))?;
+    add(sbom::IMAGE_PATH, 0o644, &sbom::bill(&libraries))?;
     layer.into_inner().context("packing the image")
 }
 

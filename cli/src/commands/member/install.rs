@@ -79,7 +79,7 @@ pub(super) async fn join(
     {
         bail!(
             "Fluid runs in this cluster (namespace {namespace}), and only one system can serve the same Datasets: \
-             pass --adopt (Fluid keeps running and the hub is told about its Datasets), or remove Fluid first"
+             pass --adopt (Fluid keeps running and its Datasets are registered with the hub), or remove Fluid first"
         );
     }
     apply(&client, &options.render()?).await?;
@@ -127,7 +127,7 @@ async fn joined(secrets: &Api<Secret>) -> Result<Option<String>> {
 async fn state(client: &Client, namespace: &str) -> Result<String> {
     let pods = Api::<Pod>::namespaced(client.clone(), namespace);
     let ours = ListParams::default().labels(&format!("app.kubernetes.io/name={MEMBER}"));
-    let pods = pods.list(&ours).await.context("looking at the agent's pod")?;
+    let pods = pods.list(&ours).await.context("inspecting the agent's pod")?;
     let Some(pod) = pods.items.into_iter().next() else { return Ok("the agent has no pod yet".to_owned()) };
     let status = pod.status.unwrap_or_default();
     let container = status.container_statuses.unwrap_or_default().into_iter().next();
@@ -168,9 +168,9 @@ async fn apply(client: &Client, manifest: &str) -> Result<()> {
             _ => Api::all_with(client.clone(), &kind),
         };
         if types.kind == DEFINITION {
-            let there = objects.get_opt(&object.name_any()).await.with_context(|| format!("looking for {shown}"))?;
-            if there.is_some_and(|there| there.labels().get(PART_OF.0).is_none_or(|of| of != PART_OF.1)) {
-                eprintln!("{shown} is there already, and stays as it is");
+            let existing = objects.get_opt(&object.name_any()).await.with_context(|| format!("looking for {shown}"))?;
+            if existing.is_some_and(|existing| existing.labels().get(PART_OF.0).is_none_or(|of| of != PART_OF.1)) {
+                eprintln!("{shown} already exists and is left unchanged");
                 continue;
             }
         }

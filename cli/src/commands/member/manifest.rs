@@ -166,7 +166,7 @@ impl Options {
                 Some((name, "toJson")) => self.value(name),
                 _ => None,
             };
-            let Some(value) = value else { bail!("a template has {{{{{action}}}}}, which is no value") };
+            let Some(value) = value else { bail!("a template has {{{{{action}}}}}, which is not a known value") };
             filled.push_str(&value);
             filled.push_str(text);
         }

@@ -6,7 +6,7 @@ use fluvial_member_agent::platform::host::{TierConfig, Watermarks};
 pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
     let wrong = |why: &str| {
         format!(
-            "\"{text}\" is no tier: {why}; write MEDIUM=DIR, MEDIUM=DIR:BYTES or MEDIUM=DIR:BYTES:HIGH-LOW, such as \
+            "\"{text}\" is not a valid tier: {why}; write MEDIUM=DIR, MEDIUM=DIR:BYTES or MEDIUM=DIR:BYTES:HIGH-LOW, such as \
              SSD=/cache:20Gi:95-90"
         )
     };
@@ -19,7 +19,7 @@ pub(crate) fn tier(text: &str) -> Result<TierConfig, String> {
             Some((before, (high, low))) if before.contains(':') => {
                 let number = |text: &str| text.parse::<u8>().ok().filter(|number| (1..=100).contains(number));
                 let watermarks = number(high).zip(number(low)).filter(|(high, low)| low <= high);
-                let wrong = || wrong("its marks (watermarks) must be two numbers from 1 to 100, the higher one first");
+                let wrong = || wrong("its watermarks must be two numbers from 1 to 100, the higher one first");
                 (before, watermarks.map(|(high, low)| Watermarks { high, low }).ok_or_else(wrong)?)
             }
             _ => (rest, Watermarks::default()),

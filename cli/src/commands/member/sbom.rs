@@ -6,18 +6,18 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 /// The SBOM's path in the image.
-pub(super) const PLACE: &str = "fluvial.spdx.json";
+pub(super) const IMAGE_PATH: &str = "fluvial.spdx.json";
 /// Name, version and licence of each package, a line for each; made by the build.
 const PACKAGES: &str = include_str!(concat!(env!("OUT_DIR"), "/packages"));
 const DOCUMENT: &str = "SPDXRef-DOCUMENT";
-const UNSAID: &str = "NOASSERTION";
+const NO_ASSERTION: &str = "NOASSERTION";
 
 /// Builds the SBOM for the program and these `(path, content)` files. The output is deterministic.
 pub(super) fn bill(files: &[(String, Vec<u8>)]) -> Vec<u8> {
     let package = |id: usize, name: &str| {
         json!({
-            "SPDXID": format!("SPDXRef-{id}"), "name": name, "downloadLocation": UNSAID, "filesAnalyzed": false,
-            "licenseConcluded": UNSAID, "licenseDeclared": UNSAID, "copyrightText": UNSAID,
+            "SPDXID": format!("SPDXRef-{id}"), "name": name, "downloadLocation": NO_ASSERTION, "filesAnalyzed": false,
+            "licenseConcluded": NO_ASSERTION, "licenseDeclared": NO_ASSERTION, "copyrightText": NO_ASSERTION,
         })
     };
     let linked = PACKAGES.lines().enumerate().filter_map(|(id, line)| {

@@ -124,8 +124,8 @@ pub(super) fn rules(raw: &[u8]) -> Option<Value> {
 /// The subjects and the role of a binding.
 pub(super) fn given(raw: &[u8]) -> Option<(Value, Value)> {
     let BindingBody { subjects, role_ref } = BindingBody::decode(raw).ok()?;
-    let whom = |RbacSubject { kind, api_group, name, namespace }| Subject { kind, api_group, name, namespace };
-    let subjects: Vec<Subject> = subjects.into_iter().map(whom).collect();
+    let subject = |RbacSubject { kind, api_group, name, namespace }| Subject { kind, api_group, name, namespace };
+    let subjects: Vec<Subject> = subjects.into_iter().map(subject).collect();
     let Ref { api_group, kind, name } = role_ref.unwrap_or_default();
     Some((json!(subjects), json!(RoleRef { api_group, kind, name })))
 }

@@ -20,12 +20,12 @@ use crate::catalog::Limits;
 use crate::catalog::QueryEngine;
 use crate::clock::SystemClock;
 use crate::objects::Objects;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 use crate::run::HubStore;
 use crate::vault::{KEY_BYTES, Vault};
 
 /// Timeout for every wait.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A single node has no peers.
 struct NoPeers;
@@ -42,7 +42,7 @@ pub struct Hub {
     pub store: RaftStore,
     pub state: ApiState,
     pub router: Router,
-    pub rights: Rights,
+    pub rights: AuthorizationCache,
     following: tokio::task::JoinHandle<()>,
     _dir: tempfile::TempDir,
 }
@@ -84,7 +84,7 @@ impl Hub {
         let store = RaftStore::open(config, Arc::new(NoPeers)).await.unwrap();
         store.initialize(BTreeMap::from([(1, "127.0.0.1:1".to_owned())])).await.unwrap();
         let mut leadership = store.leadership();
-        tokio::time::timeout(PATIENCE, leadership.wait_for(|leadership| leadership.is_self)).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, leadership.wait_for(|leadership| leadership.is_self)).await.unwrap().unwrap();
         let objects =
             Objects { store: Arc::new(store.clone()), vault: Arc::new(Vault::new(&Zeroizing::new([9; KEY_BYTES]))) };
         ensure_defaults(&objects, &SystemClock).await.unwrap();
@@ -96,10 +96,10 @@ impl Hub {
             watches: Watches::default(),
             namespaces: Default::default(),
         };
-        let rights = Rights::default();
+        let rights = AuthorizationCache::default();
         let following = tokio::spawn(rights.clone().run(Arc::new(store.clone())));
         let mut changed = rights.changed();
-        tokio::time::timeout(PATIENCE, changed.wait_for(|times| *times > 0)).await.unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, changed.wait_for(|times| *times > 0)).await.unwrap().unwrap();
         Self { store, router: router(state.clone()), state, rights, following, _dir: dir }
     }
 
@@ -111,14 +111,14 @@ impl Hub {
     }
 
     /// Waits until the cached access rules satisfy `condition`.
-    pub async fn settled(&self, condition: impl Fn(&Rights) -> bool) {
+    pub async fn settled(&self, condition: impl Fn(&AuthorizationCache) -> bool) {
         let mut changed = self.rights.changed();
         let met = async {
             while !condition(&self.rights) {
                 changed.changed().await.unwrap();
             }
         };
-        tokio::time::timeout(PATIENCE, met).await.expect("the rights did not come into force");
+        tokio::time::timeout(TIMEOUT, met).await.expect("the rights did not come into force");
     }
 
     /// Sends a request as it is.
@@ -126,7 +126,7 @@ impl Hub {
         request.extensions_mut().insert(self.rights.clone());
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
-        let bytes = tokio::time::timeout(PATIENCE, axum::body::to_bytes(body, usize::MAX)).await.unwrap().unwrap();
+        let bytes = tokio::time::timeout(TIMEOUT, axum::body::to_bytes(body, usize::MAX)).await.unwrap().unwrap();
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let body = serde_json::from_str(&text).unwrap_or(Value::Null);
         Reply { code: parts.status.as_u16(), headers: parts.headers, body, text }

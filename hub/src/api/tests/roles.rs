@@ -11,7 +11,7 @@ use tower::ServiceExt as _;
 
 use super::harness::*;
 use crate::access::Caller;
-use crate::rights::Rights;
+use crate::rights::AuthorizationCache;
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
@@ -23,7 +23,7 @@ fn by(user: &str, method: &str, path: &str, body: &Value) -> Request<Body> {
     builder.body(if body.is_null() { Body::empty() } else { Body::from(body.to_string()) }).unwrap()
 }
 
-fn may(rights: &Rights, user: &str, verb: &str, resource: &str, namespace: &str) -> bool {
+fn may(rights: &AuthorizationCache, user: &str, verb: &str, resource: &str, namespace: &str) -> bool {
     let on = ActionTarget::Resource { group: "data.fluid.io", resource, subresource: "", namespace, name: "" };
     rights.policy().decide(UserInfo { user, groups: &[] }, Action { verb, on }).is_ok()
 }
@@ -73,7 +73,7 @@ async fn binding_grants_access_to_its_namespace_until_deleted() {
         message += std::str::from_utf8(&lines.frame().await.unwrap().unwrap().into_data().unwrap()).unwrap();
     }
     hub.delete(&format!("{RBAC}/namespaces/default/rolebindings/ann-view")).await.ok(200);
-    let rest = tokio::time::timeout(PATIENCE, lines.collect()).await.expect("the watch ends").unwrap().to_bytes();
+    let rest = tokio::time::timeout(TIMEOUT, lines.collect()).await.expect("the watch ends").unwrap().to_bytes();
     let last: Value = serde_json::from_slice(rest.split(|b| *b == b'\n').rfind(|l| !l.is_empty()).unwrap()).unwrap();
     assert_eq!((&last["type"], &last["object"]["code"]), (&json!("ERROR"), &json!(403)), "{last}");
     assert_eq!(hub.send(by("ann", "GET", DATASETS, &Value::Null)).await.code, 403);
@@ -272,21 +272,21 @@ async fn quota_holds_under_concurrent_creates() {
     hub.post(quotas, &quota).await.ok(201);
     let names: Vec<Value> = (0..12).map(|n| dataset(&format!("d{n}"))).collect();
     let replies = futures::future::join_all(names.iter().map(|one| hub.post(DATASETS, one))).await;
-    let made = replies.iter().filter(|reply| reply.code == 201).count();
+    let created = replies.iter().filter(|reply| reply.code == 201).count();
     let refused: Vec<&Reply> = replies.iter().filter(|reply| reply.code == 403).collect();
-    assert!(made <= 2 && !refused.is_empty(), "{made} made");
+    assert!(created <= 2 && !refused.is_empty(), "{created} made");
     assert!(replies.iter().all(|reply| [201, 403, 409].contains(&reply.code)), "{replies:?}");
     let message = r#"is forbidden: quota "q" of namespace "default" allows 3 datasets, and 3 are there"#;
     assert!(refused[0].message().contains(message), "{}", refused[0].message());
     let all = hub.get(DATASETS).await.ok(200);
-    assert_eq!(all["items"].as_array().unwrap().len(), 1 + made);
-    assert_eq!(hub.get(&format!("{quotas}/q")).await.ok(200)["status"]["objects"]["datasets"], 1 + made);
+    assert_eq!(all["items"].as_array().unwrap().len(), 1 + created);
+    assert_eq!(hub.get(&format!("{quotas}/q")).await.ok(200)["status"]["objects"]["datasets"], 1 + created);
     // A dry run is refused alike; another namespace, and another kind, are not counted.
     assert_eq!(hub.post(&format!("{DATASETS}?dryRun=All"), &dataset("x")).await.code, 403);
     hub.post(SECRETS, &json!({ "metadata": { "name": "s" } })).await.ok(201);
     // Deleting frees quota, and the status reflects it.
     hub.delete(&format!("{DATASETS}/first")).await.ok(200);
     crate::quota::refresh(&hub.state.objects).await.unwrap();
-    assert_eq!(hub.get(&format!("{quotas}/q")).await.ok(200)["status"]["objects"]["datasets"], made);
+    assert_eq!(hub.get(&format!("{quotas}/q")).await.ok(200)["status"]["objects"]["datasets"], created);
     hub.post(DATASETS, &dataset("second")).await.ok(201);
 }

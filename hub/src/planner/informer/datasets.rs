@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::names::DatasetName;
 
 /// Requeue delay for a dataset whose scan is due but has not happened.
-const AGAIN: SignedDuration = SignedDuration::from_secs(1);
+const REQUEUE_DELAY: SignedDuration = SignedDuration::from_secs(1);
 
 /// One dataset's usage of one Storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,11 +136,11 @@ impl Datasets {
         self.account(&old.homes, &[])
     }
 
-    /// Returns up to `most` datasets whose scan is due, most overdue first, and requeues them at the back.
-    pub(super) fn take_due(&mut self, now: Timestamp, most: usize) -> Vec<DatasetName> {
-        let due = self.due.iter().take_while(|(due, _)| *due <= now).take(most);
+    /// Returns up to `max` datasets whose scan is due, most overdue first, and requeues them at the back.
+    pub(super) fn take_due(&mut self, now: Timestamp, max: usize) -> Vec<DatasetName> {
+        let due = self.due.iter().take_while(|(due, _)| *due <= now).take(max);
         let due: Vec<(Timestamp, DatasetName)> = due.cloned().collect();
-        let again = now.checked_add(AGAIN).unwrap_or(now);
+        let again = now.checked_add(REQUEUE_DELAY).unwrap_or(now);
         for place in &due {
             self.due.remove(place);
             self.due.insert((again, place.1.clone()));
@@ -281,9 +281,9 @@ mod tests {
             datasets.put(name, &dataset);
         }
         put(&mut datasets, dataset("listed", "x", &[]));
-        let mut due = |seconds: i64, most: usize| {
+        let mut due = |seconds: i64, max: usize| {
             let now = NOW + SignedDuration::from_secs(seconds);
-            datasets.take_due(now, most).iter().map(|name| name.name().to_owned()).collect::<Vec<_>>()
+            datasets.take_due(now, max).iter().map(|name| name.name().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(due(0, 2), ["a", "b"]);
         assert_eq!(due(0, 2), ["c"], "the others have just had their turn");

@@ -6,7 +6,7 @@ use fluvial_model::kinds::PlacementSpec;
 use fluvial_model::meta::ObjectMeta;
 use jiff::Timestamp;
 
-use super::{AnyOperation, CachedOperation, DatasetName, Dependent, InformerCache, Named, OperationKey, work};
+use super::{AnyOperation, CachedOperation, DatasetName, Dependent, InformerCache, NamespacedName, OperationKey, work};
 
 /// Maximum datasets enqueued per second for due scans.
 const DUE_AT_ONCE: usize = 5_000;
@@ -57,8 +57,8 @@ impl InformerCache {
     /// placement decision changes; those waiting for a cluster to scan them are enqueued on the next tick.
     pub(super) fn enqueue_for_cluster(&mut self, cluster: &str) {
         self.work_queue.placements.extend(self.placements.keys().cloned());
-        let there = self.dataset_work.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
-        let datasets: BTreeSet<DatasetName> = there.chain(self.mounted()).chain(self.runtimes.datasets()).collect();
+        let existing = self.dataset_work.in_cluster(cluster).filter_map(work::owner).map(DatasetName::from);
+        let datasets: BTreeSet<DatasetName> = existing.chain(self.mounted()).chain(self.runtimes.datasets()).collect();
         self.work_queue.datasets(datasets.into_iter().collect());
         // A finished operation may still have work there: a process keeps its log.
         self.enqueue_operations(|operation| operation.status().is_some_and(|status| status.executor == cluster));
@@ -74,7 +74,7 @@ impl InformerCache {
 
     /// Handles a created or updated Placement. If its spec differs from `old`, enqueues it and the datasets that either
     /// spec selects.
-    pub(super) fn enqueue_placement(&mut self, placement: &Named, old: Option<PlacementSpec>) {
+    pub(super) fn enqueue_placement(&mut self, placement: &NamespacedName, old: Option<PlacementSpec>) {
         let Some(new) = self.placements.get(placement).map(|at| at.value.spec.clone()) else { return };
         if old.as_ref() != Some(&new) {
             self.work_queue.placements.insert(placement.clone());

@@ -58,7 +58,7 @@ impl Locations {
         located.fingerprint == self.fingerprint(status)
     }
 
-    pub(in crate::planner) fn are_alike(&self, one: &CacheLocation, other: &CacheLocation) -> bool {
+    pub(in crate::planner) fn have_same_status(&self, one: &CacheLocation, other: &CacheLocation) -> bool {
         self.fingerprint(one.status.as_ref()) == self.fingerprint(other.status.as_ref())
     }
 

@@ -11,12 +11,12 @@ use fluvial_model::resource::Resource;
 use fluvial_model::store::{KeyValue, Revision};
 use serde_json::Value;
 
-use super::entry::{At, Named};
+use super::entry::{NamespacedName, Revisioned};
 use super::names::DatasetName;
 use crate::objects::{ObjectError, Objects};
 
 /// The kind of an operation, and its namespace and name.
-pub(in crate::planner) type OperationKey = (&'static str, Named);
+pub(in crate::planner) type OperationKey = (&'static str, NamespacedName);
 
 /// [`Operation`] as a trait object.
 pub(in crate::planner) trait AnyOperation: Any + Debug + Send + Sync {
@@ -103,9 +103,9 @@ pub(in crate::planner) struct CachedOperation {
 }
 
 impl CachedOperation {
-    fn typed<O: Operation>(&self) -> Option<At<&O>> {
+    fn typed<O: Operation>(&self) -> Option<Revisioned<&O>> {
         let object: &dyn Any = &*self.object;
-        Some(At { value: object.downcast_ref()?, revision: self.revision })
+        Some(Revisioned { value: object.downcast_ref()?, revision: self.revision })
     }
 }
 
@@ -164,7 +164,7 @@ impl Operations {
         self.by_key.get(&(kind, (namespace.to_owned(), name.to_owned())))
     }
 
-    pub fn get<O: Operation>(&self, (namespace, name): &Named) -> Option<At<&O>> {
+    pub fn get<O: Operation>(&self, (namespace, name): &NamespacedName) -> Option<Revisioned<&O>> {
         self.find(O::INFO.kind, namespace, name)?.typed()
     }
 
@@ -173,7 +173,7 @@ impl Operations {
     }
 
     pub fn of_kind<O: Operation>(&self) -> impl Iterator<Item = &O> {
-        let from = self.by_key.range((O::INFO.kind, Named::default())..);
+        let from = self.by_key.range((O::INFO.kind, NamespacedName::default())..);
         from.map_while(|(_, cached)| Some(cached.typed()?.value))
     }
 
@@ -182,7 +182,7 @@ impl Operations {
         &'a self,
         namespace: &str,
         prefix: &str,
-    ) -> impl Iterator<Item = At<&'a O>> + use<'a, O> {
+    ) -> impl Iterator<Item = Revisioned<&'a O>> + use<'a, O> {
         let first = (namespace.to_owned(), prefix.to_owned());
         self.by_key
             .range((O::INFO.kind, first.clone())..)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fluvial_model::engines::{RUNTIMES, Runtime};
-use fluvial_model::offer::CLUSTER_LABEL;
+use fluvial_model::registration::CLUSTER_LABEL;
 use fluvial_model::store::Revision;
 use serde_json::Value;
 

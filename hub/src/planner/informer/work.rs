@@ -116,8 +116,8 @@ impl DatasetWorkIndex {
     /// The work ids in a cluster.
     pub(in crate::planner) fn in_cluster(&self, cluster: &str) -> impl Iterator<Item = &str> {
         let from: WorkKey = (cluster.into(), "".into());
-        let there = self.by_cluster.range(from.clone()..).take_while(move |(of, _)| *of == from.0);
-        there.map(|(_, id)| &**id)
+        let existing = self.by_cluster.range(from.clone()..).take_while(move |(of, _)| *of == from.0);
+        existing.map(|(_, id)| &**id)
     }
 
     /// The datasets that have work, as `NAMESPACE/NAME`; may contain duplicates.

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::entry::Named;
+use super::entry::NamespacedName;
 use super::names::DatasetName;
 use super::operations::OperationKey;
 
 /// Batches up to this size still get high priority.
-const FEW: usize = 1000;
+const SMALL_BATCH: usize = 1000;
 
 /// A round-robin queue of datasets.
 #[derive(Debug, Default)]
@@ -22,9 +22,9 @@ struct RoundRobinQueue {
 }
 
 impl RoundRobinQueue {
-    fn take(&mut self, most: usize) -> Vec<DatasetName> {
+    fn take(&mut self, max: usize) -> Vec<DatasetName> {
         let mut taken = Vec::new();
-        while taken.len() < most {
+        while taken.len() < max {
             let after = |last| self.waiting.range::<DatasetName, _>((Bound::Excluded(last), Bound::Unbounded)).next();
             let next = self.last.as_ref().and_then(after).or_else(|| self.waiting.first());
             let Some(next) = next.cloned() else { break };
@@ -39,7 +39,7 @@ impl RoundRobinQueue {
 /// The objects to reconcile.
 #[derive(Debug, Default)]
 pub(in crate::planner) struct WorkQueue {
-    pub(super) placements: BTreeSet<Named>,
+    pub(super) placements: BTreeSet<NamespacedName>,
     pub(super) operations: BTreeSet<OperationKey>,
     /// The uids of deleted operations, which may still have work assigned.
     pub(super) orphans: BTreeSet<String>,
@@ -57,7 +57,7 @@ impl WorkQueue {
     }
     /// Enqueues datasets, at low priority if there are many.
     pub(in crate::planner) fn datasets(&mut self, names: Vec<DatasetName>) {
-        let turns = if names.len() <= FEW { &mut self.first } else { &mut self.later };
+        let turns = if names.len() <= SMALL_BATCH { &mut self.first } else { &mut self.later };
         turns.waiting.extend(names);
     }
     /// Enqueues datasets at low priority.
@@ -87,7 +87,7 @@ impl WorkQueue {
     pub(in crate::planner) fn backlog_len(&self) -> usize {
         self.later.waiting.len()
     }
-    pub(in crate::planner) fn take_placements(&mut self) -> BTreeSet<Named> {
+    pub(in crate::planner) fn take_placements(&mut self) -> BTreeSet<NamespacedName> {
         std::mem::take(&mut self.placements)
     }
     pub(in crate::planner) fn take_operations(&mut self) -> BTreeSet<OperationKey> {
@@ -96,10 +96,10 @@ impl WorkQueue {
     pub(in crate::planner) fn take_orphans(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.orphans)
     }
-    /// Takes up to `most` high-priority datasets, or low-priority ones if there are none.
-    pub(in crate::planner) fn take_datasets(&mut self, most: usize) -> Vec<DatasetName> {
+    /// Takes up to `max` high-priority datasets, or low-priority ones if there are none.
+    pub(in crate::planner) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
         let turns = if self.first.waiting.is_empty() { &mut self.later } else { &mut self.first };
-        turns.take(most)
+        turns.take(max)
     }
     pub(in crate::planner) fn take_storages(&mut self) -> BTreeSet<String> {
         std::mem::take(&mut self.storages)
@@ -134,11 +134,11 @@ mod tests {
     #[test]
     fn single_event_has_priority_over_bulk_changes() {
         let mut work_queue = WorkQueue::default();
-        work_queue.datasets((0..=FEW).map(|n| DatasetName::new("ns", &format!("{n:05}"))).collect());
+        work_queue.datasets((0..=SMALL_BATCH).map(|n| DatasetName::new("ns", &format!("{n:05}"))).collect());
         work_queue.dataset(DatasetName::new("ns", "new"));
         assert_eq!(work_queue.take_datasets(10), names(&["new"]));
         assert_eq!(work_queue.take_datasets(10).len(), 10);
-        assert_eq!(work_queue.backlog_len(), FEW + 1 - 10);
+        assert_eq!(work_queue.backlog_len(), SMALL_BATCH + 1 - 10);
         assert!(work_queue.waits());
     }
 }

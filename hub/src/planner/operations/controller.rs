@@ -10,18 +10,18 @@ use super::handler::{Handler, Plan};
 use super::{event, pause, queue, schedule};
 use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
-use crate::planner::informer::{At, InformerCache, Named};
+use crate::planner::informer::{InformerCache, NamespacedName, Revisioned};
 use crate::quota;
 
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &mut InformerCache,
-    name: &Named,
+    name: &NamespacedName,
 ) -> Result<(), ObjectError> {
     let Some(current) = informer.operations.get::<O>(name) else {
         return schedule::cancel_runs::<O>(context, informer, name).await;
     };
-    let current = At { value: current.value.clone(), revision: current.revision };
+    let current = Revisioned { value: current.value.clone(), revision: current.revision };
     if let Some(repetition) = current.value.repetition() {
         return schedule::reconcile(context, informer, &current, &repetition).await;
     }
@@ -69,7 +69,7 @@ async fn admit<O: Handler>(
 async fn commit<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
-    current: &At<O>,
+    current: &Revisioned<O>,
     plan: Plan<O>,
 ) -> Result<(), ObjectError> {
     let Plan { mut operation, work, mut change, release, .. } = plan;

@@ -32,20 +32,20 @@ const REFERENCE_GRACE_SECONDS: i64 = 10;
 struct Refused {
     why: String,
     /// Whether the failure is permanent.
-    for_good: bool,
+    permanent: bool,
 }
 
 impl Refused {
-    fn for_good(why: String) -> Self {
-        Self { why, for_good: true }
+    fn permanent(why: String) -> Self {
+        Self { why, permanent: true }
     }
 
     fn broken(rules: &FieldErrors) -> Self {
-        Self::for_good(rules.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+        Self::permanent(rules.0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
     }
 
-    fn for_now(why: String) -> Self {
-        Self { why, for_good: false }
+    fn transient(why: String) -> Self {
+        Self { why, permanent: false }
     }
 }
 
@@ -70,7 +70,7 @@ impl Handler for DataFlow {
         if let Some(begin) = &next.begin
             && let Err(refused) = make(context, &mut change, self, begin).await?
         {
-            workflow::refuse(&mut next.status, begin, &refused.why, refused.for_good, now);
+            workflow::refuse(&mut next.status, begin, &refused.why, refused.permanent, now);
         }
         for step in next.cancel.iter().filter_map(|(kind, name)| find(*kind, name)) {
             change.cancel(context, &*step.object, step.revision)?;
@@ -102,7 +102,7 @@ async fn make(
             && owner["name"] == flow.metadata.name
             && owner["uid"] != flow.metadata.uid;
         let why = format!("there is another {} {}", kind.info.kind, begin.name);
-        return Ok(Err(Refused { why, for_good: !is_leftover }));
+        return Ok(Err(Refused { why, permanent: !is_leftover }));
     }
     let mut metadata = ObjectMeta {
         namespace: namespace.to_owned(),
@@ -123,27 +123,27 @@ async fn make(
     match (kind.validate)(&object, None) {
         Ok(errors) if errors.is_empty() => {}
         Ok(errors) => return Ok(Err(Refused::broken(&errors))),
-        Err(error) => return Ok(Err(Refused::for_good(fluvial_model::causes::chain(&error)))),
+        Err(error) => return Ok(Err(Refused::permanent(fluvial_model::causes::chain(&error)))),
     }
     let admitted = match admission::check_create(&context.objects, &kind.info, &object).await {
         Ok(admitted) => admitted,
         Err(AdmissionError::Invalid(errors)) => {
             let age = context.clock.now().duration_since(flow.metadata.creation_timestamp.unwrap_or_default());
-            let for_good = age.as_secs() >= REFERENCE_GRACE_SECONDS || !admission::only_missing(&errors);
-            return Ok(Err(Refused { for_good, ..Refused::broken(&errors) }));
+            let permanent = age.as_secs() >= REFERENCE_GRACE_SECONDS || !admission::only_missing(&errors);
+            return Ok(Err(Refused { permanent, ..Refused::broken(&errors) }));
         }
         Err(AdmissionError::Objects(error)) => return Err(error),
         Err(AdmissionError::Store(source)) => return Err(ObjectError::Store { key, source }),
-        Err(error) => return Ok(Err(Refused::for_now(error.to_string()))),
+        Err(error) => return Ok(Err(Refused::transient(error.to_string()))),
     };
     let counted = match quota::admit(&context.objects, &kind.info, namespace, &begin.name).await {
         Ok(counted) => counted,
-        Err(ApiError::Forbidden { message, .. }) => return Ok(Err(Refused::for_now(message))),
-        Err(error) => return Ok(Err(Refused::for_now(error.to_string()))),
+        Err(ApiError::Forbidden { message, .. }) => return Ok(Err(Refused::transient(message))),
+        Err(error) => return Ok(Err(Refused::transient(error.to_string()))),
     };
     let value = match stored::encode(&context.objects, &kind, &key, &object) {
         Ok(value) => value,
-        Err(error) => return Ok(Err(Refused::for_good(error.to_string()))),
+        Err(error) => return Ok(Err(Refused::permanent(error.to_string()))),
     };
     change.txn.compares.extend(admitted.compares);
     change.txn.ops.extend(admitted.ops);

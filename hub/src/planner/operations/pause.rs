@@ -10,13 +10,13 @@ use super::handler::Handler;
 use crate::objects::ObjectError;
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
-use crate::planner::informer::{At, InformerCache};
+use crate::planner::informer::{InformerCache, Revisioned};
 
 /// Returns whether the operation is paused or was just resumed; then it is not planned in this round.
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
-    current: &At<O>,
+    current: &Revisioned<O>,
 ) -> Result<bool, ObjectError> {
     let (operation, meta) = (&current.value, current.value.meta());
     let reason = if operation.phase().is_final() || operation.is_cancelled() || meta.deletion_timestamp.is_some() {
@@ -32,7 +32,7 @@ pub(super) async fn reconcile<O: Handler>(
     }
     let (mut desired, mut ends_pods) = (Vec::new(), false);
     for assignment in informer.work_of(&meta.uid) {
-        let mut work = assignment.work.itself().clone();
+        let mut work = assignment.work.underlying().clone();
         ends_pods |= matches!(&work, Work::Process(process) if process.directory.is_empty());
         // A relay is idle anyway while its reader is paused.
         if reason.is_some() && !matches!(work, Work::Serve(_)) {

@@ -1,6 +1,6 @@
 //! ③ Concurrency limits: gathers which operations hold slots of clusters and Links, and which are queued for them.
 
-use fluvial_model::bandwidth::{closed, on_way};
+use fluvial_model::bandwidth::{closed, links_between};
 use fluvial_model::concurrency::{QueuedOperation, SlotPool, queue_reason};
 use fluvial_model::kinds::{OperationPhase, OperationStatus};
 use jiff::Timestamp;
@@ -52,7 +52,7 @@ fn waiting<'a>(informer: &'a InformerCache, operation: &'a dyn AnyOperation, slo
 
 fn hosts<'a>(informer: &'a InformerCache, slots: &'a Slots) -> Vec<SlotPool<'a>> {
     let clusters = slots.clusters.iter().map(|name| SlotPool::Cluster(name));
-    let links = slots.route.iter().flat_map(|(from, to)| on_way(&informer.links, &informer.clusters, from, to));
+    let links = slots.route.iter().flat_map(|(from, to)| links_between(&informer.links, &informer.clusters, from, to));
     clusters.chain(links.map(|(name, _)| SlotPool::Link(name))).collect()
 }
 

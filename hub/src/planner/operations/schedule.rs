@@ -15,7 +15,7 @@ use crate::clock::begin;
 use crate::objects::{ObjectError, Objects};
 use crate::planner::apply::Change;
 use crate::planner::context::PlannerContext;
-use crate::planner::informer::{At, InformerCache, Named};
+use crate::planner::informer::{InformerCache, NamespacedName, Revisioned};
 use crate::quota;
 use crate::status::ApiError;
 
@@ -26,7 +26,7 @@ const OWN: &str = "fluvial.io/";
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
-    at: &At<O>,
+    at: &Revisioned<O>,
     repetition: &Repetition,
 ) -> Result<(), ObjectError> {
     let mut operation = at.value.clone();
@@ -89,7 +89,7 @@ pub(super) async fn reconcile<O: Handler>(
 pub(super) async fn cancel_runs<O: Handler>(
     context: &PlannerContext,
     informer: &InformerCache,
-    gone: &Named,
+    gone: &NamespacedName,
 ) -> Result<(), ObjectError> {
     let mut change = Change::default();
     for at in runs_of::<O>(informer, &gone.0, &gone.1) {
@@ -103,7 +103,7 @@ pub(super) async fn cancel_runs<O: Handler>(
 }
 
 /// The operations that are named like runs of this one.
-fn runs_of<'a, O: Handler>(informer: &'a InformerCache, namespace: &str, name: &str) -> Vec<At<&'a O>> {
+fn runs_of<'a, O: Handler>(informer: &'a InformerCache, namespace: &str, name: &str) -> Vec<Revisioned<&'a O>> {
     informer.operations.with_prefix(namespace, &format!("{name}-")).collect()
 }
 
@@ -149,8 +149,8 @@ async fn events<O: Recurring>(
     for (number, rule) in repetition.trigger.events.iter().enumerate() {
         let seen = seen.and_then(|seen| seen.get(number)).map(String::as_str).unwrap_or_default();
         events.push(match rule.event {
-            EventKind::ClusterReady => turned(informer, rule, ClusterState::Ready, seen),
-            EventKind::ClusterLost => turned(informer, rule, ClusterState::Unreachable, seen),
+            EventKind::ClusterReady => last_transition(informer, rule, ClusterState::Ready, seen),
+            EventKind::ClusterLost => last_transition(informer, rule, ClusterState::Unreachable, seen),
             EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
             EventKind::CloudEvent => event_count(&context.objects, &operation.meta().namespace, rule).await?,
             EventKind::SourceChanged => version(&context.objects, operation).await?,
@@ -180,7 +180,7 @@ async fn event_count(objects: &Objects, namespace: &str, rule: &EventRule) -> Re
 }
 
 /// The latest transition of a matching cluster into `state`, or `seen` if that is later.
-fn turned(informer: &InformerCache, rule: &EventRule, state: ClusterState, seen: &str) -> String {
+fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterState, seen: &str) -> String {
     let is_meant = |name: &str| rule.cluster.as_deref().is_none_or(|meant| meant == name);
     let turned = informer.clusters.iter().filter(|(name, cluster)| is_meant(name) && cluster.state() == state);
     let times = turned.filter_map(|(name, cluster)| {

@@ -73,7 +73,7 @@ async fn an_expired_certificate_is_good_for_renewal_only_and_not_once_revoked() 
         super::fixture::eventually("a renewal", renewed).await;
         for method in METHODS.iter().filter(|m| !m.ends_with("AgentService/Renew") && !m.ends_with("/RenewNode")) {
             let refused = call(channel.clone(), method).await.unwrap().unwrap();
-            assert!(refused.message().ends_with("good for its renewal only"), "{method}: {refused}");
+            assert!(refused.message().ends_with("valid only for renewal"), "{method}: {refused}");
         }
         let late = renew(since(&identity, 31), &identity).await.unwrap_err();
         assert_eq!(late.code(), Code::Unauthenticated);

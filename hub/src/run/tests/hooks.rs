@@ -109,7 +109,7 @@ async fn malformed_notification_is_rejected_with_a_hint() {
     let (status, response) =
         notify(&hub, PATH, TOKEN, json!({ "Records": [{ "s3": { "bucket": { "name": 1 } } }] })).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
-    assert_eq!(response["message"], "the notification: Records[0].s3.bucket.name must be a text");
+    assert_eq!(response["message"], "the notification: Records[0].s3.bucket.name must be a string");
     let (status, _) = notify(&hub, PATH, TOKEN, json!({ "Records": "x".repeat(crate::hooks::MAX_BODY) })).await;
     assert_eq!(status, StatusCode::PAYLOAD_TOO_LARGE);
     let (status, _) = hub.rest_with(None, "GET", PATH, json!({}), &[]).await;

@@ -67,7 +67,7 @@ async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
     told_to_renew(&mut late).await;
     let (status, why) = ask(&hub, "authority", json!({ "action": "finish" })).await;
     assert_eq!(status, StatusCode::CONFLICT, "{why}");
-    assert!(why.contains("your own certificate is of the authority that is to go"), "{why}");
+    assert!(why.contains("your own certificate is from the CA that is being retired"), "{why}");
     let old = hub.tls(Some(&user()), tls::ALPN_HTTP1);
     let finish = json!({ "action": "finish", "now": true });
     assert_eq!(ask(&hub, "authority", finish).await.0, StatusCode::OK);
@@ -143,7 +143,12 @@ async fn invalid_rotation_requests_are_rejected_and_change_nothing() {
             "key \\\"other\\\": must be authority or secrets",
         ),
         ("secrets", json!({ "action": "turn" }), StatusCode::BAD_REQUEST, "unknown variant"),
-        ("secrets", json!({ "action": "rotate", "now": true }), StatusCode::BAD_REQUEST, "now: is for finish alone"),
+        (
+            "secrets",
+            json!({ "action": "rotate", "now": true }),
+            StatusCode::BAD_REQUEST,
+            "now: is only valid with finish",
+        ),
         ("secrets", json!({ "action": "finish" }), StatusCode::BAD_REQUEST, "ends by itself"),
         ("secrets", json!({ "action": "undo" }), StatusCode::CONFLICT, "no rotation of the secrets key is under way"),
         (

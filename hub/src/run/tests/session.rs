@@ -76,13 +76,13 @@ impl Agent {
     /// Reads up to the first `Synced` at or after revision `at`. Returns the assigned and unassigned ids with their
     /// generations, and that revision. A hub may send a reconnecting agent `Synced` before seeing the newest writes.
     pub(super) async fn until_synced(&mut self, at: u64) -> (Vec<(String, u64)>, Vec<(String, u64)>, u64) {
-        let (mut assigned, mut withdrawn) = (Vec::new(), Vec::new());
+        let (mut assigned, mut unassigned) = (Vec::new(), Vec::new());
         loop {
             match self.next().await.unwrap() {
                 ToAgent::Assign(assign) => assigned.push((assign.id, assign.generation)),
-                ToAgent::Withdraw(withdraw) => withdrawn.push((withdraw.id, withdraw.generation)),
+                ToAgent::Withdraw(withdraw) => unassigned.push((withdraw.id, withdraw.generation)),
                 ToAgent::Synced(synced) if synced.revision < at => {}
-                ToAgent::Synced(synced) => return (assigned, withdrawn, synced.revision),
+                ToAgent::Synced(synced) => return (assigned, unassigned, synced.revision),
                 other => panic!("{other:?}"),
             }
         }
@@ -167,8 +167,8 @@ async fn agent_gets_a_full_sync_then_deltas() {
     let mut agent = Agent::connect(channel.clone(), "i", 0, 0).await;
     let welcome = agent.welcome().await;
     assert_eq!((welcome.epoch, welcome.full, welcome.hubs), (1, true, vec![hub.address()]));
-    let (assigned, withdrawn, _) = agent.until_synced(two.1).await;
-    assert_eq!((assigned, withdrawn), (vec![one.clone(), two.clone()], vec![]));
+    let (assigned, unassigned, _) = agent.until_synced(two.1).await;
+    assert_eq!((assigned, unassigned), (vec![one.clone(), two.clone()], vec![]));
 
     let three = assign(&hub, "alpha", "three", None).await;
     let (assigned, _, cursor) = agent.until_synced(three.1).await;
@@ -178,8 +178,8 @@ async fn agent_gets_a_full_sync_then_deltas() {
     let gone = hub.delete(&assignment_key("alpha", &one.0)).await;
     let mut agent = Agent::connect(channel.clone(), "i", 1, cursor).await;
     assert!(!agent.welcome().await.full);
-    let (assigned, withdrawn, cursor) = agent.until_synced(gone.0).await;
-    assert_eq!((assigned, withdrawn), (vec![], vec![(one.0, gone.0)]));
+    let (assigned, unassigned, cursor) = agent.until_synced(gone.0).await;
+    assert_eq!((assigned, unassigned), (vec![], vec![(one.0, gone.0)]));
     drop(agent);
 
     // A cursor from another epoch forces a full sync.
@@ -313,7 +313,7 @@ async fn heartbeats_are_answered_and_noted() {
         }
     };
     assert_eq!(answered, 42);
-    assert!(hub.hub.liveness().silence("alpha").unwrap() < Duration::from_secs(5));
+    assert!(hub.hub.liveness().time_since_heartbeat("alpha").unwrap() < Duration::from_secs(5));
     hub.hub.shutdown().await;
 }
 

@@ -291,14 +291,14 @@ async fn many_datasets_are_restored_and_all_are_there() {
     }
     writer.finish(Footer { objects: datasets, ..Footer::default() }).unwrap();
     let (data_dir, listener) = (folder.path().join("hub"), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let began = Instant::now();
+    let started = Instant::now();
     restore(options(&file, &data_dir, &listener)).unwrap();
-    let made = began.elapsed();
+    let made = started.elapsed();
     let mut config = HubConfig::new(&data_dir);
     config.listener = Some(listener.into());
     let hub = Hub::start(config).await.unwrap();
     assert!(hub.ready(LIMIT * 10).await);
-    let ready = began.elapsed();
+    let ready = started.elapsed();
     let count = hub.objects().list::<Dataset>(Consistency::Linearizable).await.unwrap().len();
     assert_eq!(count as u64, datasets);
     println!(

@@ -1,7 +1,7 @@
 //! The access order: which files and ranges were first read from a cold cache, and in which order. A later reader is
 //! likely to repeat it, even in the next version.
 //!
-//! Pure logic, bounded to [`MOST_FILES`] files with [`MOST_RANGES`] ranges each (about 2 MiB per dataset). Further
+//! Pure logic, bounded to [`MAX_FILES`] files with [`MAX_RANGES`] ranges each (about 2 MiB per dataset). Further
 //! files are ignored, and a file with more ranges is recorded as a whole.
 
 use std::collections::HashMap;
@@ -9,9 +9,9 @@ use std::collections::HashMap;
 use super::config::PART_BYTES;
 
 /// The maximum number of files per order.
-const MOST_FILES: usize = 8192;
+const MAX_FILES: usize = 8192;
 /// The maximum number of ranges per file.
-const MOST_RANGES: usize = 16;
+const MAX_RANGES: usize = 16;
 
 /// One file, and which of its parts were read: half-open ranges of part numbers, in the order in which they were read first.
 /// Without ranges it is all of it.
@@ -23,7 +23,7 @@ pub(super) struct Access {
 
 /// The order of one dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Order {
+pub(super) struct AccessOrder {
     accesses: Vec<Access>,
     by_path: HashMap<String, usize>,
     /// Files before this position need no further prefetch.
@@ -31,12 +31,12 @@ pub(super) struct Order {
     changed: bool,
 }
 
-impl Order {
+impl AccessOrder {
     /// Parses a stored order; invalid text gives an empty one.
     pub(super) fn read(text: &str) -> Self {
         let entries: Vec<(String, Vec<(u32, u32)>)> = serde_json::from_str(text).unwrap_or_default();
         let mut order = Self::default();
-        for (path, ranges) in entries.into_iter().take(MOST_FILES) {
+        for (path, ranges) in entries.into_iter().take(MAX_FILES) {
             order.by_path.insert(path.clone(), order.accesses.len());
             order.accesses.push(Access { path, ranges });
         }
@@ -72,7 +72,7 @@ impl Order {
             return;
         }
         let Some(at) = self.by_path.get(path).copied() else {
-            if self.accesses.len() < MOST_FILES {
+            if self.accesses.len() < MAX_FILES {
                 let ranges = if (from, to) == (0, whole) { Vec::new() } else { vec![(from, to)] };
                 self.by_path.insert(path.to_owned(), self.accesses.len());
                 self.accesses.push(Access { path: path.to_owned(), ranges });
@@ -90,7 +90,7 @@ impl Order {
             Some(range) => range.1 = to,
             None => ranges.push((from, to)),
         }
-        if ranges.len() > MOST_RANGES || ranges.contains(&(0, whole)) {
+        if ranges.len() > MAX_RANGES || ranges.contains(&(0, whole)) {
             ranges.clear();
         }
     }
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn files_and_ranges_are_recorded_in_first_read_order() {
-        let mut order = Order::default();
+        let mut order = AccessOrder::default();
         order.note("b", 0, 10, 10);
         order.note("large", 5 * MIB, MIB, 50 * MIB);
         order.note("a", 0, 10, 10);
@@ -142,32 +142,32 @@ mod tests {
         let text = order.write().unwrap();
         assert_eq!(text, r#"[["b",[]],["large",[[5,8],[1,2]]],["a",[]]]"#);
         assert_eq!(order.write(), None, "nothing has changed since");
-        let mut again = Order::read(&text);
+        let mut again = AccessOrder::read(&text);
         assert_eq!(paths(&again.everything()), ["b", "large", "a"]);
         order.note("c", 0, 1, 1);
         order.keep(|path| path != "large");
         assert_eq!(order.write().unwrap(), r#"[["b",[]],["a",[]],["c",[]]]"#);
         assert_eq!(paths(&order.opened("b", true, 9)), ["a", "c"]);
-        assert_eq!(Order::read("no JSON"), Order::default());
+        assert_eq!(AccessOrder::read("no JSON"), AccessOrder::default());
     }
 
     #[test]
     fn the_order_is_bounded() {
-        let mut order = Order::default();
-        for number in 0..MOST_RANGES as u64 + 1 {
+        let mut order = AccessOrder::default();
+        for number in 0..MAX_RANGES as u64 + 1 {
             order.note("scattered", number * 10 * MIB, MIB, 1000 * MIB);
         }
-        for number in 0..2 * MOST_FILES {
+        for number in 0..2 * MAX_FILES {
             order.note(&number.to_string(), 0, 1, 1);
         }
         let all = order.everything();
-        assert_eq!(all.len(), MOST_FILES);
+        assert_eq!(all.len(), MAX_FILES);
         assert_eq!(all[0], Access { path: "scattered".to_owned(), ranges: Vec::new() });
     }
 
     #[test]
     fn each_file_is_prefetched_once_unless_the_cache_was_emptied() {
-        let mut order = Order::default();
+        let mut order = AccessOrder::default();
         for path in ["a", "b", "c", "d", "e"] {
             order.note(path, 0, 1, 1);
         }

@@ -31,7 +31,7 @@ pub(super) fn mounts(request: &CacheRequest) -> Vec<OpenMount> {
 /// The result of fetching one file.
 enum Fetched {
     Kept,
-    NoRoom,
+    NoSpace,
 }
 
 /// Fetches the requested files that are not cached.
@@ -84,7 +84,7 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
 #[derive(Default)]
 struct Progress {
     first_fault: Option<EngineError>,
-    without_room: Vec<(String, u64)>,
+    without_space: Vec<(String, u64)>,
 }
 
 type Ended = Result<(String, u64, Result<Fetched, EngineError>), tokio::task::JoinError>;
@@ -94,8 +94,8 @@ impl Progress {
         match ended {
             None => Ok(()),
             Some(Ok((_, _, Ok(Fetched::Kept)))) => Ok(()),
-            Some(Ok((path, bytes, Ok(Fetched::NoRoom)))) => {
-                self.without_room.push((path, bytes));
+            Some(Ok((path, bytes, Ok(Fetched::NoSpace)))) => {
+                self.without_space.push((path, bytes));
                 Ok(())
             }
             // The other files would fail the same way; the caller retries.
@@ -110,9 +110,9 @@ impl Progress {
     }
 
     async fn end(self, shared: &Arc<Shared>, uid: String) -> Result<Loaded, EngineError> {
-        let partial = self.without_room.first().map(|(path, _)| {
-            let bytes: u64 = self.without_room.iter().map(|(_, bytes)| bytes).sum();
-            let files = self.without_room.len();
+        let partial = self.without_space.first().map(|(path, _)| {
+            let bytes: u64 = self.without_space.iter().map(|(_, bytes)| bytes).sum();
+            let files = self.without_space.len();
             format!("no room in the cache for {files} files of {bytes} bytes, the first of them being {path:?}")
         });
         if let Some(message) = partial.clone() {
@@ -186,7 +186,7 @@ impl Fetch {
         match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), mounts).await? {
             Download::Complete(_) => Ok(Fetched::Kept),
             Download::Partial(partial) => partial.fill_all().await.map(|()| Fetched::Kept),
-            Download::NoRoom(_) => Ok(Fetched::NoRoom),
+            Download::NoSpace(_) => Ok(Fetched::NoSpace),
         }
     }
 }
@@ -198,7 +198,7 @@ pub(super) enum Download {
     /// It is being fetched.
     Partial(Arc<Partial>),
     /// It does not fit in the cache.
-    NoRoom(Box<Origin>),
+    NoSpace(Box<Origin>),
 }
 
 /// Starts a file's download, or joins one in progress.
@@ -238,7 +238,7 @@ pub(super) async fn begin(
         Ok(match (partial, tier, origin) {
             (Some(partial), ..) => Download::Partial(partial),
             (None, Some(tier), _) => Download::Complete(tier),
-            (None, None, Some(origin)) => Download::NoRoom(origin),
+            (None, None, Some(origin)) => Download::NoSpace(origin),
             (None, None, None) => return Err(EngineError::Stopped { op: "load" }),
         })
     })
@@ -248,7 +248,7 @@ pub(super) async fn begin(
 /// Creates an empty file in the first working tier with enough space.
 fn make_file(shared: &Shared, object: &str, bytes: u64) -> Result<Option<(Reservation, std::fs::File)>, EngineError> {
     loop {
-        let Some(reservation) = shared.store.room(object, bytes)? else { return Ok(None) };
+        let Some(reservation) = shared.store.reserve(object, bytes)? else { return Ok(None) };
         match reservation.create() {
             Ok(file) => return Ok(Some((reservation, file))),
             // That tier is now skipped; try the next.

@@ -94,7 +94,7 @@ pub(super) struct Openable {
 
 /// Sums over one dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct DatasetTotals {
     pub root: String,
     pub on_demand: bool,
     pub cached_bytes: u64,
@@ -127,8 +127,8 @@ impl Unfinished {
         self.parts.get(part / 8).is_some_and(|bits| bits & (1 << (part % 8)) != 0)
     }
 
-    /// Bytes that are there.
-    pub(super) fn bytes_there(&self) -> u64 {
+    /// The bytes fetched so far.
+    pub(super) fn present_bytes(&self) -> u64 {
         let parts = self.bytes.div_ceil(PART_BYTES);
         let there = (0..parts).filter(|part| self.has(usize::try_from(*part).unwrap_or(usize::MAX)));
         there.map(|part| PART_BYTES.min(self.bytes - part * PART_BYTES)).sum()
@@ -190,11 +190,14 @@ impl Index {
             }
             transaction.commit()
         };
-        if objects.is_empty() { Ok(()) } else { self.for_good(forget).map_err(failed("forget objects")) }
+        if objects.is_empty() { Ok(()) } else { self.synced_transaction(forget).map_err(failed("forget objects")) }
     }
 
     /// Runs a transaction that is synced to disk.
-    fn for_good<T>(&mut self, transact: impl FnOnce(&mut Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+    fn synced_transaction<T>(
+        &mut self,
+        transact: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<T> {
         self.synchronous("FULL")?;
         let done = transact(&mut self.connection);
         self.synchronous("NORMAL")?;
@@ -287,7 +290,7 @@ impl Index {
             }
             transaction.commit()
         };
-        note().map_err(failed("note what is synced"))
+        note().map_err(failed("record synced objects"))
     }
 
     /// Updates an object's last open time.
@@ -332,12 +335,12 @@ impl Index {
         G: Fn(&BlockHash) -> Option<Bytes>,
     {
         self.synchronous("FULL").map_err(failed("prepare"))?;
-        let prepared = self.prepare_for_good(request, get);
+        let prepared = self.prepare_synced(request, get);
         self.synchronous("NORMAL").map_err(failed("prepare"))?;
         prepared
     }
 
-    fn prepare_for_good<G>(&mut self, request: &CacheRequest, get: &G) -> Result<Vec<Object>, EngineError>
+    fn prepare_synced<G>(&mut self, request: &CacheRequest, get: &G) -> Result<Vec<Object>, EngineError>
     where
         G: Fn(&BlockHash) -> Option<Bytes>,
     {
@@ -401,7 +404,7 @@ impl Index {
             transaction.commit()?;
             Ok(dropped)
         };
-        self.for_good(evict).map_err(failed("evict"))
+        self.synced_transaction(evict).map_err(failed("evict"))
     }
 
     /// The wanted files that are not cached, in path order, starting after `after`.
@@ -454,7 +457,7 @@ impl Index {
     }
 
     /// Sums over a dataset; `None` if it is not known.
-    pub(super) fn held(&self, uid: &str) -> Result<Option<Held>, EngineError> {
+    pub(super) fn held(&self, uid: &str) -> Result<Option<DatasetTotals>, EngineError> {
         let read = || {
             let known: Option<(String, u64, bool)> = self
                 .connection
@@ -476,7 +479,7 @@ impl Index {
             )?;
             let by_tier =
                 statement.query_map([uid], |row| Ok((row.get(0)?, number(row, 1)?)))?.collect::<Result<_, _>>()?;
-            Ok(Some(Held {
+            Ok(Some(DatasetTotals {
                 root,
                 on_demand,
                 total_files: sums.0 + links,

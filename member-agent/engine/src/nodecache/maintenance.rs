@@ -11,7 +11,7 @@ use super::state::{Shared, blocking};
 use crate::engine::EngineError;
 
 /// The maintenance interval. A crash loses the parts fetched since the last run.
-const EVERY: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts the task, if it has not been started.
 pub(super) fn begin(shared: &Arc<Shared>) {
@@ -25,7 +25,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
             tokio::select! {
                 biased;
                 _ = stopped.wait_for(|stopped| *stopped) => return,
-                () = tokio::time::sleep(EVERY) => {}
+                () = tokio::time::sleep(INTERVAL) => {}
             }
             let Some(shared) = weak.upgrade() else { return };
             if let Err(error) = blocking("maintain the cache", move || round(&shared)).await {
@@ -47,13 +47,13 @@ pub(super) async fn end(shared: &Shared) {
 
 fn round(shared: &Shared) -> Result<(), EngineError> {
     note(shared)?;
-    super::replay::write(shared)?;
+    super::pattern_prefetch::write(shared)?;
     shared.store.sweep()
 }
 
 /// Checkpoints partial files.
 pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
-    let open = shared.partials.unnoted();
+    let open = shared.partials.pending_checkpoints();
     let suspended = shared.store.lock().suspended_without_checkpoint();
     let files: Vec<&Unfinished> = open.iter().map(|unnoted| &unnoted.file).chain(&suspended).collect();
     if files.is_empty() {

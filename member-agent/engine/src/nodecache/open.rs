@@ -9,7 +9,7 @@ use super::fill::{Download, begin};
 use super::index::{Missing, Object};
 use super::origin::DatasetVersion;
 use super::partial::Filler;
-use super::replay;
+use super::pattern_prefetch;
 use super::state::{Shared, blocking};
 use super::uncached::Direct;
 use crate::engine::{Contents, EngineError, OpenFile};
@@ -42,10 +42,10 @@ async fn open_as(
     reads: bool,
 ) -> Result<(String, Option<String>, OpenFile), EngineError> {
     // Most opens are of complete files: one visit to a blocking thread is all that they take.
-    let (dataset, file) = match look_at(shared, uid, root, path).await? {
+    let (dataset, file) = match lookup(shared, uid, root, path).await? {
         Lookup::Open(object, open) => {
             if reads {
-                replay::opened(shared, uid, path.as_str(), false);
+                pattern_prefetch::opened(shared, uid, path.as_str(), false);
             }
             return Ok((object, None, open));
         }
@@ -55,7 +55,7 @@ async fn open_as(
     let mounts: Arc<Vec<OpenMount>> = shared.mounts_of(uid)?;
     let object = file.object.clone();
     if reads {
-        replay::opened(shared, uid, path.as_str(), !shared.partials.has(&object));
+        pattern_prefetch::opened(shared, uid, path.as_str(), !shared.partials.has(&object));
     }
     let of = DatasetVersion { uid: uid.to_owned(), root };
     let mut tag = None;
@@ -76,10 +76,10 @@ async fn open_as(
             let filler = Filler { partial: partial.clone(), uid: uid.to_owned() };
             OpenFile { size, contents: Contents::Filling(partial.file(), Arc::new(filler)), lease: None }
         }
-        Download::NoRoom(origin) => {
+        Download::NoSpace(origin) => {
             tag = origin.tag();
             let reader = Direct::new(shared.clone(), origin);
-            OpenFile { size, contents: Contents::Through(Arc::new(reader)), lease: None }
+            OpenFile { size, contents: Contents::Uncached(Arc::new(reader)), lease: None }
         }
     };
     Ok((object, tag, open))
@@ -92,20 +92,25 @@ pub(super) async fn open_complete(
     root: Root,
     path: &RelativePath,
 ) -> Result<Option<OpenFile>, EngineError> {
-    Ok(match look_at(shared, uid, root, path).await? {
+    Ok(match lookup(shared, uid, root, path).await? {
         Lookup::Open(_, open) => Some(open),
         Lookup::Missing(..) => None,
     })
 }
 
 /// Prefetches a file, unless it does not fit.
-pub(super) async fn ahead(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError> {
-    let Lookup::Missing(dataset, file) = look_at(shared, uid, root, path).await? else { return Ok(()) };
+pub(super) async fn prefetch_file(
+    shared: &Arc<Shared>,
+    uid: &str,
+    root: Root,
+    path: &RelativePath,
+) -> Result<(), EngineError> {
+    let Lookup::Missing(dataset, file) = lookup(shared, uid, root, path).await? else { return Ok(()) };
     let mounts = shared.mounts_of(uid)?;
     let of = DatasetVersion { uid: uid.to_owned(), root };
     match begin(shared, &dataset, of, *file, &mounts).await? {
         Download::Partial(partial) => partial.fill_all().await,
-        Download::Complete(_) | Download::NoRoom(_) => Ok(()),
+        Download::Complete(_) | Download::NoSpace(_) => Ok(()),
     }
 }
 
@@ -115,12 +120,12 @@ enum Lookup {
     Missing(String, Box<Missing>),
 }
 
-async fn look_at(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<Lookup, EngineError> {
+async fn lookup(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<Lookup, EngineError> {
     let (shared, uid, path) = (shared.clone(), uid.to_owned(), path.to_string());
-    blocking("open", move || look(&shared, &uid, root, &path)).await
+    blocking("open", move || lookup_blocking(&shared, &uid, root, &path)).await
 }
 
-fn look(shared: &Shared, uid: &str, root: Root, path: &str) -> Result<Lookup, EngineError> {
+fn lookup_blocking(shared: &Shared, uid: &str, root: Root, path: &str) -> Result<Lookup, EngineError> {
     let openable = shared.store.lock().index.openable(uid, path)?;
     let Some(openable) = openable else { return Err(EngineError::NotPrepared { dataset: uid.to_owned() }) };
     if openable.root != root.to_string() {

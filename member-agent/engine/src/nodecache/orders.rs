@@ -3,16 +3,16 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::access_order::Order;
+use super::access_order::AccessOrder;
 use super::index::Index;
 use crate::engine::EngineError;
 
 /// The orders of prepared datasets, by uid.
 #[derive(Default)]
-pub(super) struct Orders(Mutex<HashMap<String, Order>>);
+pub(super) struct AccessOrders(Mutex<HashMap<String, AccessOrder>>);
 
-impl Orders {
-    pub(super) fn all(&self) -> MutexGuard<'_, HashMap<String, Order>> {
+impl AccessOrders {
+    pub(super) fn all(&self) -> MutexGuard<'_, HashMap<String, AccessOrder>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -21,7 +21,7 @@ impl Orders {
         let known = self.all().remove(uid);
         let mut order = match known {
             Some(order) => order,
-            None => index.order(uid)?.map(|text| Order::read(&text)).unwrap_or_default(),
+            None => index.order(uid)?.map(|text| AccessOrder::read(&text)).unwrap_or_default(),
         };
         order.keep(|path| index.has_path(uid, path).unwrap_or(true));
         self.all().insert(uid.to_owned(), order);

@@ -77,10 +77,10 @@ impl Origin {
     /// Checks the source file's size and time against the manifest.
     fn check(&self, bytes: u64, mtime_ns: i64) -> Result<(), EngineError> {
         if bytes != self.file.bytes {
-            return Err(self.differs("it has another size"));
+            return Err(self.differs("its size changed"));
         }
         if mtime_ns != self.file.mtime_ns {
-            return Err(self.differs("it has another modification time"));
+            return Err(self.differs("its modification time changed"));
         }
         Ok(())
     }

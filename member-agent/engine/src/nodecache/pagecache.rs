@@ -41,7 +41,7 @@ impl Budget {
     pub(super) fn of_this_machine() -> Self {
         let text = |file: &Path| fs::read_to_string(file).ok();
         let machine = text(Path::new("/proc/meminfo")).and_then(|text| kib(&text, "MemAvailable:")).unwrap_or(0);
-        let group = text(Path::new("/proc/self/cgroup")).and_then(|groups| group_room(&groups, &text));
+        let group = text(Path::new("/proc/self/cgroup")).and_then(|groups| cgroup_headroom(&groups, &text));
         Self::new(machine.min(group.unwrap_or(u64::MAX)) / SHARE)
     }
 
@@ -51,25 +51,25 @@ impl Budget {
     }
 
     /// The total budget, in bytes.
-    pub(super) fn room(&self) -> u64 {
+    pub(super) fn budget(&self) -> u64 {
         self.0.room
     }
 
     /// Reserves budget for a whole file, if it fits, and waits for a read permit.
-    fn take(&self, bytes: u64) -> Option<Turn<'_>> {
+    fn take(&self, bytes: u64) -> Option<Permit<'_>> {
         let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.left = state.left.checked_sub(bytes)?;
         while state.reading >= READERS {
             state = self.0.turn.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         state.reading += 1;
-        Some(Turn(&self.0))
+        Some(Permit(&self.0))
     }
 }
 
-struct Turn<'a>(&'a Shared);
+struct Permit<'a>(&'a Shared);
 
-impl Drop for Turn<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner).reading -= 1;
         self.0.turn.notify_one();
@@ -78,7 +78,7 @@ impl Drop for Turn<'_> {
 
 /// Reads a file into the page cache if all of it fits, and returns the bytes cached. With half a file, its reader would
 /// still have to wait. Blocks on disk I/O.
-pub(super) fn warm(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> {
+pub(super) fn prefetch(file: &File, bytes: u64, budget: &Budget) -> io::Result<u64> {
     let Some(_permit) = budget.take(bytes) else { return Ok(0) };
     // Ask for a larger readahead window; failure is harmless.
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_SEQUENTIAL);
@@ -113,24 +113,24 @@ fn kib(text: &str, name: &str) -> Option<u64> {
 
 /// The smallest headroom of this process's cgroup and its ancestors: the limit minus usage other than file cache.
 /// `None` if there is no limit.
-fn group_room(groups: &str, text: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
+fn cgroup_headroom(groups: &str, text: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let path = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
     let top = Path::new("/sys/fs/cgroup");
     let mut group: PathBuf = top.join(path.trim_start_matches('/'));
-    let mut least = None;
+    let mut min = None;
     while group.starts_with(top) {
         let number = |file: &str| text(&group.join(file))?.trim().parse::<u64>().ok();
         if let (Some(limit), Some(used)) = (number("memory.max"), number("memory.current")) {
             let stat = text(&group.join("memory.stat")).unwrap_or_default();
             let files = stat.lines().find_map(|line| line.strip_prefix("file ")?.trim().parse::<u64>().ok());
             let room = limit.saturating_sub(used.saturating_sub(files.unwrap_or(0)));
-            least = Some(least.unwrap_or(u64::MAX).min(room));
+            min = Some(min.unwrap_or(u64::MAX).min(room));
         }
         if !group.pop() {
             break;
         }
     }
-    least
+    min
 }
 
 #[cfg(test)]
@@ -150,9 +150,9 @@ mod tests {
             ("/sys/fs/cgroup/a/b/memory.current", "600\n"),
         ]);
         let text = |file: &Path| files.get(file.to_str()?).map(|text| (*text).to_owned());
-        assert_eq!(group_room("1:name=systemd:/x\n0::/a/b\n", &text), Some(700));
-        assert_eq!(group_room("0::/c\n", &text), None);
-        assert_eq!(group_room("4:memory:/a\n", &text), None);
+        assert_eq!(cgroup_headroom("1:name=systemd:/x\n0::/a/b\n", &text), Some(700));
+        assert_eq!(cgroup_headroom("0::/c\n", &text), None);
+        assert_eq!(cgroup_headroom("4:memory:/a\n", &text), None);
         assert_eq!(kib("MemTotal: 9 kB\nMemAvailable:    12 kB\n", "MemAvailable:"), Some(12 << 10));
     }
 
@@ -161,8 +161,8 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&vec![1; 3 << 20]).unwrap();
         let budget = Budget::new(4 << 20);
-        assert_eq!(warm(&file, 3 << 20, &budget).unwrap(), 3 << 20);
-        assert_eq!(warm(&file, 3 << 20, &budget).unwrap(), 0, "there is room for one");
+        assert_eq!(prefetch(&file, 3 << 20, &budget).unwrap(), 3 << 20);
+        assert_eq!(prefetch(&file, 3 << 20, &budget).unwrap(), 0, "there is room for one");
         assert_eq!(budget.0.state.lock().unwrap().reading, 0);
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Partial {
     shared: Weak<Shared>,
     origin: Origin,
     file: Arc<File>,
-    room: Mutex<Option<Reservation>>,
+    reservation: Mutex<Option<Reservation>>,
     /// The tier and the file's name there.
     place: (String, String),
     /// Set before the file's first checkpoint is written.
@@ -93,11 +93,11 @@ enum Step {
 }
 
 impl Partial {
-    /// Wraps the sparse file in the reservation `room`, with the parts it already has.
+    /// Wraps the sparse file in the reservation `reservation`, with the parts it already has.
     pub(super) fn new(
         shared: &Arc<Shared>,
         origin: Origin,
-        room: Reservation,
+        reservation: Reservation,
         file: File,
         resumed: Option<(Unfinished, Provenance)>,
     ) -> Self {
@@ -116,10 +116,10 @@ impl Partial {
             _lease: shared.store.lease(&origin.file.object),
             origin,
             file: Arc::new(file),
-            place: room.place(),
-            noted: room.noted(),
+            place: reservation.place(),
+            noted: reservation.noted(),
             epoch: AtomicU32::new(0),
-            room: Mutex::new(Some(room)),
+            reservation: Mutex::new(Some(reservation)),
             parts: Mutex::new(parts),
             changed: Notify::new(),
         }
@@ -163,7 +163,7 @@ impl Partial {
         self.epoch.fetch_add(1, Ordering::AcqRel);
         drop(parts);
         // Their checkpoint is no longer valid.
-        if let Some(Err(error)) = self.room().as_ref().map(Reservation::disown) {
+        if let Some(Err(error)) = self.reservation().as_ref().map(Reservation::disown) {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
         }
         self.changed.notify_waiters();
@@ -184,9 +184,9 @@ impl Partial {
     }
 
     /// The bytes fetched so far, while the file is incomplete.
-    pub(super) fn bytes_there(&self) -> u64 {
+    pub(super) fn present_bytes(&self) -> u64 {
         let parts = self.parts();
-        if parts.complete { 0 } else { self.unfinished(&parts).bytes_there() }
+        if parts.complete { 0 } else { self.unfinished(&parts).present_bytes() }
     }
 
     /// The current state as an index row.
@@ -206,13 +206,13 @@ impl Partial {
     }
 
     /// The next checkpoint, if parts have arrived. Single-part files need none.
-    fn unnoted(self: &Arc<Self>) -> Option<Unnoted> {
+    fn pending_checkpoints(self: &Arc<Self>) -> Option<PendingCheckpoint> {
         let epoch = self.epoch.load(Ordering::Acquire);
         let mut parts = self.parts();
         if !std::mem::take(&mut parts.unnoted) || parts.parts.len() < 2 || parts.complete || parts.broken.is_some() {
             return None;
         }
-        Some(Unnoted { file: self.unfinished(&parts), epoch, partial: self.clone() })
+        Some(PendingCheckpoint { file: self.unfinished(&parts), epoch, partial: self.clone() })
     }
 
     /// Fetches the whole file, many ranges at a time.
@@ -221,7 +221,7 @@ impl Partial {
     }
 
     /// Prefetches a range.
-    pub(super) async fn fill_ahead(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
+    pub(super) async fn prefetch_range(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
         self.fill_range(offset, length, false).await
     }
 
@@ -265,7 +265,7 @@ impl Partial {
         if parts.left == 0 {
             // The task that fetched the last part verifies the file. A caller that needs the whole file waits for that,
             // and takes over if it failed.
-            return match (whole, self.room().is_some()) {
+            return match (whole, self.reservation().is_some()) {
                 (false, _) => Step::Done,
                 (true, true) => Step::Fetch(Claim { partial: self.clone(), parts: 0..0 }),
                 (true, false) => Step::Wait,
@@ -276,14 +276,14 @@ impl Partial {
             let there = within.into_iter().all(|at| parts.parts[at] == Part::There);
             return if there { Step::Done } else { Step::Wait };
         };
-        let most = within.end.min(first + RANGE_PARTS);
-        let end = (first..most).find(|at| parts.parts[*at] != Part::Missing).unwrap_or(most);
+        let max = within.end.min(first + RANGE_PARTS);
+        let end = (first..max).find(|at| parts.parts[*at] != Part::Missing).unwrap_or(max);
         parts.parts[first..end].fill(Part::Claimed);
         Step::Fetch(Claim { partial: self.clone(), parts: first..end })
     }
 
-    fn room(&self) -> MutexGuard<'_, Option<Reservation>> {
-        self.room.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reservation(&self) -> MutexGuard<'_, Option<Reservation>> {
+        self.reservation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn fetch(
@@ -305,7 +305,7 @@ impl Partial {
                     (data, Some(node))
                 }
                 None => {
-                    permit = Some(shared.turn(end - start).await?);
+                    permit = Some(shared.acquire(end - start).await?);
                     (self.origin.read(start, end - start).await?, None)
                 }
             };
@@ -326,7 +326,7 @@ impl Partial {
             self.note(start, &data, supplier, source_only || shared.is_shared());
             whole = (data.len() as u64 == self.origin.file.bytes).then_some(data);
         }
-        if !claim.there() {
+        if !claim.mark_present() {
             return Ok(());
         }
         // Runs in the background, since a reader of one part does not wait for it.
@@ -382,18 +382,18 @@ impl Partial {
         let taken = {
             let parts = self.parts();
             // Another task may have verified it meanwhile and restarted the download.
-            if parts.left == 0 { self.room().take() } else { None }
+            if parts.left == 0 { self.reservation().take() } else { None }
         };
         // Another task is verifying it.
-        let Some(mut room) = taken else { return Ok(()) };
+        let Some(mut reservation) = taken else { return Ok(()) };
         self.epoch.fetch_add(1, Ordering::AcqRel);
-        let verified = self.verify(whole).map_err(|error| room.troubled("read cached file", &error));
+        let verified = self.verify(whole).map_err(|error| reservation.mark_tier_failed("read cached file", &error));
         let finished = verified.and_then(|digest| match digest {
             None => Ok(None),
-            Some(digest) => room.keep(&digest).map(|()| Some(digest)),
+            Some(digest) => reservation.keep(&digest).map(|()| Some(digest)),
         });
         if matches!(finished, Ok(None))
-            && let Err(error) = room.disown()
+            && let Err(error) = reservation.disown()
         {
             // The digest check would detect it again.
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot discard corrupt contents");
@@ -426,9 +426,9 @@ impl Partial {
                 parts.left = parts.parts.len();
                 parts.unnoted = false;
                 parts.parts.fill(Part::Missing);
-                *self.room() = Some(room);
+                *self.reservation() = Some(reservation);
             }
-            Err(_) => *self.room() = Some(room),
+            Err(_) => *self.reservation() = Some(reservation),
         }
         drop(parts);
         let finished = finished.map_err(|error| self.give_up(shared, error));
@@ -438,8 +438,8 @@ impl Partial {
 
     /// Converts a file system error on this file.
     fn refused(&self, error: &std::io::Error) -> EngineError {
-        match self.room().as_ref() {
-            Some(room) => room.troubled("write cached file", error),
+        match self.reservation().as_ref() {
+            Some(reservation) => reservation.mark_tier_failed("write cached file", error),
             // Another task has taken the reservation to finish the file.
             None => EngineError::Stopped { op: "load" },
         }
@@ -470,7 +470,7 @@ impl Partial {
 
 impl Claim {
     /// Marks the claimed parts as present. Returns true if the file now has all its parts.
-    fn there(&self) -> bool {
+    fn mark_present(&self) -> bool {
         let mut parts = self.partial.parts();
         for at in self.parts.clone() {
             if parts.parts[at] != Part::There {
@@ -498,17 +498,17 @@ impl Drop for Claim {
 
 impl Drop for Partial {
     fn drop(&mut self) {
-        let room = self.room.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let reservation = self.reservation.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         let mut parts = self.parts();
         let file = self.unfinished(&parts);
         // Otherwise the reservation is released here.
-        if let Some(room) = room
+        if let Some(reservation) = reservation
             && parts.broken.is_none()
-            && file.bytes_there() > 0
+            && file.present_bytes() > 0
         {
             let from = std::mem::take(&mut parts.from);
             drop(parts);
-            room.rest(file, from);
+            reservation.suspend(file, from);
         }
         if let Some(shared) = self.shared.upgrade() {
             shared.partials.forget_this(self);
@@ -517,13 +517,13 @@ impl Drop for Partial {
 }
 
 /// A pending checkpoint.
-pub(super) struct Unnoted {
+pub(super) struct PendingCheckpoint {
     pub(super) file: Unfinished,
     epoch: u32,
     partial: Arc<Partial>,
 }
 
-impl Unnoted {
+impl PendingCheckpoint {
     /// Whether the checkpoint is still valid. Call with the index locked; a later invalidation deletes the row.
     pub(super) fn is_valid(&self) -> bool {
         self.partial.noted.store(true, Ordering::Relaxed);
@@ -616,16 +616,16 @@ impl Partials {
     }
 
     /// The pending checkpoints.
-    pub(super) fn unnoted(&self) -> Vec<Unnoted> {
-        self.all().iter().filter_map(Partial::unnoted).collect()
+    pub(super) fn pending_checkpoints(&self) -> Vec<PendingCheckpoint> {
+        self.all().iter().filter_map(Partial::pending_checkpoints).collect()
     }
 
     /// The object, tier and fetched bytes of each download.
-    pub(super) fn bytes_there(&self) -> Vec<PartialBytes> {
+    pub(super) fn present_bytes(&self) -> Vec<PartialBytes> {
         let of = |partial: &Arc<Partial>| PartialBytes {
             object: partial.object().to_owned(),
             tier: partial.place.0.clone(),
-            bytes: partial.bytes_there(),
+            bytes: partial.present_bytes(),
         };
         self.all().iter().map(of).collect()
     }

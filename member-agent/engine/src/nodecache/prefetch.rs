@@ -18,9 +18,9 @@ use super::index::{Missing, Object};
 use super::origin::DatasetVersion;
 use super::pagecache::{self, Budget};
 use super::partial::Partial;
-use super::replay;
+use super::pattern_prefetch;
 use super::state::{Shared, blocking, with_index};
-use crate::engine::{EngineError, WarmRequest, Warmed};
+use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 
 /// Files that are looked up at a time.
 const BATCH: u32 = 256;
@@ -48,21 +48,21 @@ struct Run {
     /// The page cache budget, if the load warms the page cache.
     budget: Option<Budget>,
     /// Active downloads, whose fetched parts count as progress.
-    on_their_way: Mutex<Vec<Weak<Partial>>>,
+    in_flight: Mutex<Vec<Weak<Partial>>>,
 }
 
 /// How one file ended.
 enum Ended {
     There { in_memory: u64, left_out: u64 },
-    NoRoom { path: String },
+    NoSpace { path: String },
 }
 
-pub(super) async fn warm(
+pub(super) async fn prefetch(
     shared: &Arc<Shared>,
-    request: &WarmRequest,
-    progress: &watch::Sender<Warmed>,
-) -> Result<Warmed, EngineError> {
-    let WarmRequest { uid, root, paths, page_cache, most_bytes } = request;
+    request: &PrefetchRequest,
+    progress: &watch::Sender<PrefetchProgress>,
+) -> Result<PrefetchProgress, EngineError> {
+    let PrefetchRequest { uid, root, paths, page_cache, most_bytes } = request;
     let (dataset, total) = with_index(shared, "load", {
         let (uid, paths, root) = (uid.clone(), paths.clone(), *root);
         move |inner| {
@@ -82,7 +82,7 @@ pub(super) async fn warm(
         Guard { shared: shared.clone(), number }
     };
     if paths.is_empty() {
-        replay::everything(shared, uid);
+        pattern_prefetch::everything(shared, uid);
     }
     let run = Run {
         shared: shared.clone(),
@@ -90,10 +90,10 @@ pub(super) async fn warm(
         of: DatasetVersion { uid: uid.clone(), root: *root },
         mounts,
         budget,
-        on_their_way: Mutex::default(),
+        in_flight: Mutex::default(),
     };
-    let mut done = Warmed { files_total: total.0, bytes_total: total.1, ..Warmed::default() };
-    let (mut first_fault, mut without_room, mut brought) = (None, Vec::new(), 0u64);
+    let mut done = PrefetchProgress { files_total: total.0, bytes_total: total.1, ..PrefetchProgress::default() };
+    let (mut first_fault, mut without_space, mut brought) = (None, Vec::new(), 0u64);
     let (mut queue, mut after, mut all) = (VecDeque::new(), Some(String::new()), FuturesUnordered::new());
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
     loop {
@@ -112,8 +112,8 @@ pub(super) async fn warm(
         while all.len() < PARALLEL_FILES
             && let Some((file, tier)) = queue.pop_front()
         {
-            if most_bytes.is_some_and(|most| brought.saturating_add(file.bytes) > most) {
-                without_room.push((file.path, file.bytes));
+            if most_bytes.is_some_and(|max| brought.saturating_add(file.bytes) > max) {
+                without_space.push((file.path, file.bytes));
                 continue;
             }
             brought += file.bytes;
@@ -126,8 +126,8 @@ pub(super) async fn warm(
             biased;
             Some(ended) = all.next() => ended,
             _ = tick.tick() => {
-                let bytes_done = done.bytes_done + run.bytes_on_their_way();
-                progress.send_replace(Warmed { bytes_done, ..done.clone() });
+                let bytes_done = done.bytes_done + run.bytes_in_flight();
+                progress.send_replace(PrefetchProgress { bytes_done, ..done.clone() });
                 continue;
             }
         };
@@ -138,7 +138,7 @@ pub(super) async fn warm(
                 done.page_cache_bytes += in_memory;
                 done.page_cache_left_out += left_out;
             }
-            Ok(Ended::NoRoom { path }) => without_room.push((path, bytes)),
+            Ok(Ended::NoSpace { path }) => without_space.push((path, bytes)),
             // The other files would fail the same way; the caller retries.
             Err(error) if error.is_transient() => return Err(error),
             Err(error) => {
@@ -150,12 +150,12 @@ pub(super) async fn warm(
     if let Some(error) = first_fault {
         return Err(error);
     }
-    done.without_room = without_room.first().map(|(path, _)| {
-        let bytes: u64 = without_room.iter().map(|(_, bytes)| bytes).sum();
-        let files = without_room.len();
+    done.without_space = without_space.first().map(|(path, _)| {
+        let bytes: u64 = without_space.iter().map(|(_, bytes)| bytes).sum();
+        let files = without_space.len();
         format!("no room in the cache for {files} files of {bytes} bytes, the first of them being {path:?}")
     });
-    done.page_cache_room = run.budget.as_ref().map_or(0, Budget::room);
+    done.page_cache_budget = run.budget.as_ref().map_or(0, Budget::budget);
     progress.send_replace(done.clone());
     Ok(done)
 }
@@ -172,10 +172,10 @@ fn prepared(inner: &super::store::Inner, uid: &str, root: Root) -> Result<String
 impl Run {
     async fn file(&self, file: Missing, tier: Option<String>) -> (u64, Result<Ended, EngineError>) {
         let bytes = file.bytes;
-        (bytes, self.bring(file, tier).await)
+        (bytes, self.fetch_file(file, tier).await)
     }
 
-    async fn bring(&self, file: Missing, held: Option<String>) -> Result<Ended, EngineError> {
+    async fn fetch_file(&self, file: Missing, held: Option<String>) -> Result<Ended, EngineError> {
         let mut object = Object { id: file.object.clone(), tier: String::new(), bytes: file.bytes };
         match held {
             Some(tier) => object.tier = tier,
@@ -183,7 +183,7 @@ impl Run {
                 let path = file.path.clone();
                 match begin(&self.shared, &self.dataset, self.of.clone(), file, &self.mounts).await? {
                     Download::Complete(tier) => object.tier = tier,
-                    Download::NoRoom(_) => return Ok(Ended::NoRoom { path }),
+                    Download::NoSpace(_) => return Ok(Ended::NoSpace { path }),
                     Download::Partial(partial) => {
                         object.tier = partial.tier().to_owned();
                         self.note(&partial);
@@ -199,7 +199,7 @@ impl Run {
             let (Some(budget), Some((file, _lease))) = (budget, opened) else {
                 return Ok(Ended::There { in_memory: 0, left_out: 0 });
             };
-            let in_memory = pagecache::warm(&file, object.bytes, &budget).map_err(|source| EngineError::Io {
+            let in_memory = pagecache::prefetch(&file, object.bytes, &budget).map_err(|source| EngineError::Io {
                 op: "read cached file",
                 file: object.id.clone(),
                 source,
@@ -210,15 +210,15 @@ impl Run {
     }
 
     fn note(&self, partial: &Arc<Partial>) {
-        let mut all = self.on_their_way.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|known| known.strong_count() > 0);
         all.push(Arc::downgrade(partial));
     }
 
-    fn bytes_on_their_way(&self) -> u64 {
-        let all = self.on_their_way.lock().unwrap_or_else(PoisonError::into_inner);
+    fn bytes_in_flight(&self) -> u64 {
+        let all = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         let partials: Vec<_> = all.iter().filter_map(Weak::upgrade).collect();
         drop(all);
-        partials.iter().map(|partial| partial.bytes_there()).sum()
+        partials.iter().map(|partial| partial.present_bytes()).sum()
     }
 }

@@ -42,7 +42,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     }
     let parts = first_part(offset)..first_part(offset + length + PART_BYTES - 1);
     match contents {
-        Contents::Through(reader) => reader.read(offset, length).await,
+        Contents::Uncached(reader) => reader.read(offset, length).await,
         Contents::Complete(file) => {
             let shared = shared.clone();
             blocking("share", move || {

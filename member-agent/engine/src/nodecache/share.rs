@@ -64,18 +64,18 @@ pub trait Peers: Send + Sync + 'static {
 /// A FIFO cache of the part hashes of complete files, by object.
 #[derive(Default)]
 pub(super) struct Proofs {
-    kept: Mutex<Kept>,
+    kept: Mutex<HashCache>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct HashCache {
     by_object: HashMap<String, Arc<Vec<blake3::Hash>>>,
     order: VecDeque<String>,
     hashes: usize,
 }
 
 impl Proofs {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
+    fn kept(&self) -> MutexGuard<'_, HashCache> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -10,7 +10,7 @@ use fluvial_transfer::listing::OpenMount;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
-use super::orders::Orders;
+use super::orders::AccessOrders;
 use super::partial::Partials;
 use super::share::{Peers, Proofs};
 use super::store::{self, Store};
@@ -34,10 +34,10 @@ pub(super) struct Shared {
     pub(super) mounts: Mutex<HashMap<String, Arc<Vec<OpenMount>>>>,
     pub(super) stopped: watch::Sender<bool>,
     pub(super) maintenance: MaintenanceTask,
-    pub(super) orders: Orders,
+    pub(super) orders: AccessOrders,
     /// Permits for access-pattern prefetch, and their total.
-    pub(super) replays: Semaphore,
-    pub(super) replayed: u32,
+    pub(super) pattern_prefetches: Semaphore,
+    pub(super) prefetched: u32,
     /// Cache misses: opens of files whose fetch had not started.
     pub(super) misses: AtomicU64,
     pub(super) hits: AtomicU64,

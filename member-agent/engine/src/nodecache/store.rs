@@ -17,7 +17,7 @@ use fluvial_model::manifest::RelativePath;
 use suspended::Suspended;
 
 use super::config::Tier;
-use super::index::{Held, Index, Object};
+use super::index::{DatasetTotals, Index, Object};
 use super::provenance::digest_of;
 use crate::engine::EngineError;
 
@@ -32,13 +32,13 @@ const OBJECTS: &str = "objects";
 const UNFINISHED: &str = "unfinished";
 
 /// The granularity of last-open times, in seconds.
-const OPENED_GRAIN: i64 = 30;
+const OPEN_TIME_GRANULARITY: i64 = 30;
 /// Files that are synced together.
 const SYNCED_AT_ONCE: usize = 512;
 /// Bytes deleted per attempt to make space for the index on a full disk.
-const WAY: u64 = 16 << 20;
+const EMERGENCY_EVICTION_BYTES: u64 = 16 << 20;
 /// The maximum interval between syncs while files keep arriving.
-const SYNC_EVERY: Duration = Duration::from_secs(1);
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a tier is skipped after a file system error.
 const TIER_BACKOFF: Duration = Duration::from_secs(10);
 
@@ -101,7 +101,7 @@ impl Store {
     pub(super) fn open(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
         loop {
             match Self::open_now(index, tiers.clone()) {
-                Err(error) if error.is_full() && make_way(&tiers) => {
+                Err(error) if error.is_full() && free_space_for_index(&tiers) => {
                     tracing::warn!(error = &error as &dyn std::error::Error, "disk is full; evicting cached files");
                 }
                 opened => return opened,
@@ -179,9 +179,9 @@ impl Store {
     }
 
     /// Skips a tier for a while after a file system error.
-    fn troubled(&self, tier: usize, op: &'static str, error: &io::Error) -> EngineError {
+    fn mark_tier_failed(&self, tier: usize, op: &'static str, error: &io::Error) -> EngineError {
         let dir = key(&self.tiers[tier]);
-        tracing::warn!(tier = dir, %error, "the cache cannot {op}; the tier is left alone for {TIER_BACKOFF:?}");
+        tracing::warn!(tier = dir, %error, "the cache cannot {op}; the tier is skipped for {TIER_BACKOFF:?}");
         let why = error.to_string();
         self.lock().tier_failure[tier] = Some((Instant::now(), why.clone()));
         EngineError::TierFailed { op, tier: dir, why }
@@ -190,7 +190,7 @@ impl Store {
     /// The error of a tier that is currently skipped, if any.
     pub(super) fn tier_failure(&self, op: &'static str) -> Option<EngineError> {
         let inner = self.lock();
-        let found = inner.tier_failure.iter().enumerate().find(|(_, error)| rests(error))?;
+        let found = inner.tier_failure.iter().enumerate().find(|(_, error)| is_backing_off(error))?;
         let (tier, (_, why)) = (found.0, found.1.as_ref()?);
         Some(EngineError::TierFailed { op, tier: key(&self.tiers[tier]), why: why.clone() })
     }
@@ -221,13 +221,13 @@ impl Store {
                 if let (Some(tier), Some(Err(error))) = (tier, lost)
                     && error.kind() != io::ErrorKind::NotFound
                 {
-                    self.troubled(tier, "open cached file", &error);
+                    self.mark_tier_failed(tier, "open cached file", &error);
                 }
                 return Ok(None);
             }
         };
         let now = now();
-        if now - opened > OPENED_GRAIN {
+        if now - opened > OPEN_TIME_GRANULARITY {
             inner.index.opened(id, now)?;
         }
         Ok(Some((file, self.leased(&mut inner, id))))
@@ -262,7 +262,7 @@ impl Store {
     pub(super) fn sync(&self, now: bool) -> Result<(), EngineError> {
         let objects = {
             let mut inner = self.lock();
-            let due = inner.unsynced.len() >= SYNCED_AT_ONCE || inner.synced_at.elapsed() >= SYNC_EVERY;
+            let due = inner.unsynced.len() >= SYNCED_AT_ONCE || inner.synced_at.elapsed() >= SYNC_INTERVAL;
             if inner.unsynced.is_empty() || !(due || now) {
                 return Ok(());
             }
@@ -284,7 +284,7 @@ impl Store {
         let mut lost = Vec::new();
         for (number, tier) in self.tiers.iter().enumerate().filter(|(_, tier)| chosen(&key(tier))) {
             if let Err(error) = sync_tier(tier) {
-                self.troubled(number, "sync", &error);
+                self.mark_tier_failed(number, "sync", &error);
                 lost.push(key(tier));
             }
         }
@@ -335,7 +335,7 @@ impl Drop for Lease {
 }
 
 /// Whether a tier is currently skipped.
-fn rests(error: &Option<(Instant, String)>) -> bool {
+fn is_backing_off(error: &Option<(Instant, String)>) -> bool {
     error.as_ref().is_some_and(|(since, _)| since.elapsed() < TIER_BACKOFF)
 }
 
@@ -344,8 +344,8 @@ pub(super) fn object_path(tier: &Path, id: &str) -> PathBuf {
     tier.join(OBJECTS).join(id.get(..2).unwrap_or("00")).join(id)
 }
 
-/// Frees space by deleting partial files, or else [`WAY`] bytes of arbitrary objects. Returns false if nothing is left.
-fn make_way(tiers: &[Tier]) -> bool {
+/// Frees space by deleting partial files, or else [`EMERGENCY_EVICTION_BYTES`] bytes of arbitrary objects. Returns false if nothing is left.
+fn free_space_for_index(tiers: &[Tier]) -> bool {
     let mut removed = 0;
     for tier in tiers {
         let partial_files = entries(&tier.dir.join(UNFINISHED)).unwrap_or_default();
@@ -353,7 +353,7 @@ fn make_way(tiers: &[Tier]) -> bool {
         let complete = shelves.into_iter().flat_map(|shelf| entries(&shelf.path()).unwrap_or_default());
         for file in partial_files.into_iter().chain(complete) {
             let bytes = file.metadata().map_or(0, |found| found.len()).max(1);
-            if removed < WAY && fs::remove_file(file.path()).is_ok() {
+            if removed < EMERGENCY_EVICTION_BYTES && fs::remove_file(file.path()).is_ok() {
                 removed += bytes;
             }
         }
@@ -445,7 +445,7 @@ pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Ve
 }
 
 /// A dataset's cached totals, including partial files, accurate to one part.
-pub(super) fn held(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<Held>, EngineError> {
+pub(super) fn held(inner: &Inner, uid: &str, open: Vec<PartialBytes>) -> Result<Option<DatasetTotals>, EngineError> {
     let Some(mut held) = inner.index.held(uid)? else { return Ok(None) };
     for PartialBytes { object, tier, bytes } in partial_files(inner, open)? {
         let uses = inner.index.uses_of(uid, &object)?;

@@ -1,6 +1,6 @@
 //! Uncached reads with readahead, for files that do not fit in the cache.
 //!
-//! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next [`AHEAD`]. A
+//! A sequential reader is served from in-memory pieces of [`PIECE`] bytes: the current ones and the next [`READAHEAD_DEPTH`]. A
 //! piece is dropped once fully read, or when the file has [`PIECES`] of them (32 MiB). [`super::InFlight`] limits the
 //! total. A read goes directly to the source if no buffer is free, after a seek, or if its piece was already dropped.
 //! Between seeks no piece is fetched twice, however the kernel orders its reads.
@@ -15,16 +15,16 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use super::config::PART_BYTES;
 use super::origin::Origin;
 use super::state::Shared;
-use crate::engine::{EngineError, Through};
+use crate::engine::{EngineError, UncachedFile};
 
 /// Bytes of a piece.
 pub(super) const PIECE: u64 = 4 << 20;
 /// The number of pieces to read ahead.
-const AHEAD: u64 = 3;
+const READAHEAD_DEPTH: u64 = 3;
 /// The maximum number of pieces per file.
 const PIECES: usize = 8;
 /// The largest jump that counts as sequential: the kernel has up to 64 reads of 1 MiB in flight, in any order.
-const NEAR: u64 = 64 << 20;
+const MAX_SEQUENTIAL_GAP: u64 = 64 << 20;
 /// Sequential reads needed to start readahead.
 const ROW: u64 = 2;
 
@@ -60,7 +60,7 @@ struct Piece {
 
 impl Inner {
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let _permit = self.shared.turn(length).await?;
+        let _permit = self.shared.acquire(length).await?;
         let data = self.origin.read(offset, length).await?;
         self.shared.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
         if data.len() as u64 == length { Ok(data) } else { Err(self.origin.differs("it is shorter than expected")) }
@@ -86,9 +86,10 @@ impl Direct {
     }
 
     /// Records a read up to `end`, and returns whether the access is sequential.
-    fn reads_on(&self, offset: u64, end: u64) -> bool {
+    fn record_read(&self, offset: u64, end: u64) -> bool {
         let expected = self.expected.swap(end, Ordering::Relaxed);
-        let on = offset <= expected.saturating_add(NEAR) && offset.saturating_add(NEAR) >= expected;
+        let on = offset <= expected.saturating_add(MAX_SEQUENTIAL_GAP)
+            && offset.saturating_add(MAX_SEQUENTIAL_GAP) >= expected;
         if !on {
             self.row.store(0, Ordering::Relaxed);
             *self.window() = Window::default();
@@ -123,7 +124,7 @@ impl Window {
     /// Allocates and returns the unstarted pieces that a reader of piece `number` needs, up to the file's `last` one.
     fn begin(&mut self, number: u64, last: u64, room: &Arc<Semaphore>) -> Vec<Arc<Piece>> {
         let mut begun = Vec::new();
-        for wanted in self.next.max(number)..=last.min(number + AHEAD) {
+        for wanted in self.next.max(number)..=last.min(number + READAHEAD_DEPTH) {
             if self.kept.len() >= PIECES {
                 // Skipped, or read ahead for nothing.
                 let behind = self.kept.iter().enumerate().filter(|(_, piece)| piece.number < number);
@@ -149,7 +150,7 @@ impl Window {
 }
 
 #[async_trait]
-impl Through for Direct {
+impl UncachedFile for Direct {
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let length = length.min(self.inner.origin.file.bytes.saturating_sub(offset));
         if length == 0 {
@@ -161,7 +162,7 @@ impl Through for Direct {
             let second = self.read(offset + border, length - border).await?;
             return Ok([first, second].concat().into());
         }
-        if self.reads_on(offset, offset + length)
+        if self.record_read(offset, offset + length)
             && length <= border
             && let Some(piece) = self.piece_at(offset)
         {
@@ -177,7 +178,7 @@ impl Through for Direct {
 impl Shared {
     /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large
     /// ranges at once.
-    pub(super) async fn turn(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
+    pub(super) async fn acquire(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
         let parts = u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX).clamp(1, self.parts);
         self.ranges.clone().acquire_many_owned(parts).await.map_err(|_| EngineError::Stopped { op: "read" })
     }

@@ -21,7 +21,7 @@ use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, symlinkat, unlinkat
 
 use crate::files::read_file;
 use crate::write::home::{
-    Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Space, Time, WritableBackend, errno, split,
+    Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, Time, WritableBackend, errno, split,
 };
 
 const SET_GROUP_ID: u32 = 0o2000;
@@ -141,11 +141,11 @@ fn spec(time: Option<Time>) -> TimeSpec {
 }
 
 /// The owner of a new entry. A setgid parent directory passes on its group.
-fn owner(parent: &OwnedFd, maker: CreateAttrs) -> io::Result<(Option<Uid>, Option<Gid>, u32)> {
+fn owner(parent: &OwnedFd, attrs: CreateAttrs) -> io::Result<(Option<Uid>, Option<Gid>, u32)> {
     let stat = fstat(parent)?;
     let inherits = stat.st_mode & SET_GROUP_ID != 0;
-    let group = if inherits { stat.st_gid } else { maker.owner.1 };
-    Ok((Some(Uid::from_raw(maker.owner.0)), Some(Gid::from_raw(group)), if inherits { SET_GROUP_ID } else { 0 }))
+    let group = if inherits { stat.st_gid } else { attrs.owner.1 };
+    Ok((Some(Uid::from_raw(attrs.owner.0)), Some(Gid::from_raw(group)), if inherits { SET_GROUP_ID } else { 0 }))
 }
 
 /// Ignores `EPERM` from `chown` when not root; the process then owns everything it creates.
@@ -184,43 +184,43 @@ impl WritableBackend for Directory {
         Ok(listed)
     }
 
-    fn open(&self, path: &RelativePath, how: How) -> io::Result<Arc<dyn OpenFile>> {
+    fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         let (parent, name) = self.parent(path)?;
         Ok(Arc::new(Open::of(&parent, name, how)?))
     }
 
-    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>> {
+    fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         let (parent, name) = self.parent(path)?;
         // The creator can write to the file regardless of its mode.
         let flags = OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL;
         // An engine may pass only the first mode on to its source.
-        let mode = if self.is_engine { maker.mode & 0o777 } else { 0o600 };
+        let mode = if self.is_engine { attrs.mode & 0o777 } else { 0o600 };
         let file = match below(&parent, name, flags, mode) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) && !how.exclusive => {
                 return Ok(Arc::new(Open::of(&parent, name, how)?));
             }
             file => file?,
         };
-        let (user, group, _) = owner(&parent, maker)?;
+        let (user, group, _) = owner(&parent, attrs)?;
         give(fchown(&file, user, group))?;
-        fchmod(&file, Mode::from_bits_truncate(maker.mode))?;
+        fchmod(&file, Mode::from_bits_truncate(attrs.mode))?;
         let append = if how.append { Some(Open::appending(&file)?) } else { None };
         Ok(Arc::new(Open { file: file.into(), append }))
     }
 
-    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()> {
+    fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         mkdirat(&parent, name, Mode::from_bits_truncate(0o700))?;
-        let (user, group, inherited) = owner(&parent, maker)?;
+        let (user, group, inherited) = owner(&parent, attrs)?;
         let made = below(&parent, name, OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
         give(fchown(&made, user, group))?;
-        Ok(fchmod(&made, Mode::from_bits_truncate(maker.mode | inherited))?)
+        Ok(fchmod(&made, Mode::from_bits_truncate(attrs.mode | inherited))?)
     }
 
-    fn make_link(&self, path: &RelativePath, target: &str, maker: CreateAttrs) -> io::Result<()> {
+    fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
         let (parent, name) = self.parent(path)?;
         symlinkat(target, &parent, name)?;
-        let (user, group, _) = owner(&parent, maker)?;
+        let (user, group, _) = owner(&parent, attrs)?;
         give(fchownat(&parent, name, user, group, AtFlags::AT_SYMLINK_NOFOLLOW))
     }
 
@@ -311,7 +311,7 @@ struct Open {
 }
 
 impl Open {
-    fn of(parent: &OwnedFd, name: &str, how: How) -> io::Result<Self> {
+    fn of(parent: &OwnedFd, name: &str, how: OpenMode) -> io::Result<Self> {
         let truncate = if how.truncate { OFlag::O_TRUNC } else { OFlag::empty() };
         let access = if how.write || how.truncate { OFlag::O_RDWR } else { OFlag::O_RDONLY };
         // `O_NONBLOCK` avoids hanging on a FIFO.

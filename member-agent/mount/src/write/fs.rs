@@ -25,8 +25,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::interrupt::{Pending, Reply, Requests};
 use crate::write::debounce::WriteNotifier;
 pub use crate::write::handlers::HomeProbe;
-use crate::write::handlers::{BLOCK_SIZE, Shared, answer, how, maker, set, text};
-use crate::write::home::{Changes, How, Space, WritableBackend, errno};
+use crate::write::handlers::{BLOCK_SIZE, Shared, answer, create_attrs, open_mode, set, text};
+use crate::write::home::{Changes, OpenMode, Space, WritableBackend, errno};
 use crate::write::homes::Homes;
 
 /// TTL of kernel entry and attribute caches.
@@ -118,7 +118,7 @@ impl HomeFs {
     }
 
     /// Acquires a permit to buffer up to [`MAX_BYTES`]. Blocks, applying backpressure to the kernel.
-    fn turn(&self) -> Option<OwnedSemaphorePermit> {
+    fn acquire(&self) -> Option<OwnedSemaphorePermit> {
         self.runtime.block_on(self.shared.transfers.clone().acquire_owned()).ok()
     }
 }
@@ -148,7 +148,7 @@ impl Filesystem for HomeFs {
                 shared.enter(parent, &name, &shared.child(parent, &name)?)
             });
             respond_entry(shared, reply, found);
-            shared.forget_some();
+            shared.shrink_inode_table();
         });
     }
 
@@ -213,14 +213,14 @@ impl Filesystem for HomeFs {
             // No dataset holds FIFOs, sockets and devices.
             return reply.error(Errno::EPERM);
         }
-        let (name, maker) = (text(name), maker(req, mode, umask));
+        let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
         self.call([parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
-                let how = How { write: true, exclusive: true, ..How::default() };
-                shared.changed(shared.home().create(&path, maker, how)?.flush())?;
+                let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
+                shared.changed(shared.home().create(&path, attrs, how)?.flush())?;
                 shared.enter(parent, &name, &path)
             });
             respond_entry(shared, reply, made);
@@ -228,13 +228,13 @@ impl Filesystem for HomeFs {
     }
 
     fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        let (name, maker) = (text(name), maker(req, mode, umask));
+        let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
         self.call([parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
                 let name = name?;
                 let path = shared.child(parent, &name)?;
-                shared.changed(shared.home().make_directory(&path, maker))?;
+                shared.changed(shared.home().make_directory(&path, attrs))?;
                 shared.enter(parent, &name, &path)
             });
             respond_entry(shared, reply, made);
@@ -250,7 +250,7 @@ impl Filesystem for HomeFs {
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
-        let (name, target, maker) = (text(link_name), target.as_os_str().to_owned(), maker(req, 0o777, 0));
+        let (name, target, attrs) = (text(link_name), target.as_os_str().to_owned(), create_attrs(req, 0o777, 0));
         let reply = self.requests.track(req, &[parent], reply);
         self.call([parent], reply, move |shared, reply| {
             let made = shared.with_paths(|| {
@@ -259,7 +259,7 @@ impl Filesystem for HomeFs {
                 let target = target.to_str().ok_or_else(|| errno(libc::EILSEQ))?;
                 // Refused now rather than when the sources are listed.
                 check_link(&path, target).map_err(|_| errno(libc::EPERM))?;
-                shared.changed(shared.home().make_link(&path, target, maker))?;
+                shared.changed(shared.home().make_link(&path, target, attrs))?;
                 shared.enter(parent, &name, &path)
             });
             respond_entry(shared, reply, made);
@@ -294,9 +294,9 @@ impl Filesystem for HomeFs {
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let reply = self.requests.track(req, how(flags).truncate.then_some(ino).as_slice(), reply);
+        let reply = self.requests.track(req, open_mode(flags).truncate.then_some(ino).as_slice(), reply);
         self.call([ino], reply, move |shared, reply| {
-            let opened = shared.with_paths(|| shared.open(ino, how(flags)));
+            let opened = shared.with_paths(|| shared.open(ino, open_mode(flags)));
             let close = |handle: FileHandle| shared.release(ino, handle);
             respond!(reply, opened, |handle: FileHandle| reply.opened(handle, FopenFlags::empty()), close);
         });
@@ -312,10 +312,10 @@ impl Filesystem for HomeFs {
         flags: i32,
         reply: ReplyCreate,
     ) {
-        let (name, maker) = (text(name), maker(req, mode, umask));
+        let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
         self.call([parent], reply, move |shared, reply| {
-            let made = shared.with_paths(|| shared.create(parent, &name?, maker, how(OpenFlags(flags))));
+            let made = shared.with_paths(|| shared.create(parent, &name?, attrs, open_mode(OpenFlags(flags))));
             match (made, reply.take()) {
                 (Ok((attr, handle)), Some(reply)) => {
                     reply.created(&TTL, &attr, shared.generation, handle, FopenFlags::empty())
@@ -342,11 +342,11 @@ impl Filesystem for HomeFs {
         reply: ReplyData,
     ) {
         let reply = self.requests.track(req, &[], reply);
-        let turn = self.turn();
+        let permit = self.acquire();
         self.call([ino], reply, move |shared, reply| {
             let read = shared.file(ino, fh).and_then(|file| file.read(offset, size));
             respond!(reply, read, |data: Vec<u8>| reply.data(&data));
-            drop(turn);
+            drop(permit);
         });
     }
 
@@ -363,16 +363,16 @@ impl Filesystem for HomeFs {
         reply: ReplyWrite,
     ) {
         let reply = self.requests.track(req, &[ino], reply);
-        let turn = self.turn();
+        let permit = self.acquire();
         let data = data.to_vec();
         // Writeback of mapped pages has fixed offsets, even with `O_APPEND`.
-        let append = how(flags).append && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let append = open_mode(flags).append && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         self.call([ino], reply, move |shared, reply| {
             shared.note_written(fh.0);
             let wrote = shared.file(ino, fh).and_then(|file| file.write(offset, &data, append));
             let length = u32::try_from(data.len()).unwrap_or(MAX_BYTES);
             respond!(reply, wrote, |()| reply.written(length));
-            drop(turn);
+            drop(permit);
         });
     }
 

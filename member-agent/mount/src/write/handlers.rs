@@ -18,14 +18,14 @@ use nix::libc;
 use tokio::sync::Semaphore;
 
 use crate::write::debounce::WriteNotifier;
-use crate::write::home::{Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Time, WritableBackend, errno};
+use crate::write::home::{Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Time, WritableBackend, errno};
 use crate::write::homes::Homes;
 use crate::write::nodes::{Nodes, bad_path};
 
 /// The preferred I/O size reported to programs.
 pub(super) const BLOCK_SIZE: u32 = 128 << 10;
 /// Inode count (about 300 bytes each) at which the kernel is asked to forget some.
-const MOST_NODES: usize = 200_000;
+const MAX_NODES: usize = 200_000;
 /// Inodes to invalidate per batch.
 const FORGET_AT_ONCE: usize = 20_000;
 
@@ -174,7 +174,7 @@ impl Shared {
     }
 
     /// A new handle of an open file.
-    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: How) -> Done<FileHandle> {
+    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode) -> Done<FileHandle> {
         let identity = file.attr().map(|attr| attr.identity).ok();
         let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
         self.written().insert(handle, how.truncate);
@@ -182,7 +182,7 @@ impl Shared {
         Ok(FileHandle(handle))
     }
 
-    pub(super) fn open(&self, ino: INodeNo, how: How) -> Done<FileHandle> {
+    pub(super) fn open(&self, ino: INodeNo, how: OpenMode) -> Done<FileHandle> {
         let file = if self.nodes().is_gone(ino.0) {
             // An unlinked but open file, reopened through `/proc/PID/fd`.
             self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?
@@ -196,13 +196,13 @@ impl Shared {
         &self,
         parent: INodeNo,
         name: &str,
-        maker: CreateAttrs,
-        how: How,
+        attrs: CreateAttrs,
+        how: OpenMode,
     ) -> Done<(FileAttr, FileHandle)> {
-        let file = self.home().create(&self.child(parent, name)?, maker, how)?;
+        let file = self.home().create(&self.child(parent, name)?, attrs, how)?;
         let attr = file.attr()?;
         let number = self.nodes().enter(parent.0, name, &attr);
-        let handle = self.add(number, file, How { truncate: true, ..how })?;
+        let handle = self.add(number, file, OpenMode { truncate: true, ..how })?;
         Ok((shown(number, &attr), handle))
     }
 
@@ -290,9 +290,9 @@ impl Shared {
     }
 
     /// Invalidates unused kernel entries if the inode table is too large.
-    pub(super) fn forget_some(&self) {
+    pub(super) fn shrink_inode_table(&self) {
         let Some(notifier) = self.notifier.get() else { return };
-        if self.nodes().len() < MOST_NODES || self.forgetting.swap(true, Ordering::AcqRel) {
+        if self.nodes().len() < MAX_NODES || self.forgetting.swap(true, Ordering::AcqRel) {
             return;
         }
         let idle = self.nodes().idle(FORGET_AT_ONCE);
@@ -344,9 +344,9 @@ pub(super) fn answer(error: &io::Error) -> Errno {
     Errno::from_i32(error.raw_os_error().unwrap_or(libc::EIO))
 }
 
-pub(super) fn how(flags: OpenFlags) -> How {
+pub(super) fn open_mode(flags: OpenFlags) -> OpenMode {
     let has = |flag: i32| flags.0 & flag != 0;
-    How {
+    OpenMode {
         write: flags.acc_mode() != OpenAccMode::O_RDONLY,
         append: has(libc::O_APPEND),
         truncate: has(libc::O_TRUNC),
@@ -361,6 +361,6 @@ pub(super) fn set(time: Option<TimeOrNow>) -> Option<Time> {
     })
 }
 
-pub(super) fn maker(req: &Request, mode: u32, umask: u32) -> CreateAttrs {
+pub(super) fn create_attrs(req: &Request, mode: u32, umask: u32) -> CreateAttrs {
     CreateAttrs { mode: mode & 0o7777 & !umask, owner: (req.uid(), req.gid()) }
 }

@@ -71,7 +71,7 @@ pub struct CreateAttrs {
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct How {
+pub struct OpenMode {
     /// For writing too.
     pub write: bool,
     /// Every write goes to the end.
@@ -141,25 +141,25 @@ pub trait WritableBackend: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`WritableBackend::stat`], or `EISDIR`.
-    fn open(&self, path: &RelativePath, how: How) -> io::Result<Arc<dyn OpenFile>>;
+    fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>>;
 
     /// Creates a file, or opens it if it exists.
     ///
     /// # Errors
-    /// `EEXIST` with [`How::exclusive`], or a backend error.
-    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>>;
+    /// `EEXIST` with [`OpenMode::exclusive`], or a backend error.
+    fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>>;
 
     /// Creates a directory.
     ///
     /// # Errors
     /// `EEXIST`, or a backend error.
-    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()>;
+    fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()>;
 
     /// Creates a symlink to an already validated target.
     ///
     /// # Errors
     /// `EEXIST`, or a backend error.
-    fn make_link(&self, path: &RelativePath, target: &str, maker: CreateAttrs) -> io::Result<()>;
+    fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()>;
 
     /// Returns a symlink's target.
     ///

@@ -8,12 +8,12 @@ use std::time::SystemTime;
 use fluvial_model::manifest::RelativePath;
 use nix::libc;
 
-use crate::write::home::{Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Space, WritableBackend, errno};
+use crate::write::home::{Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, WritableBackend, errno};
 
 /// The home's index is mixed into inode numbers above this many bits.
 const NUMBER_BITS: u32 = 56;
 /// Permission bits of a synthetic parent directory.
-const WAY_MODE: u32 = 0o555;
+const SYNTHETIC_PARENT_MODE: u32 = 0o555;
 
 /// A home and its position in the tree.
 pub struct Placed {
@@ -70,7 +70,7 @@ impl Homes {
         if inside.is_root() { Err(errno(libc::EBUSY)) } else { Ok((placed, inside)) }
     }
 
-    fn way(&self, path: &RelativePath) -> Attr {
+    fn synthetic_parent(&self, path: &RelativePath) -> Attr {
         let hash = fluvial_model::manifest::Digest::of(path.as_str().as_bytes());
         let number = hash.to_string().get(..14).and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(1);
         Attr {
@@ -79,7 +79,7 @@ impl Homes {
             kind: Kind::Directory,
             size: 0,
             blocks: 0,
-            mode: WAY_MODE,
+            mode: SYNTHETIC_PARENT_MODE,
             links: 2,
             owner: (0, 0),
             accessed: self.since,
@@ -100,7 +100,7 @@ impl WritableBackend for Homes {
                 let attr = placed.home.stat(&inside)?;
                 Ok(Attr { number: tagged(index, attr.number), ..attr })
             }
-            Found::Way => Ok(self.way(path)),
+            Found::Way => Ok(self.synthetic_parent(path)),
         }
     }
 
@@ -116,7 +116,7 @@ impl WritableBackend for Homes {
                     let next = placed.path.strip_prefix(path);
                     if let Some(name) = next.as_ref().and_then(|next| next.components().next()) {
                         let child = path.join(name).map_err(|_| errno(libc::ENAMETOOLONG))?;
-                        names.insert(name.to_owned(), self.way(&child).number);
+                        names.insert(name.to_owned(), self.synthetic_parent(&child).number);
                     }
                 }
                 let entry = |(name, number)| Listed { name, kind: Kind::Directory, number };
@@ -125,7 +125,7 @@ impl WritableBackend for Homes {
         }
     }
 
-    fn open(&self, path: &RelativePath, how: How) -> io::Result<Arc<dyn OpenFile>> {
+    fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         if how.write || how.truncate {
             let (placed, inside) = self.writable(path)?;
             return placed.home.open(&inside, how);
@@ -136,19 +136,19 @@ impl WritableBackend for Homes {
         }
     }
 
-    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>> {
+    fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         let (placed, inside) = self.named(path)?;
-        placed.home.create(&inside, maker, how)
+        placed.home.create(&inside, attrs, how)
     }
 
-    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()> {
+    fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
         let (placed, inside) = self.named(path)?;
-        placed.home.make_directory(&inside, maker)
+        placed.home.make_directory(&inside, attrs)
     }
 
-    fn make_link(&self, path: &RelativePath, target: &str, maker: CreateAttrs) -> io::Result<()> {
+    fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
         let (placed, inside) = self.named(path)?;
-        placed.home.make_link(&inside, target, maker)
+        placed.home.make_link(&inside, target, attrs)
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {

@@ -213,12 +213,12 @@ impl Nodes {
         Some(file)
     }
 
-    /// Up to `most` entries without open handles, as candidates for invalidation.
+    /// Up to `max` entries without open handles, as candidates for invalidation.
     #[must_use]
-    pub fn idle(&self, most: usize) -> Vec<(u64, Arc<str>)> {
+    pub fn idle(&self, max: usize) -> Vec<(u64, Arc<str>)> {
         let idle = self.by_number.values();
         let idle = idle.filter(|node| node.handles.is_empty() && !node.gone && node.kind != Kind::Directory);
-        idle.take(most).map(|node| (node.parent, node.name.clone())).collect()
+        idle.take(max).map(|node| (node.parent, node.name.clone())).collect()
     }
 }
 

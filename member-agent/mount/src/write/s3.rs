@@ -20,7 +20,7 @@ use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
 use crate::write::home::{
-    Attr, Changes, CreateAttrs, How, Kind, Listed, OpenFile, Space, Time, WritableBackend, errno, split,
+    Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, Time, WritableBackend, errno, split,
 };
 use crate::write::staged::{Context, Staged, everyone, nanoseconds, system_time};
 use crate::write::staging::{Staging, Unfinished};
@@ -28,7 +28,7 @@ use crate::write::staging::{Staging, Unfinished};
 /// Attribute cache TTL.
 const ATTR_CACHE_TTL: Duration = Duration::from_secs(1);
 /// Attribute cache capacity, at about 300 bytes per file.
-const SEEN: usize = 20_000;
+const ATTR_CACHE_CAPACITY: usize = 20_000;
 /// Number of lock stripes that serialize operations on the same path.
 const LOCK_STRIPES: usize = 64;
 /// Links have no mode of their own.
@@ -54,7 +54,13 @@ impl S3Home {
         let rest = location.uri.strip_prefix("s3://").unwrap_or_default();
         let backend = S3Backend::new(location, rest)?;
         Ok(Self {
-            context: Arc::new(Context { backend, staging, home: number, runtime, seen: Cache::new(SEEN) }),
+            context: Arc::new(Context {
+                backend,
+                staging,
+                home: number,
+                runtime,
+                seen: Cache::new(ATTR_CACHE_CAPACITY),
+            }),
             open: Mutex::default(),
             turns: std::array::from_fn(|_| Mutex::new(())),
             since: SystemTime::now(),
@@ -89,7 +95,7 @@ impl S3Home {
     }
 
     /// Locks the stripes of these paths.
-    fn turn(&self, paths: &[&RelativePath]) -> Vec<MutexGuard<'_, ()>> {
+    fn lock_paths(&self, paths: &[&RelativePath]) -> Vec<MutexGuard<'_, ()>> {
         let mut numbers: Vec<usize> =
             paths.iter().map(|path| usize::try_from(hash(path) % LOCK_STRIPES as u64).unwrap_or(0)).collect();
         // Lock in sorted order to avoid deadlock.
@@ -99,7 +105,7 @@ impl S3Home {
     }
 
     /// Stats a path, bypassing the cache.
-    fn look(&self, path: &RelativePath) -> io::Result<Found> {
+    fn stat_uncached(&self, path: &RelativePath) -> io::Result<Found> {
         self.context.seen.remove(path);
         if path.is_root() {
             return Ok(directory_at(path));
@@ -126,13 +132,13 @@ impl S3Home {
     fn stat_cached(&self, path: &RelativePath) -> io::Result<Found> {
         match self.context.seen.get(path) {
             Some((at, found)) if at.elapsed() < ATTR_CACHE_TTL => Ok(found),
-            _ => self.look(path),
+            _ => self.stat_uncached(path),
         }
     }
 
     /// Stats a path uncached, returning `None` if it does not exist.
     fn find(&self, path: &RelativePath) -> io::Result<Option<Found>> {
-        match self.look(path) {
+        match self.stat_uncached(path) {
             Ok(found) => Ok(Some(found)),
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(None),
             Err(error) => Err(error),
@@ -230,7 +236,7 @@ impl S3Home {
             Some(Found { entry: Entry::Directory { .. }, .. }) | None => {}
             Some(_) => return Err(errno(libc::ENOTDIR)),
         }
-        let mode = self.attr(&self.look(from)?).mode;
+        let mode = self.attr(&self.stat_uncached(from)?).mode;
         self.context.wait(self.backend().put_directory(to, mode))?;
         self.remove(from)
     }
@@ -284,11 +290,11 @@ impl WritableBackend for S3Home {
         Ok(listed.into_iter().map(|(name, kind)| Listed { number: number(&name), name, kind }).collect())
     }
 
-    fn open(&self, path: &RelativePath, how: How) -> io::Result<Arc<dyn OpenFile>> {
-        let _guard = self.turn(&[path]);
+    fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
+        let _guard = self.lock_paths(&[path]);
         let staged = match self.staged(path).filter(|staged| staged.is_newer()) {
             Some(staged) => staged,
-            None => self.open_file(path, &self.look(path)?)?,
+            None => self.open_file(path, &self.stat_uncached(path)?)?,
         };
         if how.truncate {
             staged.truncate()?;
@@ -296,8 +302,8 @@ impl WritableBackend for S3Home {
         Ok(staged)
     }
 
-    fn create(&self, path: &RelativePath, maker: CreateAttrs, how: How) -> io::Result<Arc<dyn OpenFile>> {
-        let _guard = self.turn(&[path]);
+    fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
+        let _guard = self.lock_paths(&[path]);
         let known = match self.staged(path).filter(|staged| staged.is_newer()) {
             Some(staged) => Some(staged),
             None => self.find(path)?.map(|found| self.open_file(path, &found)).transpose()?,
@@ -311,21 +317,21 @@ impl WritableBackend for S3Home {
             }
             return Ok(staged);
         }
-        let staged = Arc::new(Staged::new(self.context.clone(), path.clone(), hash(path), maker.mode)?);
+        let staged = Arc::new(Staged::new(self.context.clone(), path.clone(), hash(path), attrs.mode)?);
         self.keep(path, &staged);
         Ok(staged)
     }
 
-    fn make_directory(&self, path: &RelativePath, maker: CreateAttrs) -> io::Result<()> {
-        let _guard = self.turn(&[path]);
+    fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
+        let _guard = self.lock_paths(&[path]);
         if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
         }
-        self.context.wait(self.backend().put_directory(path, maker.mode & 0o7777))
+        self.context.wait(self.backend().put_directory(path, attrs.mode & 0o7777))
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, _maker: CreateAttrs) -> io::Result<()> {
-        let _guard = self.turn(&[path]);
+        let _guard = self.lock_paths(&[path]);
         if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
             return Err(errno(libc::EEXIST));
         }
@@ -340,9 +346,9 @@ impl WritableBackend for S3Home {
     }
 
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
-        let _guard = self.turn(&[path]);
+        let _guard = self.lock_paths(&[path]);
         let new = self.staged(path).is_some_and(|staged| !staged.exists_in_store());
-        if !new && self.look(path)?.entry.is_directory() {
+        if !new && self.stat_uncached(path)?.entry.is_directory() {
             return Err(errno(libc::EISDIR));
         }
         let staged = self.detach(path)?;
@@ -352,8 +358,8 @@ impl WritableBackend for S3Home {
     }
 
     fn remove_directory(&self, path: &RelativePath) -> io::Result<()> {
-        let _guard = self.turn(&[path]);
-        if !self.look(path)?.entry.is_directory() {
+        let _guard = self.lock_paths(&[path]);
+        if !self.stat_uncached(path)?.entry.is_directory() {
             return Err(errno(libc::ENOTDIR));
         }
         if !self.list(path)?.is_empty() {
@@ -366,9 +372,9 @@ impl WritableBackend for S3Home {
         if from == to {
             return Ok(());
         }
-        let _guard = self.turn(&[from, to]);
+        let _guard = self.lock_paths(&[from, to]);
         let staged = self.staged(from).filter(|staged| staged.is_newer());
-        let found = if staged.is_some() { self.find(from)? } else { Some(self.look(from)?) };
+        let found = if staged.is_some() { self.find(from)? } else { Some(self.stat_uncached(from)?) };
         let there = self.staged(to).is_some_and(|staged| staged.is_newer()) || self.find(to)?.is_some();
         if there && !replace {
             return Err(errno(libc::EEXIST));
@@ -404,11 +410,11 @@ impl WritableBackend for S3Home {
     }
 
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()> {
-        let _guard = self.turn(&[path]);
+        let _guard = self.lock_paths(&[path]);
         if let Some(staged) = self.staged(path).filter(|staged| staged.is_newer()) {
             return staged.change(changes);
         }
-        let found = self.look(path)?;
+        let found = self.stat_uncached(path)?;
         let entry = match &found.entry {
             Entry::File(entry) => entry,
             // Owners, and times of directories and links, are dropped without an error: `tar` and `cp -a` set them.

@@ -140,7 +140,7 @@ impl Content {
     }
 
     /// The part of a chunk that must come from the home, if any of it must.
-    fn wanting(&self, chunk: u64) -> Option<(Tag, u64, u64)> {
+    fn missing_range(&self, chunk: u64) -> Option<(Tag, u64, u64)> {
         let (tag, valid) = self.base.as_ref()?;
         let start = chunk * CHUNK_BYTES;
         (!self.has(chunk) && start < *valid).then(|| (tag.clone(), start, (start + CHUNK_BYTES).min(*valid)))
@@ -216,12 +216,12 @@ impl Staged {
 
     /// Makes room for a read or a write by dropping this file's chunks, if all of them can be fetched again. It comes before the
     /// first chunk is staged: later it would drop chunks that the same call relies on.
-    fn make_room(&self, content: &mut Content, needed: std::ops::Range<u64>) -> io::Result<()> {
+    fn make_space(&self, content: &mut Content, needed: std::ops::Range<u64>) -> io::Result<()> {
         if content.dirty || content.gone || content.base.is_none() {
             return Ok(());
         }
         let missing = needed.filter(|chunk| !content.has(*chunk)).count() as u64;
-        if !self.context.staging.has_room(missing * CHUNK_BYTES) {
+        if !self.context.staging.has_space(missing * CHUNK_BYTES) {
             content.forget_from(0, &self.context.staging);
             content.file.set_len(0)?;
         }
@@ -248,7 +248,7 @@ impl Staged {
 
     /// Fetches a chunk's data from the base object, if needed, and returns it with its offset.
     fn fetch(&self, content: &Content, chunk: u64) -> io::Result<Option<(Bytes, u64)>> {
-        let Some((tag, start, end)) = content.wanting(chunk) else { return Ok(None) };
+        let Some((tag, start, end)) = content.missing_range(chunk) else { return Ok(None) };
         let data = self.context.wait(self.context.backend.read(&content.path, Some(&tag), start, end - start))?;
         if data.len() as u64 != end - start {
             return Err(errno(libc::EIO));
@@ -257,7 +257,7 @@ impl Staged {
     }
 
     fn read_staged(&self, content: &mut Content, offset: u64, end: u64) -> io::Result<Vec<u8>> {
-        self.make_room(content, chunks(offset, end))?;
+        self.make_space(content, chunks(offset, end))?;
         let mut unstaged = Vec::new();
         for chunk in chunks(offset, end) {
             match self.stage(content, chunk) {
@@ -310,7 +310,7 @@ impl Staged {
     pub(super) fn detach(&self) -> io::Result<()> {
         let mut content = self.content();
         for chunk in chunks(0, content.size) {
-            if content.wanting(chunk).is_some() {
+            if content.missing_range(chunk).is_some() {
                 match self.stage(&mut content, chunk) {
                     // A file larger than the staging area can still be removed. Reading the rest of it fails afterwards.
                     Err(full) if full.raw_os_error() == Some(libc::ENOSPC) && !content.dirty => break,
@@ -344,7 +344,7 @@ impl Staged {
     }
 
     /// Uploads the file if it is dirty.
-    fn settle(&self) -> io::Result<()> {
+    fn upload_if_dirty(&self) -> io::Result<()> {
         let mut content = self.content();
         if !content.is_dirty() {
             return Ok(());
@@ -411,7 +411,7 @@ impl Staged {
         let mut data = read_file(&content.file, start, length)?;
         data.resize(length as usize, 0);
         for chunk in chunks(start, end) {
-            let Some((tag, first, last)) = content.wanting(chunk) else { continue };
+            let Some((tag, first, last)) = content.missing_range(chunk) else { continue };
             let last = last.min(end);
             let read = self.context.backend.read(from, Some(&tag), first, last - first).await;
             let read = read.map_err(|error| shown(&error))?;
@@ -458,12 +458,12 @@ impl OpenFile for Staged {
         let mut content = self.content();
         let offset = if append { content.size } else { offset };
         let end = offset.checked_add(data.len() as u64).ok_or_else(|| errno(libc::EFBIG))?;
-        self.make_room(&mut content, chunks(offset, end))?;
+        self.make_space(&mut content, chunks(offset, end))?;
         // Chunks that are overwritten whole need not be fetched. They count as staged only once the write has succeeded.
         let mut replaced = Vec::new();
         for chunk in chunks(offset, end) {
             let whole = offset <= chunk * CHUNK_BYTES && (chunk + 1) * CHUNK_BYTES <= end;
-            if whole && content.wanting(chunk).is_some() {
+            if whole && content.missing_range(chunk).is_some() {
                 replaced.push(chunk);
             } else {
                 self.stage(&mut content, chunk)?;
@@ -511,10 +511,10 @@ impl OpenFile for Staged {
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.settle()
+        self.upload_if_dirty()
     }
 
     fn sync(&self, _data_only: bool) -> io::Result<()> {
-        self.settle()
+        self.upload_if_dirty()
     }
 }

@@ -38,9 +38,9 @@ struct Inner {
 pub struct Staging(Arc<Inner>);
 
 /// The on-disk record of an upload, deleted on drop.
-pub struct Note(PathBuf);
+pub struct UploadRecord(PathBuf);
 
-impl Drop for Note {
+impl Drop for UploadRecord {
     fn drop(&mut self) {
         // A leftover record only causes a harmless abort of a finished upload.
         let _ = fs::remove_file(&self.0);
@@ -102,7 +102,7 @@ impl Staging {
 
     /// Whether [`Self::take`] would succeed now.
     #[must_use]
-    pub fn has_room(&self, bytes: u64) -> bool {
+    pub fn has_space(&self, bytes: u64) -> bool {
         self.used().saturating_add(bytes) <= self.0.most
     }
 
@@ -121,11 +121,11 @@ impl Staging {
     ///
     /// # Errors
     /// If the record cannot be written.
-    pub fn note(&self, upload: &Unfinished) -> io::Result<Note> {
+    pub fn note(&self, upload: &Unfinished) -> io::Result<UploadRecord> {
         self.make_directory()?;
         let path = self.0.directory.join(format!("{}.upload", self.number()));
         fs::write(&path, serde_json::to_vec(upload)?)?;
-        Ok(Note(path))
+        Ok(UploadRecord(path))
     }
 }
 

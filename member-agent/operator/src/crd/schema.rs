@@ -43,10 +43,10 @@ fn structural(schema: &mut Value) {
     // Kubernetes has only signed integers.
     let unsigned = fields.get("format").and_then(Value::as_str).filter(|format| format.starts_with("uint"));
     if let Some(format) = unsigned {
-        let most = (format == "uint32").then_some(u32::MAX);
+        let max = (format == "uint32").then_some(u32::MAX);
         fields.insert("format".into(), json!("int64"));
-        if let Some(most) = most {
-            fields.insert("maximum".into(), json!(most));
+        if let Some(max) = max {
+            fields.insert("maximum".into(), json!(max));
         }
     }
     children(fields).into_iter().for_each(structural);

@@ -11,7 +11,7 @@ use serde::Deserialize as _;
 use super::*;
 
 /// The most that `kubectl apply` without `--server-side` takes: it keeps a copy of the object in an annotation.
-const MOST_BYTES: usize = 256 * 1024;
+const MAX_BYTES: usize = 256 * 1024;
 
 fn schema(definition: &Value) -> &Value {
     &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
@@ -130,7 +130,7 @@ fn definitions_are_structural_and_small_enough() {
         let mut found = Vec::new();
         faults(schema(&definition), "", &mut found);
         assert_eq!(found, Vec::<String>::new(), "{}", kind.info.kind);
-        assert!(definition.to_string().len() < MOST_BYTES, "{}: {}", kind.info.kind, definition.to_string().len());
+        assert!(definition.to_string().len() < MAX_BYTES, "{}: {}", kind.info.kind, definition.to_string().len());
         // It must deserialize as Kubernetes' own CRD type.
         serde_json::from_value::<
             k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
@@ -246,12 +246,12 @@ fn defaults_match_fluid() {
 fn the_files_are_up_to_date() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/crds");
     let made: BTreeSet<(String, String)> = files().unwrap().into_iter().map(|file| (file.name, file.yaml)).collect();
-    let there = std::fs::read_dir(folder).unwrap().map(|entry| {
+    let existing = std::fs::read_dir(folder).unwrap().map(|entry| {
         let path = entry.unwrap().path();
         (path.file_name().unwrap().to_str().unwrap().to_owned(), std::fs::read_to_string(path).unwrap())
     });
-    let there: BTreeSet<(String, String)> = there.collect();
-    let stale: BTreeSet<&String> = made.symmetric_difference(&there).map(|(name, _)| name).collect();
+    let existing: BTreeSet<(String, String)> = existing.collect();
+    let stale: BTreeSet<&String> = made.symmetric_difference(&existing).map(|(name, _)| name).collect();
     assert!(stale.is_empty(), "run `fluvial member crds --output deploy/crds`, and remove what is no kind: {stale:?}");
 }
 
@@ -260,7 +260,7 @@ fn accepted(schema: &Value) -> BoxedStrategy<Value> {
     if let Some(words) = schema["enum"].as_array() {
         return proptest::sample::select(words.clone()).boxed();
     }
-    let least = |key: &str| schema[key].as_u64().unwrap_or(0);
+    let min = |key: &str| schema[key].as_u64().unwrap_or(0);
     match schema["type"].as_str() {
         Some("object") => {
             let properties = schema["properties"].as_object().cloned().unwrap_or_default();
@@ -283,8 +283,8 @@ fn accepted(schema: &Value) -> BoxedStrategy<Value> {
             }
         }
         Some("array") => {
-            let least = usize::try_from(least("minItems")).unwrap();
-            collection::vec(accepted(&schema["items"]), least..least + 2).prop_map(Value::Array).boxed()
+            let min = usize::try_from(min("minItems")).unwrap();
+            collection::vec(accepted(&schema["items"]), min..min + 2).prop_map(Value::Array).boxed()
         }
         Some("string") if schema["format"] == "date-time" => Just(json!("2026-01-02T03:04:05Z")).boxed(),
         Some("string") => "[a-z]{5,9}".prop_map(Value::String).boxed(),

@@ -236,7 +236,7 @@ impl Renderer<'_> {
         for list in ["initContainers", "containers"] {
             items_mut(&mut spec, list).for_each(|it| it["terminationMessagePolicy"] = "FallbackToLogsOnError".into());
         }
-        self.place(&mut spec, &node.node);
+        self.bind_to_node(&mut spec, &node.node);
         if let Some(service) = self.service_name(role) {
             (spec["hostname"], spec["subdomain"]) = (name.as_str().into(), service.into());
         }
@@ -256,7 +256,7 @@ impl Renderer<'_> {
     }
 
     /// Binds a pod to its node and the node's network.
-    fn place(&self, spec: &mut Value, node: &str) {
+    fn bind_to_node(&self, spec: &mut Value, node: &str) {
         let fixed = json!({
             "nodeName": node, "nodeSelector": null, "affinity": null, "tolerations": [{ "operator": "Exists" }],
             "hostNetwork": true, "dnsPolicy": "ClusterFirstWithHostNet", "restartPolicy": "Always",

@@ -19,7 +19,7 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The number of weight buckets.
 const STEPS: i64 = 4;
 /// Maximum label values per rule, keeping those with the most bytes: about 20 KiB of pod spec.
-const MOST_VALUES: usize = 500;
+const MAX_VALUES: usize = 500;
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 pub(super) const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
@@ -91,7 +91,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
             let mut values: Vec<String> = most(by_value(data, name)).into_iter().map(|(value, _)| value).collect();
             values.sort_unstable();
             if values.is_empty() {
-                let why = format!("no node holds anything of dataset {} yet: the pod may run anywhere", data.name);
+                let why = format!("no node has cached any of dataset {} yet: the pod may run anywhere", data.name);
                 placed.warnings.push(why);
             } else {
                 required.push(json!({ "key": key(name), "operator": "In", "values": values }));
@@ -119,23 +119,23 @@ fn step(held: u64, total: u64) -> i64 {
 fn most(bytes: BTreeMap<String, u64>) -> Vec<(String, u64)> {
     let mut all: Vec<_> = bytes.into_iter().collect();
     all.sort_by_key(|(_, bytes)| Reverse(*bytes));
-    all.truncate(MOST_VALUES);
+    all.truncate(MAX_VALUES);
     all
 }
 
 /// Whether the pod's node selector or affinity uses this label.
 fn names(pod: &Value, key: &str) -> bool {
     let selects = pod.pointer("/spec/nodeSelector").is_some_and(|selector| selector.get(key).is_some());
-    fn speaks(value: &Value, key: &str) -> bool {
+    fn mentions(value: &Value, key: &str) -> bool {
         match value {
             Value::Object(fields) => {
-                fields.get("key").is_some_and(|k| k == key) || fields.values().any(|v| speaks(v, key))
+                fields.get("key").is_some_and(|k| k == key) || fields.values().any(|v| mentions(v, key))
             }
-            Value::Array(items) => items.iter().any(|item| speaks(item, key)),
+            Value::Array(items) => items.iter().any(|item| mentions(item, key)),
             _ => false,
         }
     }
-    selects || pod.pointer("/spec/affinity/nodeAffinity").is_some_and(|affinity| speaks(affinity, key))
+    selects || pod.pointer("/spec/affinity/nodeAffinity").is_some_and(|affinity| mentions(affinity, key))
 }
 
 /// Adds to a list that may not be there.
@@ -159,11 +159,11 @@ pub(super) fn require(selector: &mut Value, rules: &[Value]) {
         terms.push(json!({ "matchExpressions": rules }));
     } else {
         // An empty term matches nothing; adding a requirement would make it match.
-        let says = |term: &Value| {
+        let has_requirements = |term: &Value| {
             let has = |field| term.get(field).and_then(Value::as_array).is_some_and(|rules| !rules.is_empty());
             has("matchExpressions") || has("matchFields")
         };
-        for term in terms.iter_mut().filter(|term| says(term)) {
+        for term in terms.iter_mut().filter(|term| has_requirements(term)) {
             extend(&mut term["matchExpressions"], rules.iter().cloned());
         }
     }

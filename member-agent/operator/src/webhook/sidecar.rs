@@ -17,7 +17,7 @@ pub use crate::agent::Sidecar;
 pub const WITHOUT_AGENT: [(&str, &str); 3] =
     [("type", "virtual-kubelet"), ("eks.amazonaws.com/compute-type", "fargate"), ("fluvial.io/agent", "none")];
 /// Fluid's pod label that requests a sidecar on any node.
-const ASKS: (&str, &str) = ("serverless.fluid.io/inject", "true");
+const SIDECAR_LABEL: (&str, &str) = ("serverless.fluid.io/inject", "true");
 /// The label of machines that refuse privileged containers: no pod reads datasets there.
 const WITHOUT_MOUNTS: (&str, &str) = WITHOUT_AGENT[1];
 /// The annotation that records how the pod is served, and why.
@@ -27,7 +27,7 @@ pub const AUDIENCE: &str = "fluvial.io";
 /// The binary's path in the image.
 const PROGRAM: &str = "/fluvial";
 /// Names of the injected volumes.
-pub(crate) const GIVEN: &str = "fluvial-given";
+pub(crate) const INJECTED_VOLUMES: &str = "fluvial-given";
 const WORK: &str = "fluvial-work";
 /// The start of the annotations that become files.
 const FILES: &str = "agent.fluvial.io/";
@@ -36,12 +36,12 @@ const FILES: &str = "agent.fluvial.io/";
 const DATA: &str = "data";
 
 impl Sidecar {
-    /// The annotations of the pod from which its volume [`GIVEN`] is filled.
+    /// The annotations of the pod from which its volume [`INJECTED_VOLUMES`] is filled.
     pub(crate) fn annotations(&self) -> impl Iterator<Item = (String, &str)> {
         self.given.iter().map(|(name, value)| (format!("{FILES}{name}"), value.as_str()))
     }
 
-    /// The projected volume [`GIVEN`]: the configuration files and the pod's token for the cluster's agent.
+    /// The projected volume [`INJECTED_VOLUMES`]: the configuration files and the pod's token for the cluster's agent.
     pub(crate) fn volume(&self) -> Value {
         let file = |name: &&str| {
             let path = format!("metadata.annotations['{FILES}{name}']");
@@ -50,7 +50,7 @@ impl Sidecar {
         let files: Vec<Value> = self.given.keys().map(file).collect();
         let token = json!({ "audience": AUDIENCE, "expirationSeconds": 3600, "path": "token" });
         let given = json!([{ "serviceAccountToken": token }, { "downwardAPI": { "items": files } }]);
-        json!({ "name": GIVEN, "projected": { "sources": given } })
+        json!({ "name": INJECTED_VOLUMES, "projected": { "sources": given } })
     }
 }
 
@@ -80,8 +80,8 @@ pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<(String, String)> 
 
 /// Chooses agent or sidecar from the nodes whose labels match the pod.
 pub fn choose<'a>(pod: &Value, machines: impl Iterator<Item = (&'a str, &'a Labels)>) -> ServedBy {
-    let asks = pod.pointer("/metadata/labels").and_then(|labels| labels.get(ASKS.0));
-    if asks.is_some_and(|asks| asks == ASKS.1) {
+    let asks = pod.pointer("/metadata/labels").and_then(|labels| labels.get(SIDECAR_LABEL.0));
+    if asks.is_some_and(|asks| asks == SIDECAR_LABEL.1) {
         return ServedBy::Sidecar("its label asks for that");
     }
     let has = |labels: &Labels, (key, value): (&str, &str)| labels.get(key).is_some_and(|label| label == value);
@@ -159,7 +159,7 @@ fn container(claim: &str, volume: &str, image: &str) -> Value {
         "securityContext": { "privileged": true, "runAsUser": 0, "runAsNonRoot": false, "readOnlyRootFilesystem": true },
         "volumeMounts": [
             { "name": volume, "mountPath": VOLUME, "mountPropagation": "Bidirectional" },
-            { "name": GIVEN, "mountPath": "/given", "readOnly": true },
+            { "name": INJECTED_VOLUMES, "mountPath": "/given", "readOnly": true },
             { "name": WORK, "mountPath": "/work" },
         ],
     })
@@ -209,7 +209,7 @@ mod tests {
         ] {
             assert_eq!(by(spec.clone()), expected, "{spec}");
         }
-        let asks = json!({ "metadata": { "labels": { ASKS.0: ASKS.1 } } });
+        let asks = json!({ "metadata": { "labels": { SIDECAR_LABEL.0: SIDECAR_LABEL.1 } } });
         assert!(matches!(choose(&asks, std::iter::empty()), ServedBy::Sidecar(_)));
     }
 

@@ -7,7 +7,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::desired::Work;
 use fluvial_model::engines::{self, EngineMount, EngineWork, RUNTIMES, Runtime};
 use fluvial_model::kinds::Dataset;
-use fluvial_model::offer::Offer;
+use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::report::Problem;
 use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_operator::engines::EnginePods;
@@ -15,9 +15,9 @@ use kube::api::{Api, DynamicObject, ListParams};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{ALLOWED, Kubernetes, away, problem};
+use super::{ALLOWED, Kubernetes, api_problem, problem};
 
-/// How often pods are looked for whose engine was removed while no agent ran.
+/// The interval for finding pods whose engine was removed while no agent ran.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Kubernetes {
@@ -41,7 +41,7 @@ impl Kubernetes {
         let objects = Api::<DynamicObject>::namespaced_with(self.client.clone(), &work.dataset.namespace, &kind);
         match objects.list(&ListParams::default().fields(&format!("metadata.name={}", work.runtime))).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(Value::Null),
-            listed => Ok(json!(listed.map_err(|error| away(&error))?.items.first())),
+            listed => Ok(json!(listed.map_err(|error| api_problem(&error))?.items.first())),
         }
     }
 
@@ -71,7 +71,7 @@ impl Kubernetes {
         let (Ok(mut dataset), Some(definition)) = (dataset, engines::definition(&work.engine)) else {
             return Ok(false);
         };
-        dataset.spec = Offer { spec: dataset.spec, ..Offer::default() }.spec(&self.cluster);
+        dataset.spec = DatasetRegistration { spec: dataset.spec, ..DatasetRegistration::default() }.spec(&self.cluster);
         if EngineMount::of(&dataset) != work.mounts {
             return Ok(false);
         }

@@ -14,7 +14,7 @@ use kube::api::{Api, DeleteParams, DynamicObject, ListParams, PostParams};
 use kube::core::ApiResource;
 use serde_json::{Value, json};
 
-use super::{Kubernetes, away, problem, refused};
+use super::{Kubernetes, api_problem, problem, refused};
 
 impl Kubernetes {
     /// Returns Fluid's status for a dataset, or `None` if Fluid does not serve it or has not been queried yet.
@@ -34,18 +34,18 @@ impl Kubernetes {
         };
         let (loads, kind) = self.loads(work);
         // List by label: RBAC may grant `list` without `get`.
-        let there = loads.list(&ListParams::default().labels(&format!("{OPERATION}={}", work.operation))).await;
-        let there = there.map_err(|error| away(&error))?.items.pop();
-        let there = match there {
-            Some(there) => there,
+        let existing = loads.list(&ListParams::default().labels(&format!("{OPERATION}={}", work.operation))).await;
+        let existing = existing.map_err(|error| api_problem(&error))?.items.pop();
+        let existing = match existing {
+            Some(existing) => existing,
             None => {
-                let wanted: DynamicObject = serde_json::from_value(wanted(work, &dataset.name, &kind))
+                let desired: DynamicObject = serde_json::from_value(desired_object(work, &dataset.name, &kind))
                     .map_err(|error| problem("Internal", error.to_string(), false))?;
-                let made = loads.create(&PostParams::default(), &wanted).await;
+                let made = loads.create(&PostParams::default(), &desired).await;
                 made.map_err(|error| refused(&error))?
             }
         };
-        Ok(report(work, &dataset, &there.data["status"]))
+        Ok(report(work, &dataset, &existing.data["status"]))
     }
 
     /// Deletes the Fluid DataLoad.
@@ -55,7 +55,7 @@ impl Kubernetes {
     pub async fn remove_load(&self, work: &LoadWork) -> Result<(), Problem> {
         match self.loads(work).0.delete(&name(work), &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            gone => gone.map(drop).map_err(|error| away(&error)),
+            gone => gone.map(drop).map_err(|error| api_problem(&error)),
         }
     }
 
@@ -70,7 +70,7 @@ fn name(work: &LoadWork) -> String {
     format!("fluvial-{}", work.operation)
 }
 
-fn wanted(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
+fn desired_object(work: &LoadWork, dataset: &str, kind: &ApiResource) -> Value {
     let namespace = &work.dataset.namespace;
     let all = [String::new()];
     let paths = if work.paths.is_empty() { &all } else { work.paths.as_slice() };
@@ -132,10 +132,10 @@ mod tests {
     #[test]
     fn dataload_uses_local_dataset_name_and_defaults_to_root() {
         let kind = fluvial_operator::resource(&DataLoad::INFO);
-        let all = wanted(&work(&[]), "set", &kind);
+        let all = desired_object(&work(&[]), "set", &kind);
         assert_eq!(all["spec"]["dataset"], json!({ "name": "set", "namespace": "vision" }));
         assert_eq!(all["spec"]["target"], json!([{ "path": "/", "replicas": 1 }]));
-        let two = wanted(&work(&["a/b", "c"]), "set", &kind);
+        let two = desired_object(&work(&["a/b", "c"]), "set", &kind);
         assert_eq!(two["spec"]["target"][0]["path"], "/a/b");
         assert_eq!(two["spec"]["target"].as_array().map(Vec::len), Some(2));
     }

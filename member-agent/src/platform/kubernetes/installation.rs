@@ -105,19 +105,19 @@ impl Installation {
         let given = |key| kept.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
         let (hub, token) = (given("hub")?, SecretString::from(given("token")?));
         let key = dir.key().map_err(Error::Identity)?.to_pem();
-        self.note(&json!({ KEY: key.expose_secret() })).await?;
+        self.patch_secret(&json!({ KEY: key.expose_secret() })).await?;
         join::join(JoinConfig { hub, token, data_dir: data_dir.to_owned(), cluster: None, node: None }).await?;
         self.store(&dir).await
     }
 
-    async fn note(&self, values: &Value) -> Result<(), Error> {
+    async fn patch_secret(&self, values: &Value) -> Result<(), Error> {
         let patch = Patch::Merge(json!({ "stringData": values }));
         let noted = self.secrets().patch(MEMBER, &PatchParams::default(), &patch).await;
         noted.map(drop).map_err(api("store the identity in the Secret of the agent"))
     }
 
     /// Join settings for pods, by file name. `None` until the agent has joined.
-    fn given(&self, dir: &DataDir) -> Result<Option<BTreeMap<&'static str, String>>, Error> {
+    fn join_settings(&self, dir: &DataDir) -> Result<Option<BTreeMap<&'static str, String>>, Error> {
         let Some(agent) = dir.agent().map_err(Error::Identity)? else { return Ok(None) };
         let authorities = files::read_public(&dir.path().join("ca.pem")).map_err(Error::File)?;
         let member = format!("{MEMBER}.{}.svc:{NODES_PORT}", self.namespace);
@@ -130,7 +130,7 @@ impl Installation {
     /// # Errors
     /// If the identity cannot be read.
     pub fn sidecar(&self, data_dir: &Path, image: &str) -> Result<Option<Sidecar>, Error> {
-        let given = self.given(&DataDir::open(data_dir).map_err(Error::Identity)?)?;
+        let given = self.join_settings(&DataDir::open(data_dir).map_err(Error::Identity)?)?;
         Ok(given.map(|given| Sidecar { image: image.to_owned(), given }))
     }
 
@@ -146,9 +146,9 @@ impl Installation {
             Ok((name.to_owned(), Value::from(text.map_err(Error::File)?)))
         };
         let identity: serde_json::Map<String, Value> = FILES.into_iter().map(read).collect::<Result<_, Error>>()?;
-        let Some(given) = self.given(dir)? else { return Ok(()) };
+        let Some(given) = self.join_settings(dir)? else { return Ok(()) };
         let result = json!({ "data": given });
-        self.note(&identity.into()).await?;
+        self.patch_secret(&identity.into()).await?;
         let maps = Api::<ConfigMap>::namespaced(self.client.clone(), &self.namespace);
         let result = maps.patch(MEMBER, &PatchParams::default(), &Patch::Merge(result)).await;
         result.map(drop).map_err(api("publish the nodes' join settings"))
@@ -167,7 +167,7 @@ impl Installation {
                 match stored {
                     Ok(()) => kept = certificate,
                     Err(error) => {
-                        tracing::error!(error = &error as &dyn std::error::Error, "the identity is not kept");
+                        tracing::error!(error = &error as &dyn std::error::Error, "cannot save the identity");
                     }
                 }
             }
@@ -224,8 +224,8 @@ impl Installation {
             let info = &kind.info;
             let name = format!("{}.{}", info.plural, info.group);
             let found = definitions.get_opt(&name).await.map_err(api("look up a custom resource definition"))?;
-            let is_ours = |there: &CustomResourceDefinition| {
-                there.labels().get(PART_OF.0).is_some_and(|value| value == PART_OF.1)
+            let is_ours = |existing: &CustomResourceDefinition| {
+                existing.labels().get(PART_OF.0).is_some_and(|value| value == PART_OF.1)
             };
             if !found.as_ref().is_some_and(is_ours) {
                 continue;

@@ -14,10 +14,10 @@ use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, DynamicObject, ListParams, LogParams, Patch};
 use serde_json::json;
 
-use super::{Kubernetes, away, problem, refused};
+use super::{Kubernetes, api_problem, problem, refused};
 
 /// Maximum log bytes to read. Longer logs must be read from the cluster directly.
-const LONGEST_LOG: u64 = 64 << 20;
+const MAX_LOG: u64 = 64 << 20;
 
 impl Kubernetes {
     fn processes(&self, namespace: &str) -> Api<DynamicObject> {
@@ -32,27 +32,27 @@ impl Kubernetes {
     pub async fn reconcile_process(&self, work: &ProcessWork, has_started: bool) -> Result<ProcessReport, Problem> {
         let (namespace, name) = (&work.dataset.namespace, &work.name);
         let all = self.processes(namespace);
-        let there = all.get_opt(name).await.map_err(|error| away(&error))?;
-        if there.as_ref().is_some_and(|there| !belongs_to_work(there, work)) {
+        let existing = all.get_opt(name).await.map_err(|error| api_problem(&error))?;
+        if existing.as_ref().is_some_and(|existing| !belongs_to_work(existing, work)) {
             let message = format!("the cluster has another DataProcess {name} in namespace {namespace}");
             return Err(problem("NameTaken", message, false));
         }
-        if there.is_none() && has_started {
+        if existing.is_none() && has_started {
             let message = format!("someone deleted DataProcess {name} in the cluster while it was running");
             return Err(problem("Deleted", message, false));
         }
-        let is_reported = |there: &DynamicObject| {
-            let spec = &there.data["spec"];
+        let is_reported = |existing: &DynamicObject| {
+            let spec = &existing.data["spec"];
             (!work.cancel || spec["cancel"] == true) && spec["pause"] != true
         };
-        let there = match there.filter(is_reported) {
-            Some(there) => there,
+        let existing = match existing.filter(is_reported) {
+            Some(existing) => existing,
             None => {
-                let made = all.patch(name, &apply_params(), &Patch::Apply(wanted(work))).await;
+                let made = all.patch(name, &apply_params(), &Patch::Apply(desired_object(work))).await;
                 made.map_err(|error| refused(&error))?
             }
         };
-        let object = serde_json::to_value(&there).map_err(|error| problem("Internal", error.to_string(), false))?;
+        let object = serde_json::to_value(&existing).map_err(|error| problem("Internal", error.to_string(), false))?;
         let process =
             DataProcess::from_value(&object).map_err(|error| problem("Internal", error.to_string(), false))?;
         let DataProcessStatus { operation: status, result, .. } = process.status.unwrap_or_default();
@@ -73,11 +73,11 @@ impl Kubernetes {
     /// If an API request fails.
     pub async fn pause_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
-        let there = all.get_opt(&work.name).await.map_err(|error| away(&error))?;
-        if there.is_some_and(|there| belongs_to_work(&there, work)) {
-            let mut resting = wanted(work);
-            resting["spec"]["pause"] = json!(true);
-            let result = all.patch(&work.name, &apply_params(), &Patch::Apply(resting)).await;
+        let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
+        if existing.is_some_and(|existing| belongs_to_work(&existing, work)) {
+            let mut paused = desired_object(work);
+            paused["spec"]["pause"] = json!(true);
+            let result = all.patch(&work.name, &apply_params(), &Patch::Apply(paused)).await;
             result.map_err(|error| refused(&error))?;
         }
         Ok(())
@@ -89,11 +89,11 @@ impl Kubernetes {
     /// If an API request fails.
     pub async fn remove_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
-        let there = all.get_opt(&work.name).await.map_err(|error| away(&error))?;
-        if there.is_some_and(|there| belongs_to_work(&there, work)) {
+        let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
+        if existing.is_some_and(|existing| belongs_to_work(&existing, work)) {
             match all.delete(&work.name, &DeleteParams::foreground()).await {
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
-                gone => drop(gone.map_err(|error| away(&error))?),
+                gone => drop(gone.map_err(|error| api_problem(&error))?),
             }
         }
         Ok(())
@@ -106,9 +106,9 @@ impl Kubernetes {
     pub async fn process_log(&self, operation: &str, offset: u64, length: u32) -> Result<Vec<u8>, Problem> {
         let of_it = ListParams::default().labels(&format!("{OPERATION}={operation}"));
         let all = Api::<Pod>::all(self.client.clone());
-        let mut pods = all.list(&of_it).await.map_err(|error| away(&error))?.items;
+        let mut pods = all.list(&of_it).await.map_err(|error| api_problem(&error))?.items;
         pods.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
-        let end = (offset + u64::from(length)).min(LONGEST_LOG);
+        let end = (offset + u64::from(length)).min(MAX_LOG);
         let mut text = Vec::new();
         for pod in pods {
             let left = end.saturating_sub(text.len() as u64);
@@ -123,7 +123,7 @@ impl Kubernetes {
                 Ok(reported) => text.extend(reported.into_bytes()),
                 // The pod has not started, or is gone.
                 Err(kube::Error::Api(status)) if [400, 404].contains(&status.code) => {}
-                Err(error) => return Err(away(&error)),
+                Err(error) => return Err(api_problem(&error)),
             }
         }
         let from = usize::try_from(offset).unwrap_or(usize::MAX).min(text.len());
@@ -136,7 +136,7 @@ fn belongs_to_work(object: &DynamicObject, work: &ProcessWork) -> bool {
     object.annotations().get(OPERATION) == Some(&work.operation)
 }
 
-fn wanted(work: &ProcessWork) -> serde_json::Value {
+fn desired_object(work: &ProcessWork) -> serde_json::Value {
     let mut dataset = json!({ "name": work.dataset.name, "mountPath": work.mount_path });
     if !work.sub_path.is_empty() {
         dataset["subPath"] = json!(work.sub_path);

@@ -6,7 +6,7 @@ use fluvial_model::desired::{CacheWork, LoadWork};
 use fluvial_model::report::{CacheReport, LoadPhase, Report};
 
 use super::WorkError;
-use super::cache::FOLLOW_EVERY;
+use super::cache::FOLLOW_INTERVAL;
 use super::context::WorkContext;
 use crate::platform::kubernetes::Kubernetes;
 
@@ -34,7 +34,7 @@ impl WorkContext {
                     last_sent = Some(now);
                 }
             }
-            tokio::time::sleep(FOLLOW_EVERY).await;
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
         }
     }
 

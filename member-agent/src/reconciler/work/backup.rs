@@ -52,7 +52,7 @@ impl WorkContext {
             host: HOST.to_owned(),
             scratch: self.blocks.directory().join("backup").join(&work.operation),
         };
-        let (meter, began) = (Arc::new(Meter::default()), Instant::now());
+        let (meter, started) = (Arc::new(Meter::default()), Instant::now());
         let saving = async {
             let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
             save(job, &self.blocks, meter.clone(), cancel.clone()).await.map_err(WorkError::from)
@@ -63,7 +63,7 @@ impl WorkContext {
             tokio::select! {
                 saved = &mut saving => break saved?,
                 _ = tick.tick() => {
-                    let progress = progress(&meter, began);
+                    let progress = progress(&meter, started);
                     self.publish(id, generation, Report::Backup(BackupReport { progress, ..BackupReport::default() })).await?;
                 }
             }
@@ -75,7 +75,7 @@ impl WorkContext {
         };
         self.prune_and_check(work, repository, &mut written, cancel).await?;
         let totals = report::totals(saved.totals);
-        let mut progress = progress(&meter, began);
+        let mut progress = progress(&meter, started);
         (progress.files_done, progress.bytes_done) = (totals.files, totals.bytes);
         (progress.files_total, progress.bytes_total) = (totals.files, totals.bytes);
         Ok(Report::Backup(BackupReport { progress, written: Some(written), problem: None }))
@@ -129,10 +129,10 @@ impl WorkContext {
             paths: work.paths.iter().map(|path| locate::path(path)).collect::<Result<_, _>>()?,
             target: locate::location(&work.copy.target, secrets)?,
             streams: usize::try_from(work.copy.streams.max(1)).unwrap_or(usize::MAX),
-            memory: Some(self.env.memory.of_a_copy()),
+            memory: Some(self.env.memory.bytes_per_copy()),
         };
         let progress = watch::Sender::new(Progress::default());
-        let news = progress.subscribe();
+        let changes = progress.subscribe();
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
             let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
@@ -141,7 +141,7 @@ impl WorkContext {
                 error => error.into(),
             })
         };
-        let restored = self.follow_copy(id, generation, news, copy, unfinished).await?;
+        let restored = self.follow_copy(id, generation, changes, copy, unfinished).await?;
         blocks::push(&self.link, &self.blocks, restored.copy.root).await?;
         Ok(Report::Restore(RestoreReport {
             copy: report::copied(&restored.copy),
@@ -238,10 +238,10 @@ fn snapshot_info(snapshot: Snapshot) -> SnapshotInfo {
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a rate for people")]
-fn progress(meter: &Meter, began: Instant) -> kinds::Progress {
+#[allow(clippy::cast_precision_loss, reason = "the rate is only displayed")]
+fn progress(meter: &Meter, started: Instant) -> kinds::Progress {
     let [files_done, bytes_done, files_total, bytes_total] = meter.now();
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     let rate = if seconds > 0.0 { bytes_done as f64 / seconds } else { 0.0 };
     let rest = bytes_total.saturating_sub(bytes_done) as f64;
     let eta_seconds = (rate > 0.0 && rest > 0.0).then(|| rest / rate);

@@ -18,7 +18,7 @@ use crate::share::NodesBackend;
 use crate::{blocks, locate};
 
 /// Minimum interval between reports for an on-demand cache.
-pub(super) const FOLLOW_EVERY: Duration = Duration::from_secs(2);
+pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 /// Poll interval per monitored cache: 5,000 caches cost 250 polls per second in total.
 const FOLLOW_ONE: Duration = Duration::from_millis(4);
 /// Grace period before a non-worker node evicts a dataset. A restarted cluster agent needs time to learn who the
@@ -50,7 +50,7 @@ impl WorkContext {
             pinned: work.pinned,
             on_demand: work.on_demand || !self.env.caches || work.external.is_some(),
         };
-        self.env.workers.want(work);
+        self.env.workers.set_desired(work);
         match self.engine.prepare(&request).await {
             Err(error) if report::lacks_blocks(&error) => {
                 blocks::pull(&self.link, &self.blocks, request.root).await?;
@@ -97,7 +97,7 @@ impl WorkContext {
         Ok(Report::Cache(CacheReport { problem, ..held }))
     }
 
-    /// Waits until no pod reads a withdrawn cache. Returns false if it is assigned again first, as when its runtime is replaced.
+    /// Waits until no pod reads an unassigned cache. Returns false if it is assigned again first, as when its runtime is replaced.
     pub(in crate::reconciler) async fn until_evictable(&self, id: &str) -> bool {
         let work = self.ledger.assignment(id).map(|assignment| assignment.work);
         let Some(work @ (Work::Cache(_) | Work::Engine(_))) = work else { return true };
@@ -108,7 +108,7 @@ impl WorkContext {
         };
         let assigned_again = async {
             let mut changes = self.ledger.changes();
-            while self.ledger.entry(id).is_some_and(|entry| entry.assignment.withdrawn)
+            while self.ledger.entry(id).is_some_and(|entry| entry.assignment.unassigned)
                 && changes.changed().await.is_ok()
             {}
         };
@@ -133,16 +133,16 @@ impl WorkContext {
         let mut given_up = None;
         loop {
             let all = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
-            tokio::time::sleep(FOLLOW_EVERY.max(FOLLOW_ONE * all)).await;
+            tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * all)).await;
             let media = known.nodes.iter().flat_map(|node| &node.media);
             let held = media.map(|medium| medium.cached_bytes).fold(0, u64::saturating_add);
             // Choosing workers scans all nodes, so skip it when nothing is cached.
             let is_kept = held == 0 || self.env.workers.is_local_worker(uid) || self.mounts.show(uid);
             given_up = if is_kept { None } else { given_up.or_else(|| Some(Instant::now())) };
             let is_over = given_up.is_some_and(|since| since.elapsed() > GIVE_UP_AFTER);
-            let most = if is_over { Some(0) } else { work.quota_bytes };
-            if let Some(most) = most.filter(|most| held > *most) {
-                self.engine.trim(uid, most).await?;
+            let max = if is_over { Some(0) } else { work.quota_bytes };
+            if let Some(max) = max.filter(|max| held > *max) {
+                self.engine.trim(uid, max).await?;
             }
             let held = self.engine.status(uid).await?.unwrap_or_default();
             if held != known {

@@ -31,7 +31,7 @@ const SCANS: usize = 4;
 /// Cache fills at a time; the engine bounds their memory together.
 const LOADS: usize = 4;
 /// Minimum interval between progress reports.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The tasks' environment: other agents, resource limits and the platform.
 #[derive(Clone)]
@@ -102,7 +102,7 @@ impl WorkContext {
 }
 
 pub(crate) fn ticker() -> tokio::time::Interval {
-    let mut tick = tokio::time::interval(PROGRESS_EVERY);
+    let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tick
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fluvial_engine::Warmed;
+use fluvial_engine::PrefetchProgress;
 use fluvial_model::dataset_controller::human_bytes;
 use fluvial_model::desired::{CacheWork, ExternalCache};
 use fluvial_model::engines::{self, Access};
@@ -70,7 +70,7 @@ impl WorkContext {
             tokio::select! {
                 loaded = &mut load, if is_worker && phase == CachePhase::Filling => {
                     let no_space = |message| Problem { reason: "NoSpace".to_owned(), message, retrying: false };
-                    problem = loaded?.without_room.map(no_space);
+                    problem = loaded?.without_space.map(no_space);
                     phase = if problem.is_some() { CachePhase::Partial } else { CachePhase::Ready };
                 }
                 changed = state.changed() => changed.map_err(|_| WorkError::Cancelled)?,
@@ -84,8 +84,8 @@ impl WorkContext {
         uid: &str,
         external: &ExternalCache,
         paths: &[RelativePath],
-        progress: &watch::Sender<Warmed>,
-    ) -> Result<Warmed, WorkError> {
+        progress: &watch::Sender<PrefetchProgress>,
+    ) -> Result<PrefetchProgress, WorkError> {
         let Some(definition) = engines::definition(&external.engine).filter(|engine| engine.access != Access::Socket)
         else {
             let message =
@@ -104,7 +104,7 @@ impl WorkContext {
         if (1..needed).contains(&capacity) {
             let [needed, capacity] = [needed, capacity].map(human_bytes);
             let message = format!("a worker would cache {needed}, but the runtime's tieredstore gives it {capacity}");
-            return Ok(Warmed { without_room: Some(message), ..progress.borrow().clone() });
+            return Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() });
         }
         let cached = |state: &State| state.usage.as_ref().map_or(needed, |usage| usage.cached_bytes);
         // An engine may skip caching when its disk is slower than the source, so a second pass reads what is missing.
@@ -121,6 +121,6 @@ impl WorkContext {
             "{} keeps only {cached} of the {needed} that were read: its disk is nearly full, or files are sparse",
             external.engine
         );
-        Ok(Warmed { without_room: Some(message), ..progress.borrow().clone() })
+        Ok(PrefetchProgress { without_space: Some(message), ..progress.borrow().clone() })
     }
 }

@@ -34,7 +34,7 @@ impl WorkContext {
                     engines.bind_socket(uid, &directory).map_err(failed)?;
                 } else {
                     let (homes, staging) = (vec![serving.home(read_only)], self.mounts.staging(&work.mount));
-                    mount = Some(self.mounts.want(&DesiredMount {
+                    mount = Some(self.mounts.set_desired(&DesiredMount {
                         id: work.mount.clone(),
                         uid: uid.clone(),
                         source: mounts::source(&work.dataset, &work.mount),

@@ -46,7 +46,7 @@ impl WorkContext {
             MigrateVerify::Checksum => Verify::Checksum,
             MigrateVerify::ReadBack => Verify::ReadBack,
         };
-        job.memory = Some(self.env.memory.of_a_copy());
+        job.memory = Some(self.env.memory.bytes_per_copy());
         if work.streams > 0 {
             job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
         }
@@ -54,7 +54,7 @@ impl WorkContext {
             blocks::pull(&self.link, &self.blocks, root).await?;
         }
         let progress = watch::Sender::new(Progress::default());
-        let news = progress.subscribe();
+        let changes = progress.subscribe();
         let context = CopyContext::new(self.journal.clone(), self.blocks.clone(), progress, cancel.clone());
         let copy = async {
             let _permit = self.copies.acquire().await.map_err(|_| WorkError::Cancelled)?;
@@ -63,7 +63,7 @@ impl WorkContext {
                 .await
                 .map_err(|error| self.copy_error(work, error))
         };
-        let copied = self.follow_copy(id, generation, news, copy, Report::Migrate).await?;
+        let copied = self.follow_copy(id, generation, changes, copy, Report::Migrate).await?;
         blocks::push(&self.link, &self.blocks, copied.root).await?;
         Ok(Report::Migrate(report::copied(&copied)))
     }
@@ -104,7 +104,7 @@ impl WorkContext {
         &self,
         id: &str,
         generation: u64,
-        mut news: watch::Receiver<Progress>,
+        mut changes: watch::Receiver<Progress>,
         copy: impl Future<Output = Result<T, WorkError>>,
         reported: fn(MigrateReport) -> Report,
     ) -> Result<T, WorkError> {
@@ -115,7 +115,7 @@ impl WorkContext {
                 copied = &mut copy => return copied,
                 _ = tick.tick() => {
                     let report = {
-                        let now = news.borrow_and_update();
+                        let now = changes.borrow_and_update();
                         let (phase, progress) = (report::phase(now.phase), report::progress(&now));
                         MigrateReport { phase, progress, version: None, problem: None, unchanged_bytes: 0 }
                     };

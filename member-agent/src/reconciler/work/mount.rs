@@ -43,7 +43,7 @@ impl WorkContext {
             directory: mounts::resolve(Path::new(&work.directory)).await?,
             shows,
         };
-        let mut state = self.mounts.want(&desired);
+        let mut state = self.mounts.set_desired(&desired);
         loop {
             let now = state.borrow_and_update().clone();
             self.publish(id, generation, Report::Mount(report::mount(&work.root, &now))).await?;
@@ -71,7 +71,7 @@ impl WorkContext {
             };
             let report = match nodes.last_report(&work.node, id, generation) {
                 Some(reported @ Report::Mount(_)) => reported,
-                _ if nodes.is_here(&work.node) => {
+                _ if nodes.is_connected(&work.node) => {
                     Report::Mount(MountReport { root: work.root.clone(), ..MountReport::default() })
                 }
                 _ => Report::Mount(away()),

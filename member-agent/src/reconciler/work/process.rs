@@ -46,7 +46,7 @@ impl WorkContext {
         }
         let (processes, work) = (self.env.processes.clone(), work.clone());
         let looked =
-            tokio::task::spawn_blocking(move || processes.look(&work)).await.map_err(|_| WorkError::Cancelled)?;
+            tokio::task::spawn_blocking(move || processes.reconcile(&work)).await.map_err(|_| WorkError::Cancelled)?;
         looked.map_err(WorkError::Problem)
     }
 

@@ -15,10 +15,10 @@ use crate::TransferError;
 pub(super) const TRIES: u32 = 6;
 /// Tries while the store throttles: about a minute, in which it can scale up.
 const THROTTLED_TRIES: u32 = 12;
-/// Initial backoff. Doubles up to [`LONGEST_PAUSE`], with ±50% jitter.
+/// Initial backoff. Doubles up to [`MAX_PAUSE`], with ±50% jitter.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum backoff.
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+pub(super) const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// How long a request may go without progress.
 pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
@@ -114,7 +114,7 @@ where
         }
         tracing::debug!(error = &error as &dyn std::error::Error, tried, "request failed, trying again");
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.5))).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_PAUSE);
         tried += 1;
     }
 }

@@ -318,10 +318,10 @@ mod tests {
                     largest = largest.max(bytes);
                 }
                 #[allow(clippy::cast_precision_loss, reason = "far below 2^53")]
-                let most = (now - start + BURST).as_secs_f64() * rate as f64 * (1.0 + 1e-9) + largest as f64 + 1.0;
+                let max = (now - start + BURST).as_secs_f64() * rate as f64 * (1.0 + 1e-9) + largest as f64 + 1.0;
                 #[allow(clippy::cast_precision_loss, reason = "far below 2^53")]
                 let got = taken as f64;
-                prop_assert!(got <= most, "{got} of {most}");
+                prop_assert!(got <= max, "{got} of {max}");
             }
         }
     }

@@ -179,7 +179,7 @@ impl StorageBackend for LocalBackend {
             let full = inner.full(&path);
             let io = |error| inner.failed("stat", path.as_str(), error);
             let metadata = write::stat_inside(&inner.root, &full).map_err(io)?;
-            walk::look("stat", &inner.name, &path, &full, metadata)
+            walk::stat_entry("stat", &inner.name, &path, &full, metadata)
         })
         .await
     }

@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 use self::capabilities::{StoreCapabilities, Version};
 use super::StorageBackend;
 use super::dal::{Dal, mtime_of};
-use super::http::{FIRST_PAUSE, LONGEST_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
+use super::http::{FIRST_PAUSE, MAX_PAUSE, REQUEST_LIMIT, TRIES, body_limit};
 use super::s3::{parse_seconds, show_seconds};
 use super::skipped::{SkipLog, Skipped};
 use super::types::{Detail, Found, PartLimits, Tag, TargetState, check_link, if_present};
@@ -37,7 +37,7 @@ use crate::TransferError;
 use crate::location::Access;
 
 /// Concurrent stat requests when listing, and concurrent deletes.
-const AT_ONCE: usize = 32;
+const CONCURRENCY: usize = 32;
 /// Listed blobs buffered before their stat: 1,000 of about 1 KiB each.
 const LISTED_AT_ONCE: usize = 1000;
 /// Timeout for one page or part, including retries.
@@ -84,7 +84,7 @@ impl Objects {
             .with_jitter()
             .with_notify(RetryLogger)
             .with_min_delay(FIRST_PAUSE)
-            .with_max_delay(LONGEST_PAUSE)
+            .with_max_delay(MAX_PAUSE)
             .with_max_times(TRIES as usize - 1);
         let again = dal.operator.clone().layer(again);
         Self { dal, capabilities, again, in_parts, prefix, uploads: Mutex::default(), skipped: SkipLog::default() }
@@ -112,10 +112,10 @@ impl Objects {
         self.dal.request(op, path.as_str(), REQUEST_LIMIT, || self.dal.operator.stat(key)).await
     }
 
-    /// Returns up to `most` further entries.
-    async fn page(&self, lister: &mut Lister, most: usize) -> Result<Vec<opendal::Entry>, TransferError> {
+    /// Returns up to `max` further entries.
+    async fn page(&self, lister: &mut Lister, max: usize) -> Result<Vec<opendal::Entry>, TransferError> {
         let mut page = Vec::new();
-        while page.len() < most {
+        while page.len() < max {
             let next = self.dal.with_timeout("list", STEP_LIMIT, lister.try_next()).await?;
             let Some(entry) = next.map_err(|error| self.dal.failed("list", "", &error))? else { break };
             page.push(entry);
@@ -161,7 +161,7 @@ impl Objects {
         if_present(self.stat(&path).await)
     }
 
-    /// The version token of a written object, from the response `said` or else a stat.
+    /// The version token of a written object, from the response or else a stat.
     async fn written(&self, path: &RelativePath, response: &Metadata, size: u64) -> Result<Tag, TransferError> {
         match self.capabilities.version_of(response) {
             Some(version) => Ok(tag(version, size)),
@@ -289,7 +289,7 @@ impl StorageBackend for Objects {
             }
             any = true;
             let looks: Vec<_> = page.iter().map(|entry| self.found(detail, entry)).collect();
-            let mut looks = stream::iter(looks).buffer_unordered(AT_ONCE);
+            let mut looks = stream::iter(looks).buffer_unordered(CONCURRENCY);
             while let Some(entry) = looks.try_next().await? {
                 if let Some(entry) = entry
                     && found.send(entry).await.is_err()
@@ -497,7 +497,7 @@ impl StorageBackend for Objects {
                 return Ok(());
             }
             let deletes: Vec<_> = page.iter().map(|entry| self.delete(entry.path())).collect();
-            stream::iter(deletes).buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await?;
+            stream::iter(deletes).buffer_unordered(CONCURRENCY).try_collect::<Vec<()>>().await?;
         }
     }
 

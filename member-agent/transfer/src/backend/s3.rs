@@ -39,7 +39,7 @@ const HEADS_AT_ONCE: usize = 32;
 /// Concurrent DELETE requests.
 const DELETES_AT_ONCE: usize = 32;
 /// Maximum bytes to accept when an object is larger than expected.
-const MOST_OTHER_VERSION: u64 = 16 << 20;
+const MAX_OTHER_VERSION: u64 = 16 << 20;
 /// The mode of an object without mode metadata.
 const DEFAULT_MODE: u32 = 0o644;
 /// Shorter data is checksummed inline: at most a millisecond at about 10 GB/s.
@@ -374,8 +374,8 @@ impl StorageBackend for S3Backend {
 
     async fn fetch(&self, path: &RelativePath, size: u64) -> Result<(Found, Bytes), TransferError> {
         // Another version may have other sizes: the caller sees which one it got.
-        let most = size.max(MOST_OTHER_VERSION);
-        let (reply, body) = self.client.get_whole(&self.key_to_read(path).await?, path.as_str(), None, most).await?;
+        let max = size.max(MAX_OTHER_VERSION);
+        let (reply, body) = self.client.get_whole(&self.key_to_read(path).await?, path.as_str(), None, max).await?;
         if is_link(&reply) {
             return Ok((self.stat(path).await?, body));
         }

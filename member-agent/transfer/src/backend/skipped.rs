@@ -3,10 +3,10 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Entries that are named. With [`LONGEST_EXAMPLE`] a summary stays below 2 KiB, since it goes into a status.
+/// Entries that are named. With [`MAX_EXAMPLE`] a summary stays below 2 KiB, since it goes into a status.
 const EXAMPLES: usize = 5;
 /// Bytes of a name with its reason.
-const LONGEST_EXAMPLE: usize = 360;
+const MAX_EXAMPLE: usize = 360;
 
 /// What was left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl SkipLog {
     /// Records one entry by its escaped name.
     pub(crate) fn record(&self, name: impl Display, why: impl Display) {
         let mut example = format!("\"{name}\" ({why})");
-        example.truncate(example.floor_char_boundary(LONGEST_EXAMPLE));
+        example.truncate(example.floor_char_boundary(MAX_EXAMPLE));
         self.extend(Skipped { count: 1, examples: vec![example] });
     }
 

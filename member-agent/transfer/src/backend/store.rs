@@ -105,7 +105,7 @@ impl Store {
         .await
     }
 
-    async fn look(&self, op: &'static str, key: &str, path: &str) -> Result<Metadata, TransferError> {
+    async fn stat_entry(&self, op: &'static str, key: &str, path: &str) -> Result<Metadata, TransferError> {
         self.request(op, path, REQUEST_LIMIT, |node| node.stat(key)).await
     }
 
@@ -171,7 +171,7 @@ impl Source for Store {
 
     async fn probe(&self) -> Result<(), TransferError> {
         let key = if self.prefix.is_empty() { "/" } else { &self.prefix };
-        self.look("probe", key, "").await.map(drop)
+        self.stat_entry("probe", key, "").await.map(drop)
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
@@ -188,7 +188,7 @@ impl Source for Store {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        Ok(found_of(path.clone(), &self.look("stat", &self.key(path)?, path.as_str()).await?))
+        Ok(found_of(path.clone(), &self.stat_entry("stat", &self.key(path)?, path.as_str()).await?))
     }
 
     async fn read(

@@ -28,7 +28,7 @@ use crate::location::Location;
 /// Maximum redirects to follow; mirror sites use them.
 const MAX_REDIRECTS: usize = 5;
 /// The longest index page: some 100,000 entries.
-const MOST_INDEX: u64 = 16 << 20;
+const MAX_INDEX: u64 = 16 << 20;
 /// Concurrent HEAD requests when listing.
 const HEADS_AT_ONCE: usize = 16;
 /// The mode of every file, since servers report none.
@@ -229,7 +229,7 @@ impl Web {
         Ok(Version { size, mtime_ns: time.unwrap_or(0), etag })
     }
 
-    async fn look(&self, path: &RelativePath) -> Result<Found, TransferError> {
+    async fn stat_entry(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let url = self.url_of(path).await?;
         retried(|| async {
             let answer = self.head(path.as_str(), &url).await?;
@@ -242,17 +242,11 @@ impl Web {
         .await
     }
 
-    async fn body(
-        &self,
-        op: &'static str,
-        path: &str,
-        mut answer: Response,
-        most: u64,
-    ) -> Result<Bytes, TransferError> {
-        let expected = answer.content_length().unwrap_or(0).min(most);
+    async fn body(&self, op: &'static str, path: &str, mut answer: Response, max: u64) -> Result<Bytes, TransferError> {
+        let expected = answer.content_length().unwrap_or(0).min(max);
         let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
         while let Some(frame) = self.step(op, answer.chunk()).await? {
-            if body.len() as u64 + frame.len() as u64 > most {
+            if body.len() as u64 + frame.len() as u64 > max {
                 return Err(self.malformed(op, path, "too many bytes"));
             }
             body.extend_from_slice(&frame);
@@ -275,7 +269,7 @@ impl Web {
             if !html.is_some_and(|kind| kind.starts_with("text/html")) {
                 return Err(self.malformed(op, path, "no index page, which a location that ends in `/` needs"));
             }
-            self.body(op, path, answer, MOST_INDEX).await
+            self.body(op, path, answer, MAX_INDEX).await
         })
         .await?;
         let (mut directories, mut files) = (Vec::new(), Vec::new());
@@ -334,14 +328,14 @@ impl Source for Web {
 
     async fn probe(&self) -> Result<(), TransferError> {
         match self.single_file().await? {
-            Some(file) => self.look(file).await.map(drop),
+            Some(file) => self.stat_entry(file).await.map(drop),
             None => self.index(&RelativePath::root()).await.map(drop),
         }
     }
 
     async fn list(&self, _: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
         if let Some(file) = self.single_file().await? {
-            let file = self.look(file).await?;
+            let file = self.stat_entry(file).await?;
             // A dropped receiver is not an error.
             let _ = found.send(file).await;
             return Ok(());
@@ -357,8 +351,9 @@ impl Source for Web {
                 }
             }
             open.extend(directories);
-            let looks =
-                files.into_iter().map(|path| async move { self.unless_vanished(&path, self.look(&path).await).await });
+            let looks = files
+                .into_iter()
+                .map(|path| async move { self.unless_vanished(&path, self.stat_entry(&path).await).await });
             let mut looks = stream::iter(looks).buffer_unordered(HEADS_AT_ONCE);
             while let Some(file) = looks.next().await {
                 if let Some(file) = file?
@@ -372,7 +367,7 @@ impl Source for Web {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        self.look(path).await
+        self.stat_entry(path).await
     }
 
     async fn read(
@@ -399,13 +394,13 @@ impl Source for Web {
             let size = match answer.status() {
                 // A range past the end reads as empty, unless the file has shrunk, which changes its version token.
                 StatusCode::RANGE_NOT_SATISFIABLE => {
-                    let now = self.look(path).await?;
+                    let now = self.stat_entry(path).await?;
                     let same = tag.is_none_or(|tag| *tag == now.tag);
                     return if same { Ok(Bytes::new()) } else { Err(self.changed(shown)) };
                 }
                 StatusCode::PARTIAL_CONTENT => match range_of(answer.headers()) {
                     Some((first, size)) if first == offset => size,
-                    _ => return Err(self.malformed(op, shown, "another range than was asked for")),
+                    _ => return Err(self.malformed(op, shown, "a different range than requested")),
                 },
                 _ if offset > 0 => return Err(self.malformed(op, shown, "the whole file instead of a range")),
                 _ => length_of(answer.headers()).ok_or_else(|| self.malformed(op, shown, "no length"))?,

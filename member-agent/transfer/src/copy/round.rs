@@ -193,7 +193,7 @@ impl Round {
         recorder: Recorder,
     ) -> Result<Vec<RelativePath>, TransferError> {
         let memory = (self.job.streams as u64).saturating_mul(self.job.part_size);
-        let memory = self.job.memory.map_or(memory, |most| memory.min(most.max(self.job.part_size)));
+        let memory = self.job.memory.map_or(memory, |max| memory.min(max.max(self.job.part_size)));
         let units = memory.div_ceil(MEMORY_UNIT);
         let units = u32::try_from(units).unwrap_or(u32::MAX).min(Semaphore::MAX_PERMITS.min(u32::MAX as usize) as u32);
         let shared = Arc::new(Shared {

@@ -29,7 +29,7 @@ const SINGLE: usize = 30;
 /// Number of concurrent `kubectl` processes creating Datasets.
 const MAKERS: usize = 16;
 /// Timeout for the next watch event.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A `kubectl` watch on Datasets, and its output.
 type Watch = (Child, Lines<BufReader<ChildStdout>>);
@@ -60,17 +60,17 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
         times.extend(bed.bind(&format!("single-{number}"), 1).await?);
     }
     let note = "one after the other: from when a Dataset is there until it is Bound";
-    let [half, most] = spread(times);
+    let [half, max] = spread(times);
     add("single-p50", Unit::Milliseconds, half, LIMIT, note)?;
-    add("single-p99", Unit::Milliseconds, most, LIMIT, note)?;
+    add("single-p99", Unit::Milliseconds, max, LIMIT, note)?;
 
     let agent = bed.federation.member_process(MEMBER);
     let (processor, requests, started) = (cpu_seconds(agent)?, bed.cluster.audited_requests(), Instant::now());
-    let [half, most] = spread(bed.bind("many", datasets).await?);
+    let [half, max] = spread(bed.bind("many", datasets).await?);
     let took = started.elapsed().as_secs_f64();
     let note = format!("{datasets} at once, with their runtimes, made by {MAKERS} kubectl");
     add("many-p50", Unit::Milliseconds, half, LIMIT, &note)?;
-    add("many-p99", Unit::Milliseconds, most, LIMIT, &note)?;
+    add("many-p99", Unit::Milliseconds, max, LIMIT, &note)?;
     add("many", Unit::Seconds, took, None, "until all are Bound")?;
     let each = |whole: f64| whole / datasets as f64;
     let asked = each((bed.cluster.audited_requests() - requests) as f64);
@@ -83,9 +83,9 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let started = Instant::now();
     // The restart broke the watch too.
     bed.watch = watch(&bed.cluster)?;
-    let [_, most] = spread(bed.bind("scarce", datasets / 10).await?);
+    let [_, max] = spread(bed.bind("scarce", datasets / 10).await?);
     let note = "after the API server was started anew, with 12 requests at a time";
-    add("scarce-p99", Unit::Milliseconds, most, LIMIT, note)?;
+    add("scarce-p99", Unit::Milliseconds, max, LIMIT, note)?;
     add("scarce", Unit::Seconds, started.elapsed().as_secs_f64(), None, "until all of a tenth more are Bound")
 }
 
@@ -135,7 +135,7 @@ impl Bed {
         }
         let mut times = Vec::new();
         while times.len() < count {
-            let line = tokio::time::timeout(PATIENCE, self.watch.1.next_line()).await;
+            let line = tokio::time::timeout(TIMEOUT, self.watch.1.next_line()).await;
             let Some(line) = line.with_context(|| format!("{} of {count} are Bound", times.len()))?? else {
                 bail!("kubectl watches no more");
             };

@@ -54,8 +54,8 @@ struct Plan {
 
 /// Runs the benchmark.
 pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let (_, max) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, max, max)?;
     let plan = match size {
         Size::Small => {
             Plan { members: 2_000, changes: 5, idle: Duration::from_secs(10), flapping: Duration::from_secs(60) }
@@ -218,14 +218,8 @@ impl<'a> Fleet<'a> {
         let now = resident(&self.hubs)?;
         let more = now.iter().zip(&self.empty_kib).map(|(now, before)| now.saturating_sub(*before));
         let each = self.plan.members as f64 / self.hubs.count() as f64;
-        let most = more.max().unwrap_or_default() as f64 / each;
-        self.add(
-            case,
-            Unit::KibPerMember,
-            most,
-            50.0,
-            &format!("hubs hold {now:?} KiB, empty {:?} KiB", self.empty_kib),
-        )
+        let max = more.max().unwrap_or_default() as f64 / each;
+        self.add(case, Unit::KibPerMember, max, 50.0, &format!("hubs hold {now:?} KiB, empty {:?} KiB", self.empty_kib))
     }
 
     /// Places a dataset in every cluster.

@@ -58,8 +58,8 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let tmpfs = statfs(&folder)?.filesystem_type() == TMPFS_MAGIC;
     ensure!(!tmpfs, "{} is in memory, where a sync costs nothing: set TMPDIR to a folder on a disk", folder.display());
     // A thousand watchers are a thousand open files here and as many at the servers, which inherit the limit.
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+    let (_, max) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, max, max)?;
 
     let plan = Plan::of(size);
     programs::peer("etcd")?;

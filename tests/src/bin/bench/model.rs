@@ -49,9 +49,9 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     for round in 0..rounds {
         eprintln!("round {}", round + 1);
         ours.push(block_in_place(|| measured(&network, || load(&federation.api, &minio, round)))?);
-        let (began, before) = (Instant::now(), network.sent(1));
+        let (started, before) = (Instant::now(), network.sent(1));
         fetch(&rclone, federation.folder(), round).await?;
-        peer.push((began.elapsed().as_secs_f64(), since(&network, before)));
+        peer.push((started.elapsed().as_secs_f64(), since(&network, before)));
     }
     let machines = NODES.len() + 1;
     let note =
@@ -81,9 +81,9 @@ fn start() -> Federation {
 }
 
 fn measured(network: &Network, act: impl FnOnce() -> Result<()>) -> Result<Cost> {
-    let (began, before) = (Instant::now(), network.sent(1));
+    let (started, before) = (Instant::now(), network.sent(1));
     act()?;
-    Ok((began.elapsed().as_secs_f64(), since(network, before)))
+    Ok((started.elapsed().as_secs_f64(), since(network, before)))
 }
 
 fn since(network: &Network, before: u64) -> f64 {

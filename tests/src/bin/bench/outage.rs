@@ -11,7 +11,7 @@ use crate::side::Side;
 
 /// Interval between attempts. A leaderless server may drop or hold requests, so fresh attempts detect recovery sooner
 /// than waiting on one.
-const ATTEMPT_EVERY: Duration = Duration::from_millis(50);
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout per attempt, which bounds in-flight attempts to 100 for each of two survivors.
 const ATTEMPT: Duration = Duration::from_secs(5);
 /// After this long the cluster is considered broken.
@@ -24,7 +24,7 @@ pub(crate) async fn measure(side: &Side, kill: impl FnOnce()) -> Result<Duration
     kill();
     let killed = Instant::now();
     let mut attempts = JoinSet::new();
-    let mut next = tokio::time::interval(ATTEMPT_EVERY);
+    let mut next = tokio::time::interval(ATTEMPT_INTERVAL);
     let written = async {
         loop {
             tokio::select! {

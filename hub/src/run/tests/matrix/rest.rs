@@ -17,7 +17,7 @@ enum Open {
     /// Every user.
     Users,
     /// Authorized users, including administrators.
-    Righted,
+    Authorized,
 }
 
 /// Method, path, route, allowed callers, and the status an administrator gets.
@@ -46,54 +46,54 @@ const LINES: &[Line] = &[
     ("POST", "/apis/fluvial.io/v1alpha1/query", "{fleet}/query", Open::Users, 400),
     ("GET", "/apis/fluvial.io/v1alpha1/query", "{fleet}/query", Open::Users, 405),
     ("GET", "/apis/fluvial.io/v1alpha1/query/schema", "{fleet}/query/schema", Open::Users, 200),
-    ("POST", "/apis/fluvial.io/v1alpha1/tokens", "{fleet}/tokens", Open::Righted, 400),
-    ("GET", "/apis/fluvial.io/v1alpha1/hubs", "{fleet}/hubs", Open::Righted, 200),
-    ("DELETE", "/apis/fluvial.io/v1alpha1/hubs/7", "{fleet}/hubs/{id}", Open::Righted, 404),
+    ("POST", "/apis/fluvial.io/v1alpha1/tokens", "{fleet}/tokens", Open::Authorized, 400),
+    ("GET", "/apis/fluvial.io/v1alpha1/hubs", "{fleet}/hubs", Open::Authorized, 200),
+    ("DELETE", "/apis/fluvial.io/v1alpha1/hubs/7", "{fleet}/hubs/{id}", Open::Authorized, 404),
     (
         "POST",
         "/apis/fluvial.io/v1alpha1/users/none/credentials",
         "{fleet}/users/{name}/credentials",
-        Open::Righted,
+        Open::Authorized,
         404,
     ),
     (
         "DELETE",
         "/apis/fluvial.io/v1alpha1/users/none/credentials",
         "{fleet}/users/{name}/credentials",
-        Open::Righted,
+        Open::Authorized,
         200,
     ),
     ("GET", "/apis/fluvial.io/v1alpha1/users/none/credentials", "{fleet}/users/{name}/credentials", Open::Users, 405),
     ("POST", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", "/apis/{*rest}", Open::Users, 400),
     ("POST", "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", "/apis/{*rest}", Open::Users, 201),
     ("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", "/apis/{*rest}", Open::Users, 201),
-    ("POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", "/apis/{*rest}", Open::Righted, 400),
+    ("POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", "/apis/{*rest}", Open::Authorized, 400),
     (
         "POST",
         "/apis/authorization.k8s.io/v1/namespaces/default/localsubjectaccessreviews",
         "/apis/{*rest}",
-        Open::Righted,
+        Open::Authorized,
         400,
     ),
-    ("POST", "/apis/fluvial.io/v1alpha1/hubs/snapshot", "{fleet}/hubs/snapshot", Open::Righted, 400),
-    ("GET", "/apis/fluvial.io/v1alpha1/hubs/recovery", "{fleet}/hubs/recovery", Open::Righted, 200),
-    ("DELETE", "/apis/fluvial.io/v1alpha1/hubs/recovery", "{fleet}/hubs/recovery", Open::Righted, 200),
-    ("GET", "/apis/fluvial.io/v1alpha1/hubs/keys", "{fleet}/hubs/keys", Open::Righted, 200),
-    ("POST", "/apis/fluvial.io/v1alpha1/hubs/keys/authority", "{fleet}/hubs/keys/{key}", Open::Righted, 400),
-    ("GET", "/metrics", "/metrics", Open::Righted, 200),
-    ("DELETE", "{dataset}/copies", "{dataset}/copies", Open::Righted, 404),
-    ("POST", "{dataset}/copies?to=other", "{dataset}/copies", Open::Righted, 404),
-    ("GET", "{dataset}/tree", "{dataset}/tree", Open::Righted, 404),
-    ("GET", "{dataset}/diff?from=x", "{dataset}/diff", Open::Righted, 404),
-    ("GET", "{dataset}/clusters?machine=x", "{dataset}/clusters", Open::Righted, 200),
-    ("POST", "/apis/fluvial.io/v1alpha1/storages/none/check", "{fleet}/storages/{name}/check", Open::Righted, 404),
-    ("POST", "{dataset}/access", "{dataset}/access", Open::Righted, 404),
-    ("GET", "{dataset}/file?path=x", "{dataset}/file", Open::Righted, 404),
+    ("POST", "/apis/fluvial.io/v1alpha1/hubs/snapshot", "{fleet}/hubs/snapshot", Open::Authorized, 400),
+    ("GET", "/apis/fluvial.io/v1alpha1/hubs/recovery", "{fleet}/hubs/recovery", Open::Authorized, 200),
+    ("DELETE", "/apis/fluvial.io/v1alpha1/hubs/recovery", "{fleet}/hubs/recovery", Open::Authorized, 200),
+    ("GET", "/apis/fluvial.io/v1alpha1/hubs/keys", "{fleet}/hubs/keys", Open::Authorized, 200),
+    ("POST", "/apis/fluvial.io/v1alpha1/hubs/keys/authority", "{fleet}/hubs/keys/{key}", Open::Authorized, 400),
+    ("GET", "/metrics", "/metrics", Open::Authorized, 200),
+    ("DELETE", "{dataset}/copies", "{dataset}/copies", Open::Authorized, 404),
+    ("POST", "{dataset}/copies?to=other", "{dataset}/copies", Open::Authorized, 404),
+    ("GET", "{dataset}/tree", "{dataset}/tree", Open::Authorized, 404),
+    ("GET", "{dataset}/diff?from=x", "{dataset}/diff", Open::Authorized, 404),
+    ("GET", "{dataset}/clusters?machine=x", "{dataset}/clusters", Open::Authorized, 200),
+    ("POST", "/apis/fluvial.io/v1alpha1/storages/none/check", "{fleet}/storages/{name}/check", Open::Authorized, 404),
+    ("POST", "{dataset}/access", "{dataset}/access", Open::Authorized, 404),
+    ("GET", "{dataset}/file?path=x", "{dataset}/file", Open::Authorized, 404),
     (
         "GET",
         "/apis/data.fluid.io/v1alpha1/namespaces/default/dataprocesses/none/log",
         "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log",
-        Open::Righted,
+        Open::Authorized,
         404,
     ),
     ("POST", "/apis/fluvial.io/v1alpha1/namespaces/default/sourcehooks/h/notifications", hooks::ROUTE, Open::Hook, 401),
@@ -105,9 +105,9 @@ const LINES: &[Line] = &[
         401,
     ),
     // Unserved paths, including lookalikes of served ones.
-    ("GET", "/", "", Open::Righted, 404),
-    ("GET", "/healthz/x", "", Open::Righted, 404),
-    ("GET", "//livez", "", Open::Righted, 404),
+    ("GET", "/", "", Open::Authorized, 404),
+    ("GET", "/healthz/x", "", Open::Authorized, 404),
+    ("GET", "//livez", "", Open::Authorized, 404),
     ("GET", "/apis/fluvial.io/v1alpha1/nothing", "/apis/{*rest}", Open::Users, 404),
 ];
 
@@ -206,32 +206,37 @@ fn calls(kind: &fluvial_model::resource::Kind, writer: Writer) -> Vec<(&'static 
     let deleted = |code| if writer == Writer::Hub { 405 } else { code };
     let none = "labelSelector=none%3Dnone";
     let mut calls = vec![
-        ("GET", collection.clone(), Open::Righted, 200),
-        ("GET", format!("{collection}?watch=true&timeoutSeconds=1"), Open::Righted, 200),
-        ("POST", collection.clone(), Open::Righted, written(422)),
-        ("DELETE", format!("{collection}?{none}"), Open::Righted, deleted(200)),
+        ("GET", collection.clone(), Open::Authorized, 200),
+        ("GET", format!("{collection}?watch=true&timeoutSeconds=1"), Open::Authorized, 200),
+        ("POST", collection.clone(), Open::Authorized, written(422)),
+        ("DELETE", format!("{collection}?{none}"), Open::Authorized, deleted(200)),
         ("PUT", collection.clone(), Open::Users, 405),
         ("PATCH", collection.clone(), Open::Users, 405),
-        ("GET", object.clone(), Open::Righted, 404),
-        ("HEAD", object.clone(), Open::Righted, 404),
-        ("PUT", object.clone(), Open::Righted, written(404)),
-        ("PATCH", object.clone(), Open::Righted, written(404)),
-        ("DELETE", object.clone(), Open::Righted, deleted(404)),
+        ("GET", object.clone(), Open::Authorized, 404),
+        ("HEAD", object.clone(), Open::Authorized, 404),
+        ("PUT", object.clone(), Open::Authorized, written(404)),
+        ("PATCH", object.clone(), Open::Authorized, written(404)),
+        ("DELETE", object.clone(), Open::Authorized, deleted(404)),
         ("POST", object.clone(), Open::Users, 405),
         ("OPTIONS", object.clone(), Open::Users, 405),
     ];
     if namespaced {
-        calls.push(("GET", format!("{base}/{}", info.plural), Open::Righted, 200));
-        calls.push(("GET", format!("{base}/{}?watch=true&timeoutSeconds=1", info.plural), Open::Righted, 200));
-        calls.push(("DELETE", format!("{base}/{}?{none}", info.plural), Open::Righted, deleted(200)));
+        calls.push(("GET", format!("{base}/{}", info.plural), Open::Authorized, 200));
+        calls.push(("GET", format!("{base}/{}?watch=true&timeoutSeconds=1", info.plural), Open::Authorized, 200));
+        calls.push(("DELETE", format!("{base}/{}?{none}", info.plural), Open::Authorized, deleted(200)));
     }
     if info.status {
-        calls.push(("GET", format!("{object}/status"), Open::Righted, 404));
-        calls.push(("PUT", format!("{object}/status"), Open::Righted, written(404)));
-        calls.push(("PATCH", format!("{object}/status"), Open::Righted, written(404)));
+        calls.push(("GET", format!("{object}/status"), Open::Authorized, 404));
+        calls.push(("PUT", format!("{object}/status"), Open::Authorized, written(404)));
+        calls.push(("PATCH", format!("{object}/status"), Open::Authorized, written(404)));
         calls.push(("DELETE", format!("{object}/status"), Open::Users, 405));
     }
-    calls.push(("GET", format!("{object}/scale"), if kind.scale.is_some() { Open::Righted } else { Open::Users }, 404));
+    calls.push((
+        "GET",
+        format!("{object}/scale"),
+        if kind.scale.is_some() { Open::Authorized } else { Open::Users },
+        404,
+    ));
     calls
 }
 

@@ -26,7 +26,7 @@ impl Index {
     }
 
     /// Stores an order, and drops the least recently updated ones beyond the limit.
-    pub(in super::super) fn keep_order(&self, uid: &str, body: &str) -> Result<(), EngineError> {
+    pub(in super::super) fn store_order(&self, uid: &str, body: &str) -> Result<(), EngineError> {
         let keep = || {
             self.connection.execute("INSERT OR REPLACE INTO orders(uid, body) VALUES(?1, ?2)", params![uid, body])?;
             self.connection

@@ -46,7 +46,7 @@ impl Index {
             }
             transaction.commit()
         };
-        note().map_err(failed("note parts of files"))
+        note().map_err(failed("checkpoint partial files"))
     }
 
     /// Forgets a file; another file of the same object is left alone.
@@ -61,7 +61,7 @@ impl Index {
         let disown = |connection: &mut rusqlite::Connection| {
             connection.execute("DELETE FROM unfinished WHERE object = ?1", [object]).map(drop)
         };
-        self.for_good(disown).map_err(failed("discard wrong contents"))
+        self.synced_transaction(disown).map_err(failed("discard wrong contents"))
     }
 
     /// Whether any dataset has the object in its version.

@@ -8,14 +8,14 @@ use std::{fs, io};
 
 use fluvial_model::manifest::Digest;
 
-use super::{Inner, Store, UNFINISHED, failed, key, now, object_path, rests};
+use super::{Inner, Store, UNFINISHED, failed, is_backing_off, key, now, object_path};
 use crate::engine::EngineError;
-use crate::nodecache::index::{Held, Object, Unfinished};
+use crate::nodecache::index::{DatasetTotals, Object, Unfinished};
 use crate::nodecache::provenance::Provenance;
 use crate::nodecache::store;
 
 /// Candidates per eviction pass; about 200 bytes each.
-const CONSIDERED: u32 = 10_000;
+const EVICTION_CANDIDATES: u32 = 10_000;
 /// Objects that a background sweep evicts before it releases the lock.
 const SWEPT_AT_ONCE: usize = 128;
 
@@ -30,26 +30,26 @@ pub(in crate::nodecache) struct Reservation {
     /// Whether the index may have a checkpoint of the file.
     noted: Arc<AtomicBool>,
     /// The download is suspended and keeps its reservation.
-    rests: bool,
+    is_suspended: bool,
 }
 
 impl Store {
     /// Reserves space in the first tier that has it, or else in the first where evicting on-demand files frees enough.
     /// Suspended downloads may be discarded too.
-    pub(in crate::nodecache) fn room(
+    pub(in crate::nodecache) fn reserve(
         self: &Arc<Self>,
         object: &str,
         bytes: u64,
     ) -> Result<Option<Reservation>, EngineError> {
         let mut inner = self.lock();
-        let all = (0..self.tiers.len()).filter(|tier| !rests(&inner.tier_failure[*tier])).collect::<Vec<_>>();
+        let all = (0..self.tiers.len()).filter(|tier| !is_backing_off(&inner.tier_failure[*tier])).collect::<Vec<_>>();
         if !all.iter().any(|tier| bytes <= self.tiers[*tier].quota_bytes) {
             return Ok(None);
         }
         let tier = loop {
-            let mut found = all.iter().copied().find(|tier| self.lacking(&inner, *tier, bytes) == 0);
+            let mut found = all.iter().copied().find(|tier| self.bytes_to_free(&inner, *tier, bytes) == 0);
             for tier in &all {
-                if found.is_none() && self.make_room(&mut inner, *tier, bytes)? {
+                if found.is_none() && self.make_space(&mut inner, *tier, bytes)? {
                     found = Some(*tier);
                 }
             }
@@ -68,12 +68,12 @@ impl Store {
             object: object.to_owned(),
             name: format!("{}-{number}", self.run),
             noted: Arc::default(),
-            rests: false,
+            is_suspended: false,
         }))
     }
 
     /// How many bytes must be freed for `bytes` more to fit.
-    fn lacking(&self, inner: &Inner, tier: usize, bytes: u64) -> u64 {
+    fn bytes_to_free(&self, inner: &Inner, tier: usize, bytes: u64) -> u64 {
         self.taken(inner, tier).saturating_add(bytes).saturating_sub(self.tiers[tier].quota_bytes)
     }
 
@@ -82,8 +82,8 @@ impl Store {
     }
 
     /// Evicts until `bytes` fit. Returns false, evicting nothing, if that is impossible.
-    fn make_room(&self, inner: &mut Inner, tier: usize, bytes: u64) -> Result<bool, EngineError> {
-        let lacking = self.lacking(inner, tier, bytes);
+    fn make_space(&self, inner: &mut Inner, tier: usize, bytes: u64) -> Result<bool, EngineError> {
+        let lacking = self.bytes_to_free(inner, tier, bytes);
         if bytes > self.tiers[tier].quota_bytes {
             return Ok(false);
         }
@@ -97,10 +97,10 @@ impl Store {
     }
 
     /// Chooses objects to evict to free `aim` bytes, and returns them with their total size.
-    fn choose(&self, inner: &Inner, tier: usize, aim: u64, most: usize) -> Result<(Vec<Object>, u64), EngineError> {
+    fn choose(&self, inner: &Inner, tier: usize, aim: u64, max: usize) -> Result<(Vec<Object>, u64), EngineError> {
         let (mut chosen, mut sum) = (Vec::new(), 0_u64);
-        for object in inner.index.evictable(&key(&self.tiers[tier]), CONSIDERED)? {
-            if sum >= aim || chosen.len() >= most {
+        for object in inner.index.evictable(&key(&self.tiers[tier]), EVICTION_CANDIDATES)? {
+            if sum >= aim || chosen.len() >= max {
                 break;
             }
             if !inner.open.contains_key(&object.id) && !is_loaded(inner, &object.id)? {
@@ -115,8 +115,9 @@ impl Store {
     /// shared files.
     pub(in crate::nodecache) fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError> {
         let mut inner = self.lock();
-        let bytes =
-            |held: Option<Held>| held.iter().flat_map(|held| &held.by_tier).map(|(_, bytes)| bytes).sum::<u64>();
+        let bytes = |held: Option<DatasetTotals>| {
+            held.iter().flat_map(|held| &held.by_tier).map(|(_, bytes)| bytes).sum::<u64>()
+        };
         if bytes(store::held(&inner, uid, Vec::new())?) > most_bytes {
             inner.discard_partial_files(self, uid)?;
         }
@@ -136,10 +137,10 @@ impl Store {
     }
 
     /// Whether a file fits below some tier's high watermark without eviction.
-    pub(in crate::nodecache) fn has_room(&self, bytes: u64) -> bool {
+    pub(in crate::nodecache) fn has_space(&self, bytes: u64) -> bool {
         let inner = self.lock();
         let fits = |tier: usize| self.taken(&inner, tier).saturating_add(bytes) <= self.tiers[tier].high_bytes();
-        (0..self.tiers.len()).any(|tier| !rests(&inner.tier_failure[tier]) && fits(tier))
+        (0..self.tiers.len()).any(|tier| !is_backing_off(&inner.tier_failure[tier]) && fits(tier))
     }
 
     /// Whether any tier is above its high watermark.
@@ -189,7 +190,7 @@ impl Reservation {
             object: file.object.clone(),
             name: file.file.clone(),
             noted: Arc::new(AtomicBool::new(true)),
-            rests: false,
+            is_suspended: false,
         }
     }
 
@@ -214,12 +215,12 @@ impl Reservation {
             file.set_len(self.bytes)?;
             Ok(file)
         };
-        create().map_err(|error| self.troubled("create cached file", &error))
+        create().map_err(|error| self.mark_tier_failed("create cached file", &error))
     }
 
     /// Marks the tier as failed after an error on this file.
-    pub(in crate::nodecache) fn troubled(&self, op: &'static str, error: &io::Error) -> EngineError {
-        self.store.troubled(self.tier, op, error)
+    pub(in crate::nodecache) fn mark_tier_failed(&self, op: &'static str, error: &io::Error) -> EngineError {
+        self.store.mark_tier_failed(self.tier, op, error)
     }
 
     /// Turns the finished file into an object, which takes over the reserved space. Does nothing if the object exists
@@ -238,7 +239,7 @@ impl Reservation {
         };
         if let Err(error) = write() {
             drop(inner);
-            return Err(self.troubled("store cached file", &error));
+            return Err(self.mark_tier_failed("store cached file", &error));
         }
         let object = Object { id: id.clone(), tier: key(tier), bytes: self.bytes };
         if inner.index.add(&object, digest, now())? {
@@ -264,7 +265,7 @@ impl Reservation {
     }
 
     /// Suspends the download, unless the file is no longer needed.
-    pub(in crate::nodecache) fn rest(mut self, file: Unfinished, from: Provenance) {
+    pub(in crate::nodecache) fn suspend(mut self, file: Unfinished, from: Provenance) {
         let mut inner = self.store.lock();
         let useful =
             inner.index.is_used(&self.object).and_then(|used| Ok(used && inner.index.tier_of(&self.object)?.is_none()));
@@ -272,14 +273,14 @@ impl Reservation {
         if useful.unwrap_or(false) {
             inner.suspend(&self.store, file, from, self.tier);
             drop(inner);
-            self.rests = true;
+            self.is_suspended = true;
         }
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        if self.rests {
+        if self.is_suspended {
             return;
         }
         let store = self.store.clone();

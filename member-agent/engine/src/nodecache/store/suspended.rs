@@ -125,7 +125,7 @@ impl Inner {
     pub(in crate::nodecache) fn suspended_bytes(&self) -> Vec<PartialBytes> {
         let of = |suspended: &Suspended| {
             let file = &suspended.file;
-            PartialBytes { object: file.object.clone(), tier: file.tier.clone(), bytes: file.bytes_there() }
+            PartialBytes { object: file.object.clone(), tier: file.tier.clone(), bytes: file.present_bytes() }
         };
         self.suspended.iter().map(of).collect()
     }

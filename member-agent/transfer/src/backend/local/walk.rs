@@ -15,11 +15,11 @@ use super::files::{Inner, mtime_of, tag_of};
 use crate::TransferError;
 use crate::backend::types::{Found, check_link};
 
-/// Sends every entry of the place; ends early when nobody receives any more.
+/// Sends every entry of the backend; stops if the receiver is dropped.
 pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<(), TransferError> {
     let root_metadata = || fs::metadata(&inner.root).map_err(|error| inner.failed("list", "", error));
     if let Some(name) = inner.single_file() {
-        let _ = found.blocking_send(look("list", &inner.name, &name, &inner.root, root_metadata()?)?);
+        let _ = found.blocking_send(stat_entry("list", &inner.name, &name, &inner.root, root_metadata()?)?);
         return Ok(());
     }
     // Directories that are still to be read: bounded by the directories of the tree, not by its files.
@@ -67,11 +67,11 @@ fn inspect(backend: &str, directory: &RelativePath, entry: &DirEntry) -> Result<
     let text = name.to_str().ok_or_else(|| refuse("its name is not UTF-8"))?;
     let path = directory.join(text).map_err(|error| refuse(&error.to_string()))?;
     let metadata = entry.metadata().map_err(|error| TransferError::io("list", backend, path.as_str(), error))?;
-    look("list", backend, &path, &entry.path(), metadata)
+    stat_entry("list", backend, &path, &entry.path(), metadata)
 }
 
 /// Converts one entry's metadata, rejecting anything that a dataset cannot hold.
-pub(super) fn look(
+pub(super) fn stat_entry(
     op: &'static str,
     backend: &str,
     path: &RelativePath,

@@ -7,7 +7,7 @@ use crate::TransferError;
 use crate::location::Location;
 
 /// The longest key of OSS, in bytes.
-const LONGEST_KEY: usize = 1023;
+const MAX_KEY: usize = 1023;
 
 /// A location's two parts.
 pub(super) struct Opened<'a> {
@@ -62,11 +62,11 @@ pub(super) fn endpoint_of(location: &Location, otherwise: Option<String>) -> Res
 /// Returns why a key is invalid for OSS and GCS, which limit its length and either list keys as XML or forbid line
 /// breaks. Allows for a directory's trailing slash.
 pub(super) fn refuses(key: &str) -> Option<&'static str> {
-    if key.len() >= LONGEST_KEY {
+    if key.len() >= MAX_KEY {
         return Some("with its prefix it is longer than the 1,022 bytes that this kind of store allows for a name");
     }
     if key.contains(char::is_control) {
-        return Some("this kind of store keeps no name that has a control character in it");
+        return Some("this kind of store does not allow a name that has a control character in it");
     }
-    key.starts_with('\\').then_some("this kind of store keeps no name that begins with a backslash")
+    key.starts_with('\\').then_some("this kind of store does not allow a name that begins with a backslash")
 }

@@ -43,13 +43,13 @@ pub(super) struct Client {
 }
 
 /// Maximum buffer preallocation, since the announced length is untrusted.
-const MOST_RESERVED: u64 = 64 << 20;
+const MAX_RESERVED: u64 = 64 << 20;
 /// The validity period of a request signature.
-const SIGNATURE_LIFE: Duration = Duration::from_secs(900);
+const SIGNATURE_LIFETIME: Duration = Duration::from_secs(900);
 /// Bytes that may sit in socket buffers, where their progress cannot be observed.
-const MOST_BUFFERED: u64 = 2 << 20;
+const MAX_BUFFERED: u64 = 2 << 20;
 /// The longest XML: a page of 1,000 keys of 1,024 bytes, each byte escaped, takes about 4 MiB.
-const MOST_XML: u64 = 16 << 20;
+const MAX_XML: u64 = 16 << 20;
 
 /// What is not escaped in the name of an object that is copied.
 const COPY_SOURCE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -99,12 +99,12 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn new(op: &'static str, path: &'a str, method: Method) -> Self {
         let (headers, body) = (Vec::new(), Bytes::new());
-        Self { op, path, method, headers, body, limit: REQUEST_LIMIT, needs_etag: false, most: MOST_XML }
+        Self { op, path, method, headers, body, limit: REQUEST_LIMIT, needs_etag: false, most: MAX_XML }
     }
 
     /// Sets the body and the signed headers.
     fn sending(self, headers: &[Header], body: Bytes) -> Self {
-        Self { headers: headers.to_vec(), limit: body_limit(MOST_BUFFERED.min(body.len() as u64)), body, ..self }
+        Self { headers: headers.to_vec(), limit: body_limit(MAX_BUFFERED.min(body.len() as u64)), body, ..self }
     }
 
     /// Sets the size limit and timeout for a response of `bytes`.
@@ -124,7 +124,7 @@ impl<'a> Signer<'a> {
         for (name, value) in self.headers.iter().filter(|(name, _)| name.starts_with("x-amz-")) {
             action.headers_mut().insert(*name, value.as_str());
         }
-        action.sign(SIGNATURE_LIFE)
+        action.sign(SIGNATURE_LIFETIME)
     }
 }
 
@@ -142,20 +142,20 @@ impl From<reqwest::Error> for TransportError {
     }
 }
 
-/// Sends a request and reads the whole response, limited to `most` bytes on success.
+/// Sends a request and reads the whole response, limited to `max` bytes on success.
 async fn exchange(
     request: reqwest::RequestBuilder,
-    most: u64,
+    max: u64,
     watchdog: &Watchdog,
 ) -> Result<(StatusCode, Reply), TransportError> {
     let mut response = request.send().await?;
     let (status, headers) = (response.status(), response.headers().clone());
     // Stream into one buffer; collecting frames first would double the memory.
-    let most = if status.is_success() { most } else { MOST_XML };
-    let expected = response.content_length().unwrap_or(0).min(MOST_RESERVED).min(most);
+    let max = if status.is_success() { max } else { MAX_XML };
+    let expected = response.content_length().unwrap_or(0).min(MAX_RESERVED).min(max);
     let mut body = BytesMut::with_capacity(usize::try_from(expected).unwrap_or(0));
     while let Some(frame) = response.chunk().await? {
-        if body.len() as u64 + frame.len() as u64 > most {
+        if body.len() as u64 + frame.len() as u64 > max {
             return Err(TransportError::TooLong);
         }
         body.extend_from_slice(&frame);
@@ -219,7 +219,7 @@ impl Client {
         self.credentials.as_ref()
     }
 
-    /// Sends a request until it succeeds, fails for good, or has been tried often enough.
+    /// Sends a request until it succeeds, fails permanently, or runs out of attempts.
     async fn send(&self, request: Request<'_>, sign: impl Fn(&Signer<'_>) -> Url) -> Result<Reply, TransferError> {
         retried(|| self.send_once(&request, &sign)).await
     }
@@ -497,15 +497,15 @@ impl Client {
         self.send(Request { limit, needs_etag: true, ..request }, |signer| self.signed_put(signer, key)).await.map(drop)
     }
 
-    /// Reads a whole object of at most `most` bytes with its headers. An ETag pins the version.
+    /// Reads a whole object of at most `max` bytes with its headers. An ETag pins the version.
     pub(super) async fn get_whole(
         &self,
         key: &str,
         path: &str,
         etag: Option<&str>,
-        most: u64,
+        max: u64,
     ) -> Result<(Reply, Bytes), TransferError> {
-        let mut request = Request::new("read", path, Method::GET).expecting(most);
+        let mut request = Request::new("read", path, Method::GET).expecting(max);
         request.headers.extend(etag.filter(|etag| !etag.is_empty()).map(|etag| ("if-match", etag.to_owned())));
         let sign = |signer: &Signer<'_>| signer.sign(signer.bucket.get_object(self.credentials(), key));
         let mut reply = self.send(request, sign).await?;
@@ -551,7 +551,7 @@ impl Client {
         self.send(request, |signer| self.signed_put(signer, key)).await
     }
 
-    /// Whether the store refuses bytes that do not have the checksum that is said: some take the header and give it back
+    /// Whether the store refuses bytes that do not have the declared checksum: some only echo the header
     /// unread. Written to `key` by one that does. A store that forbids the probe is not known to compare.
     pub(super) async fn refuses_wrong_sums(&self, key: &str) -> Result<bool, TransferError> {
         let body = Bytes::from_static(b"these bytes have another checksum");

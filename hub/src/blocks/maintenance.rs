@@ -2,7 +2,7 @@
 //!
 //! A version is referenced while its root appears anywhere in the store: in a dataset, home, cache, assignment or
 //! report. When a dataset changes, this hub fetches its missing blocks, so losing one hub loses no version. A periodic
-//! sweep deletes unreachable blocks untouched for [`KEEP`].
+//! sweep deletes unreachable blocks untouched for [`GRACE_PERIOD`].
 //!
 //! Invariants: a block reachable from a stored root is never deleted; a block confirmed to an agent as present stays
 //! for days ([`Blocks::incomplete`] touches it), which covers the report of its root in flight.
@@ -20,7 +20,7 @@ use super::{BlockError, Blocks};
 use crate::objects::{Objects, visit_all};
 
 /// Grace period for unreachable blocks: far longer than any source scan takes to be reported.
-pub const KEEP: Duration = Duration::from_secs(7 * 86_400);
+pub const GRACE_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// Interval between sweeps, each of which reads every block, and the delay before the first.
 const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(600);
@@ -33,7 +33,7 @@ const DIGITS: usize = 64;
 
 /// Why a sweep failed.
 #[derive(Debug, Error)]
-enum KeepError {
+enum SweepError {
     #[error("reading the store")]
     Store(#[from] StoreError),
     #[error("reading or removing blocks")]
@@ -48,28 +48,28 @@ fn roots_in(value: &[u8]) -> Vec<Root> {
 }
 
 /// Runs replication and garbage collection forever.
-pub async fn keep(blocks: Blocks, objects: Objects) {
-    let mut next_look = tokio::time::Instant::now() + FIRST_SWEEP_DELAY;
+pub async fn run_maintenance(blocks: Blocks, objects: Objects) {
+    let mut next_sweep = tokio::time::Instant::now() + FIRST_SWEEP_DELAY;
     loop {
-        let followed = tokio::time::timeout_at(next_look, follow(&blocks, &objects)).await;
+        let followed = tokio::time::timeout_at(next_sweep, follow(&blocks, &objects)).await;
         if let Ok(Err(error)) = followed {
             tracing::debug!(error = &error as &dyn std::error::Error, "watch on the versions of datasets failed");
             tokio::time::sleep(RETRY).await;
             continue;
         }
-        match collect_blocks(&blocks, &objects, KEEP).await {
+        match collect_blocks(&blocks, &objects, GRACE_PERIOD).await {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "removed blocks that no version references any more"),
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks");
             }
         }
-        next_look = tokio::time::Instant::now() + POLL_INTERVAL;
+        next_sweep = tokio::time::Instant::now() + POLL_INTERVAL;
     }
 }
 
 /// Watches datasets and fetches the missing blocks of new versions.
-async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), KeepError> {
+async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), SweepError> {
     let mut watch = objects.store.watch(&Dataset::INFO.prefix(), objects.store.revision()).await?;
     loop {
         for event in watch.next().await? {
@@ -86,7 +86,7 @@ async fn follow(blocks: &Blocks, objects: &Objects) -> Result<(), KeepError> {
 
 /// Fetches the missing blocks of all versions and deletes unreachable blocks untouched for `keep`. Returns the number
 /// deleted.
-async fn collect_blocks(blocks: &Blocks, objects: &Objects, keep: Duration) -> Result<usize, KeepError> {
+async fn collect_blocks(blocks: &Blocks, objects: &Objects, keep: Duration) -> Result<usize, SweepError> {
     let mut roots = HashSet::new();
     // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     fn age(directory: &Path) {
-        let long_ago = SystemTime::now() - 2 * KEEP;
+        let long_ago = SystemTime::now() - 2 * GRACE_PERIOD;
         for entry in fs::read_dir(directory).unwrap().flatten() {
             for file in fs::read_dir(entry.path()).unwrap().flatten() {
                 fs::File::open(file.path()).unwrap().set_modified(long_ago).unwrap();
@@ -157,10 +157,10 @@ mod tests {
         let (wanted, needed) = version(&blocks, 20, 100).await;
         let (asked_for, asked) = version(&blocks, 20, 5000).await;
         let (_, needless) = version(&blocks, 20, 9000).await;
-        assert_eq!(blocks.remove_all_but(vec![wanted], KEEP).await.unwrap(), 0, "all are young");
+        assert_eq!(blocks.remove_all_but(vec![wanted], GRACE_PERIOD).await.unwrap(), 0, "all are young");
         age(directory.path());
         assert_eq!(blocks.incomplete(vec![asked_for]).await.unwrap(), []);
-        let removed = blocks.remove_all_but(vec![wanted], KEEP).await.unwrap();
+        let removed = blocks.remove_all_but(vec![wanted], GRACE_PERIOD).await.unwrap();
         let only: Vec<_> = needless.iter().filter(|hash| !needed.contains(hash) && !asked.contains(hash)).collect();
         assert!(!only.is_empty());
         assert_eq!(removed, only.len());

@@ -13,7 +13,7 @@ use super::read::ReadError;
 
 /// An entry found by its pre-order index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ranked {
+pub struct IndexedEntry {
     /// The entry's path; the root for index 0.
     pub path: RelativePath,
     /// The pre-order index of the parent directory. The root is its own parent.
@@ -64,21 +64,21 @@ where
 ///
 /// # Errors
 /// If a block along the path is missing, invalid or misplaced.
-pub fn by_rank<N>(root: Root, rank: u64, nodes: &N) -> Result<Option<Ranked>, ReadError>
+pub fn by_preorder<N>(root: Root, preorder: u64, nodes: &N) -> Result<Option<IndexedEntry>, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
 {
-    if rank == 0 {
+    if preorder == 0 {
         let item = root_item(root, nodes)?;
-        return Ok(Some(Ranked { path: RelativePath::root(), parent: 0, item }));
+        return Ok(Some(IndexedEntry { path: RelativePath::root(), parent: 0, item }));
     }
     let (mut path, mut directory, mut hash) = (RelativePath::root(), 0, root.block());
     // One iteration per directory along the path; `join` bounds the depth.
     loop {
         let mut next = None;
         let mut failed = None;
-        each(nodes, &hash, directory, rank, &mut |at, entry| {
-            if rank < at + weight(&entry.item) {
+        each(nodes, &hash, directory, preorder, &mut |at, entry| {
+            if preorder < at + weight(&entry.item) {
                 match path.join(&entry.name) {
                     Ok(path) => next = Some((at, path, entry.item.clone())),
                     Err(error) => failed = Some(ReadError::Path(error)),
@@ -89,7 +89,9 @@ where
         match (failed, next) {
             (Some(error), _) => return Err(error),
             (None, None) => return Ok(None),
-            (None, Some((at, path, item))) if at == rank => return Ok(Some(Ranked { path, parent: directory, item })),
+            (None, Some((at, path, item))) if at == preorder => {
+                return Ok(Some(IndexedEntry { path, parent: directory, item }));
+            }
             (None, Some((at, below, Item::Directory { block, .. }))) => {
                 (path, directory, hash) = (below, at, block.hash)
             }
@@ -99,15 +101,15 @@ where
     }
 }
 
-/// Looks up `name` in the directory with pre-order index `rank`. Returns the entry and its index.
+/// Looks up `name` in the directory with pre-order index `preorder`. Returns the entry and its index.
 ///
 /// # Errors
-/// As [`by_rank`].
-pub fn child<N>(directory: &BlockRef, rank: u64, name: &str, nodes: &N) -> Result<Option<(u64, Item)>, ReadError>
+/// As [`by_preorder`].
+pub fn child<N>(directory: &BlockRef, preorder: u64, name: &str, nodes: &N) -> Result<Option<(u64, Item)>, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
 {
-    let (mut hash, mut level, mut at) = (directory.hash, None, rank + 1);
+    let (mut hash, mut level, mut at) = (directory.hash, None, preorder + 1);
     loop {
         match open(nodes, &hash, level)?.as_ref() {
             Node::Index { level: found, children } => {
@@ -128,17 +130,17 @@ where
     }
 }
 
-/// Visits the entries of the directory with pre-order index `rank`, each with its own index, starting at the first
+/// Visits the entries of the directory with pre-order index `preorder`, each with its own index, starting at the first
 /// whose subtree reaches `from`.
 ///
 /// # Errors
-/// As [`by_rank`].
-pub fn entries<N, V>(directory: &BlockRef, rank: u64, from: u64, nodes: &N, visit: &mut V) -> Result<(), ReadError>
+/// As [`by_preorder`].
+pub fn entries<N, V>(directory: &BlockRef, preorder: u64, from: u64, nodes: &N, visit: &mut V) -> Result<(), ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
     V: FnMut(u64, &PageEntry) -> ControlFlow<()>,
 {
-    each(nodes, &directory.hash, rank, from, visit)
+    each(nodes, &directory.hash, preorder, from, visit)
 }
 
 fn entries_of(block: &BlockRef) -> u64 {
@@ -220,21 +222,23 @@ mod tests {
             .collect::<Result<Vec<_>, _>>()
             .unwrap();
         let mut ranks = HashMap::from([(RelativePath::root(), 0)]);
-        for (rank, (path, entry)) in (1_u64..).zip(&walked) {
-            let found = by_rank(root, rank, &nodes).unwrap().unwrap();
+        for (preorder, (path, entry)) in (1_u64..).zip(&walked) {
+            let found = by_preorder(root, preorder, &nodes).unwrap().unwrap();
             assert_eq!((&found.path, &found.item.entry()), (path, entry));
-            ranks.insert(path.clone(), rank);
+            ranks.insert(path.clone(), preorder);
             let parent = path.parent().unwrap();
             assert_eq!(found.parent, ranks[&parent]);
-            let above = by_rank(root, found.parent, &nodes).unwrap().unwrap();
+            let above = by_preorder(root, found.parent, &nodes).unwrap().unwrap();
             let Item::Directory { block, .. } = above.item else { panic!("{parent:?} is a directory") };
             let (again, item) = child(&block, found.parent, path.name().unwrap(), &nodes).unwrap().unwrap();
-            assert_eq!((again, &item), (rank, &found.item));
+            assert_eq!((again, &item), (preorder, &found.item));
             assert_eq!(child(&block, found.parent, "\u{10ffff}", &nodes).unwrap(), None);
         }
-        assert_eq!(by_rank(root, walked.len() as u64 + 1, &nodes).unwrap(), None);
-        for (directory, rank) in &ranks {
-            let Item::Directory { block, .. } = by_rank(root, *rank, &nodes).unwrap().unwrap().item else { continue };
+        assert_eq!(by_preorder(root, walked.len() as u64 + 1, &nodes).unwrap(), None);
+        for (directory, preorder) in &ranks {
+            let Item::Directory { block, .. } = by_preorder(root, *preorder, &nodes).unwrap().unwrap().item else {
+                continue;
+            };
             let expected: Vec<u64> = walked
                 .iter()
                 .filter(|(path, _)| path.parent().as_ref() == Some(directory))
@@ -242,10 +246,10 @@ mod tests {
                 .collect();
             let mut listed = Vec::new();
             // One entry per call, like a reader that resumes after each.
-            let mut from = rank + 1;
+            let mut from = preorder + 1;
             loop {
                 let before = listed.len();
-                entries(&block, *rank, from, &nodes, &mut |at, entry| {
+                entries(&block, *preorder, from, &nodes, &mut |at, entry| {
                     listed.push(at);
                     from = at + weight(&entry.item);
                     ControlFlow::Break(())
@@ -296,9 +300,9 @@ mod tests {
         let (root, blocks) = build(&paths);
         assert!(blocks.len() > 5, "it has an index");
         let nodes = |hash: &BlockHash| -> Result<Arc<Node>, ReadError> { Ok(Arc::new(decode(&blocks[hash]).unwrap())) };
-        let last = by_rank(root, 6003, &nodes).unwrap().unwrap();
+        let last = by_preorder(root, 6003, &nodes).unwrap().unwrap();
         assert_eq!((last.path.as_str(), last.parent), ("z/last", 6002));
-        let many = by_rank(root, 1, &nodes).unwrap().unwrap();
+        let many = by_preorder(root, 1, &nodes).unwrap().unwrap();
         let Item::Directory { block, .. } = many.item else { panic!("it is a directory") };
         let mut count = 0;
         entries(&block, 1, 2, &nodes, &mut |at, entry| {

@@ -8,8 +8,8 @@ use fluvial_model::kinds::{
     Cluster, ClusterSpec, DataLoad, DataLoadSpec, DataMigrate, Dataset, DatasetSpec, DatasetStatus, Home, HomeState,
     Mount, OperationStatus, Storage, StorageSpec,
 };
-use fluvial_model::offer::operation::OperationOffer;
-use fluvial_model::offer::{CLUSTER_LABEL, Offer, SHARED_WITH};
+use fluvial_model::registration::operation::OperationRegistration;
+use fluvial_model::registration::{CLUSTER_LABEL, DatasetRegistration, SHARED_WITH};
 use fluvial_model::resource::Resource as _;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_client::AgentServiceClient;
@@ -29,11 +29,11 @@ impl Agent {
         Self(AgentServiceClient::new(hub.channel(Some(&cluster(name)))))
     }
 
-    /// Offers the dataset `team/NAME` of one bucket, and returns what the hub calls it.
+    /// Registers the dataset `team/NAME` of one bucket, and returns what the hub calls it.
     async fn offer(&mut self, name: &str, bucket: &str) -> Result<String, Status> {
         let mount = Mount { mount_point: format!("s3://{bucket}/"), path: "/".into(), ..Mount::default() };
         let spec = DatasetSpec { mounts: vec![mount], ..DatasetSpec::default() };
-        let offer = Offer {
+        let offer = DatasetRegistration {
             namespace: "team".into(),
             name: name.into(),
             labels: BTreeMap::new(),
@@ -45,7 +45,7 @@ impl Agent {
     }
 
     /// Registers an operation and returns its status; `None` until it is reconciled.
-    async fn operate(&mut self, offer: &OperationOffer) -> Result<Option<OperationStatus>, Status> {
+    async fn operate(&mut self, offer: &OperationRegistration) -> Result<Option<OperationStatus>, Status> {
         let offer = serde_json::to_vec(offer).unwrap().into();
         let state = self.0.offer_operation(v1::OperationOffering { offer }).await?.into_inner();
         Ok(serde_json::from_slice(&state.status).unwrap())
@@ -59,7 +59,7 @@ impl Agent {
     }
 }
 
-/// The clusters whose agents offer, and another one.
+/// The clusters whose agents register datasets, and another one.
 async fn clusters(hub: &TestHub) {
     for name in ["alpha", "beta", "gamma"] {
         let cluster = Cluster::new("", name, ClusterSpec::default());
@@ -163,7 +163,7 @@ async fn an_offer_is_checked_like_any_dataset() {
         assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
         assert!(refused.message().contains(expected), "{refused}");
     }
-    let offer = Offer { namespace: "a/b".into(), name: "set".into(), ..Offer::default() };
+    let offer = DatasetRegistration { namespace: "a/b".into(), name: "set".into(), ..DatasetRegistration::default() };
     let offer = serde_json::to_vec(&offer).unwrap().into();
     let refused = agent.0.offer(v1::Offering { offer }).await.unwrap_err();
     assert!(refused.message().contains("metadata.namespace"), "{refused}");
@@ -178,7 +178,7 @@ async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     alpha.offer("set", "one").await.unwrap();
     let mut load = DataLoad::new("team", "load", DataLoadSpec::default());
     load.metadata.uid = "one".to_owned();
-    let mut offer = OperationOffer::new(&load, "set").unwrap();
+    let mut offer = OperationRegistration::new(&load, "set").unwrap();
     let found = async || {
         let found = hub.hub.objects().get::<DataLoad>("team", &offer.name, Consistency::Linearizable).await.unwrap();
         found.map(|stored| stored.object)
@@ -215,13 +215,13 @@ async fn registered_load_is_created_once_and_deleted_on_deregistration() {
 }
 
 /// A migration of the cluster's own dataset into a Storage.
-fn migration(to: &str) -> OperationOffer {
+fn migration(to: &str) -> OperationRegistration {
     let from =
         DataEnd { dataset: Some(DatasetRef { name: "set".into(), ..DatasetRef::default() }), ..DataEnd::default() };
     let to = DataEnd { storage: Some(StorageRef { name: to.into() }), ..DataEnd::default() };
     let mut own = DataMigrate::new("team", "away", DataMigrateSpec { from, to, ..DataMigrateSpec::default() });
     own.metadata.uid = "one".to_owned();
-    OperationOffer::new(&own, "set").unwrap()
+    OperationRegistration::new(&own, "set").unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -236,11 +236,11 @@ async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
         hub.put(&storage.key(), serde_json::to_vec(&storage).unwrap()).await;
     }
     let refused = alpha.operate(&migration("own")).await.unwrap_err();
-    assert!(refused.message().contains("is not of this cluster"), "{refused}");
+    assert!(refused.message().contains("does not belong to this cluster"), "{refused}");
     alpha.offer("set", "one").await.unwrap();
     let refused = beta.operate(&migration("open")).await.unwrap_err();
     assert!(
-        refused.code() == Code::FailedPrecondition && refused.message().contains("not of this cluster"),
+        refused.code() == Code::FailedPrecondition && refused.message().contains("does not belong to this cluster"),
         "{refused}"
     );
     for nowhere in ["closed", "none"] {

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use fluvial_model::manifest::RelativePath;
 use futures::StreamExt as _;
 
-use super::access_order::{Access, Order};
+use super::access_order::{Access, AccessOrder};
 use super::config::PART_BYTES;
 use super::fill::{Download, begin};
 use super::origin::DatasetVersion;
@@ -26,10 +26,10 @@ pub(super) const PARTS: u32 = 16;
 
 /// Writes the orders that have changed.
 pub(super) fn write(shared: &Shared) -> Result<(), EngineError> {
-    let of = |(uid, order): (&String, &mut Order)| Some((uid.clone(), order.write()?));
+    let of = |(uid, order): (&String, &mut AccessOrder)| Some((uid.clone(), order.write()?));
     let changed: Vec<(String, String)> = shared.orders.all().iter_mut().filter_map(of).collect();
     for (uid, text) in changed {
-        shared.store.lock().index.keep_order(&uid, &text)?;
+        shared.store.lock().index.store_order(&uid, &text)?;
     }
     Ok(())
 }
@@ -49,7 +49,7 @@ pub(super) fn opened(shared: &Arc<Shared>, uid: &str, path: &str, missing: bool)
 
 /// Prefetches a dataset's whole order.
 pub(super) fn everything(shared: &Arc<Shared>, uid: &str) {
-    let all = shared.orders.all().get_mut(uid).map(Order::everything).unwrap_or_default();
+    let all = shared.orders.all().get_mut(uid).map(AccessOrder::everything).unwrap_or_default();
     fetch(shared, uid, all);
 }
 
@@ -91,7 +91,7 @@ async fn one(shared: &Arc<Shared>, uid: &str, access: &Access) -> Result<(), Eng
     let Ok(root) = root.parse() else { return Ok(()) };
     let (file, None) = file else { return Ok(()) };
     let size = file.bytes;
-    if !shared.store.has_room(size) {
+    if !shared.store.has_space(size) {
         return Ok(());
     }
     let mounts = shared.mounts_of(uid)?;
@@ -106,11 +106,11 @@ async fn one(shared: &Arc<Shared>, uid: &str, access: &Access) -> Result<(), Eng
         let mut at = u64::from(*from) * PART_BYTES;
         let end = (u64::from(*to) * PART_BYTES).min(size);
         while at < end {
-            let length = (end - at).min(u64::from(shared.replayed / 2).max(1) * PART_BYTES);
+            let length = (end - at).min(u64::from(shared.prefetched / 2).max(1) * PART_BYTES);
             let parts = u32::try_from(length.div_ceil(PART_BYTES)).unwrap_or(1);
-            let permit = shared.replays.acquire_many(parts).await;
+            let permit = shared.pattern_prefetches.acquire_many(parts).await;
             let _permit = permit.map_err(|_| EngineError::Stopped { op: "replay" })?;
-            partial.fill_ahead(at, length).await?;
+            partial.prefetch_range(at, length).await?;
             at += length;
         }
     }

@@ -1,4 +1,4 @@
-//! ① Registers datasets from member clusters' API servers ("offers") under free names, and deregisters them.
+//! ① Registers datasets from member clusters' API servers under free names, and deregisters them.
 //!
 //! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset it
 //! did not register, whatever its name; replicas of record survive deregistration.
@@ -12,14 +12,16 @@ use std::collections::BTreeSet;
 use fluvial_model::field::Path;
 use fluvial_model::kinds::{Dataset, Namespace};
 use fluvial_model::names::NameRule;
-use fluvial_model::offer::operation::prefix as operations_prefix;
-use fluvial_model::offer::{CLUSTER_LABEL, Offer, Taken, offer_key, offers_prefix};
+use fluvial_model::registration::operation::prefix as operations_prefix;
+use fluvial_model::registration::{
+    CLUSTER_LABEL, DatasetRegistration, RegistrationRecord, registration_key, registrations_prefix,
+};
 use fluvial_model::resource::{Kind, Resource};
 use fluvial_model::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
 use fluvial_raft::Consistency;
 
 use crate::api::defaults;
-use crate::api::delete::{How, Preconditions, delete_object};
+use crate::api::delete::{Deletion, Preconditions, delete_object};
 use crate::api::write::MAX_ATTEMPTS;
 use crate::clock::{SharedClock, begin};
 use crate::objects::{Objects, Stored, visit_all};
@@ -32,51 +34,58 @@ const DATASET: Kind = Kind::of::<Dataset>();
 pub(crate) type Names = BTreeSet<(String, String)>;
 
 /// The registrations of one cluster.
-pub(crate) struct Offers<'a> {
+pub(crate) struct Registrar<'a> {
     pub(crate) objects: &'a Objects,
     pub(crate) clock: &'a SharedClock,
     pub(crate) cluster: &'a str,
 }
 
 /// Decodes a registration record.
-fn read(record: &KeyValue) -> Option<Taken> {
+fn read(record: &KeyValue) -> Option<RegistrationRecord> {
     serde_json::from_slice(&record.value).ok()
 }
 
-impl Offers<'_> {
-    /// Creates or updates the hub's Dataset for an offer.
+impl Registrar<'_> {
+    /// Creates or updates the hub's Dataset for a registration.
     ///
     /// # Errors
     /// If the Dataset is rejected, or both candidate names are taken.
-    pub(crate) async fn take(&self, offer: &Offer) -> Result<Taken, ApiError> {
-        let mut dataset = Dataset::new(&offer.namespace, &offer.name, offer.spec(self.cluster));
-        dataset.metadata.labels = offer.labels(self.cluster);
-        offer.annotate(&mut dataset.metadata.annotations);
+    pub(crate) async fn take(&self, registration: &DatasetRegistration) -> Result<RegistrationRecord, ApiError> {
+        let mut dataset = Dataset::new(&registration.namespace, &registration.name, registration.spec(self.cluster));
+        dataset.metadata.labels = registration.labels(self.cluster);
+        registration.annotate(&mut dataset.metadata.annotations);
         valid(&dataset, None)?;
         for _ in 0..MAX_ATTEMPTS {
-            let taken = match self.taken(offer).await? {
-                (record, Some(there)) => self.change(record, there, offer, &dataset).await?,
-                (record, None) => self.make(record, offer, dataset.clone()).await?,
+            let taken = match self.find_record(registration).await? {
+                (record, Some(existing)) => self.change(record, existing, registration, &dataset).await?,
+                (record, None) => self.make(record, registration, dataset.clone()).await?,
             };
             if let Some(taken) = taken {
                 return Ok(taken);
             }
         }
         let message = format!("the object changed {MAX_ATTEMPTS} times during this update; try again");
-        Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, &offer.name), message })
+        Err(ApiError::Conflict { subject: Subject::new(&Dataset::INFO, &registration.name), message })
     }
 
-    /// An offer's registration record and its Dataset, if that still exists.
-    async fn taken(&self, offer: &Offer) -> Result<(Option<KeyValue>, Option<(Taken, Stored<Dataset>)>), ApiError> {
-        let key = offer_key(self.cluster, &offer.namespace, &offer.name);
+    /// A registration's record and its Dataset, if that still exists.
+    async fn find_record(
+        &self,
+        registration: &DatasetRegistration,
+    ) -> Result<(Option<KeyValue>, Option<(RegistrationRecord, Stored<Dataset>)>), ApiError> {
+        let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
         let Some(taken) = record.as_ref().and_then(read) else { return Ok((record, None)) };
-        let there = self.made(&offer.namespace, &taken).await?;
-        Ok((record, there.map(|there| (taken, there))))
+        let existing = self.read_registered(&registration.namespace, &taken).await?;
+        Ok((record, existing.map(|existing| (taken, existing))))
     }
 
     /// Reads the registered object, ignoring one with the same name but another uid.
-    async fn made<R: Resource>(&self, namespace: &str, taken: &Taken) -> Result<Option<Stored<R>>, ApiError> {
+    async fn read_registered<R: Resource>(
+        &self,
+        namespace: &str,
+        taken: &RegistrationRecord,
+    ) -> Result<Option<Stored<R>>, ApiError> {
         let found = self.objects.get::<R>(namespace, &taken.name, Consistency::Linearizable).await?;
         Ok(found.filter(|found| found.object.meta().uid == taken.uid))
     }
@@ -85,24 +94,24 @@ impl Offers<'_> {
     async fn change(
         &self,
         record: Option<KeyValue>,
-        (taken, Stored { object: mut there, revision }): (Taken, Stored<Dataset>),
-        offer: &Offer,
-        wanted: &Dataset,
-    ) -> Result<Option<Taken>, ApiError> {
-        let before = there.clone();
+        (taken, Stored { object: mut existing, revision }): (RegistrationRecord, Stored<Dataset>),
+        registration: &DatasetRegistration,
+        desired: &Dataset,
+    ) -> Result<Option<RegistrationRecord>, ApiError> {
+        let before = existing.clone();
         // Each new generation triggers a rescan, so a change of runtimes must not bump it.
-        there.spec.runtimes.clone_from(&wanted.spec.runtimes);
-        if there.spec != wanted.spec {
-            there.spec = wanted.spec.clone();
-            there.metadata.generation += 1;
+        existing.spec.runtimes.clone_from(&desired.spec.runtimes);
+        if existing.spec != desired.spec {
+            existing.spec = desired.spec.clone();
+            existing.metadata.generation += 1;
         }
         // Keep labels added on the hub.
-        there.metadata.labels.extend(wanted.metadata.labels.clone());
-        offer.annotate(&mut there.metadata.annotations);
-        if there == before {
+        existing.metadata.labels.extend(desired.metadata.labels.clone());
+        registration.annotate(&mut existing.metadata.annotations);
+        if existing == before {
             return Ok(Some(taken));
         }
-        let mut txn = Txn::replace(there.key(), revision, self.objects.encode(&there)?);
+        let mut txn = Txn::replace(existing.key(), revision, self.objects.encode(&existing)?);
         txn.compares.extend(record.map(|kv| Compare::UnchangedSince { key: kv.key, revision: kv.mod_revision }));
         let done = self.objects.store.txn(txn).await?;
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(taken))
@@ -112,14 +121,14 @@ impl Offers<'_> {
     async fn make(
         &self,
         record: Option<KeyValue>,
-        offer: &Offer,
+        registration: &DatasetRegistration,
         mut dataset: Dataset,
-    ) -> Result<Option<Taken>, ApiError> {
-        let namespace = self.namespace(&offer.namespace).await?;
-        let names = offer.names(self.cluster);
+    ) -> Result<Option<RegistrationRecord>, ApiError> {
+        let namespace = self.namespace(&registration.namespace).await?;
+        let names = registration.names(self.cluster);
         let mut free = None;
         for name in &names {
-            if self.objects.get::<Dataset>(&offer.namespace, name, Consistency::Linearizable).await?.is_none() {
+            if self.objects.get::<Dataset>(&registration.namespace, name, Consistency::Linearizable).await?.is_none() {
                 free = Some(name.clone());
                 break;
             }
@@ -129,14 +138,14 @@ impl Offers<'_> {
         };
         dataset.metadata.name.clone_from(&name);
         begin(&mut dataset.metadata, self.clock.now());
-        let taken = Taken { name, uid: dataset.metadata.uid.clone() };
-        let key = offer_key(self.cluster, &offer.namespace, &offer.name);
+        let taken = RegistrationRecord { name, uid: dataset.metadata.uid.clone() };
+        let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         let unchanged = match record {
             Some(kv) => Compare::UnchangedSince { key: key.clone(), revision: kv.mod_revision },
             None => Compare::Absent { key: key.clone() },
         };
         let mut txn = Txn::create(dataset.key(), self.objects.encode(&dataset)?);
-        let counted = quota::admit(self.objects, &Dataset::INFO, &offer.namespace, &taken.name).await?;
+        let counted = quota::admit(self.objects, &Dataset::INFO, &registration.namespace, &taken.name).await?;
         txn.compares.extend([unchanged, namespace].into_iter().chain(counted.0));
         txn.ops.push(Op::Put { key, value: serde_json::to_vec(&taken).map_err(no_json)? });
         txn.ops.extend(counted.1);
@@ -168,7 +177,7 @@ impl Offers<'_> {
     ///
     /// # Errors
     /// A store error.
-    pub(crate) async fn keep(&self, datasets: &Names, operations: &Names) -> Result<u64, ApiError> {
+    pub(crate) async fn retain(&self, datasets: &Names, operations: &Names) -> Result<u64, ApiError> {
         let mut let_go = 0;
         for (record, namespace) in self.gone(&operations_prefix(self.cluster), operations).await? {
             if let Ok(taken) = serde_json::from_slice(&record.value) {
@@ -177,9 +186,9 @@ impl Offers<'_> {
             self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
             let_go += 1;
         }
-        for (record, namespace) in self.gone(&offers_prefix(self.cluster), datasets).await? {
+        for (record, namespace) in self.gone(&registrations_prefix(self.cluster), datasets).await? {
             if let Some(taken) = read(&record) {
-                self.let_go(&namespace, &taken).await?;
+                self.deregister(&namespace, &taken).await?;
             }
             self.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
             let_go += 1;
@@ -203,15 +212,17 @@ impl Offers<'_> {
     }
 
     /// Deletes a registered Dataset, or detaches it from its cluster if it has homes.
-    async fn let_go(&self, namespace: &str, taken: &Taken) -> Result<(), ApiError> {
-        let Taken { name, uid } = taken;
+    async fn deregister(&self, namespace: &str, taken: &RegistrationRecord) -> Result<(), ApiError> {
+        let RegistrationRecord { name, uid } = taken;
         for _ in 0..MAX_ATTEMPTS {
-            let Some(Stored { object: mut dataset, revision }) = self.made::<Dataset>(namespace, taken).await? else {
+            let Some(Stored { object: mut dataset, revision }) =
+                self.read_registered::<Dataset>(namespace, taken).await?
+            else {
                 return Ok(());
             };
             if dataset.status.as_ref().is_none_or(|status| status.homes.is_empty()) {
                 let this = Preconditions { uid: Some(uid.clone()), resource_version: Some(revision.to_string()) };
-                let how = How { preconditions: this, ..How::default() };
+                let how = Deletion { preconditions: this, ..Deletion::default() };
                 match delete_object(self.objects, self.clock.now(), &DATASET, namespace, name, &how).await {
                     Err(ApiError::Conflict { .. }) => continue,
                     Err(ApiError::NotFound(_)) | Ok(_) => return Ok(()),

@@ -9,7 +9,7 @@ use fluvial_raft::Store;
 use tokio::time::Instant;
 
 /// Flush interval.
-const EVERY: Duration = Duration::from_secs(1);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of the final flush at shutdown.
 const LAST: Duration = Duration::from_secs(2);
 /// Callers with a certificate: a burst, then two records a second.
@@ -58,13 +58,13 @@ struct State {
 
 /// The audit buffer for denials, failures and Secret reads, shared between clones.
 #[derive(Clone)]
-pub struct Notes {
+pub struct AuditBuffer {
     store: Arc<dyn Store>,
     state: Arc<Mutex<State>>,
 }
 
-impl Notes {
-    /// Creates a buffer for the audit log of `store`. Nothing is written before [`Notes::run`].
+impl AuditBuffer {
+    /// Creates a buffer for the audit log of `store`. Nothing is written before [`AuditBuffer::run`].
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
         let state = State {
@@ -87,7 +87,7 @@ impl Notes {
     /// Flushes periodically, forever.
     pub async fn run(self) {
         loop {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(FLUSH_INTERVAL).await;
             let due = self.due();
             self.write(due).await;
         }
@@ -97,7 +97,7 @@ impl Notes {
     pub async fn finish(&self) {
         let rest = self.state().waiting.take(usize::MAX, usize::MAX);
         if tokio::time::timeout(LAST, self.write(rest)).await.is_err() {
-            tracing::warn!("the last audit log notes were not written in time");
+            tracing::warn!("the last audit entries were not written in time");
         }
     }
 
@@ -143,7 +143,7 @@ mod tests {
         // A day-long flood at the maximum allowed rate.
         let (mut written, mut now) = (0, start);
         for _ in 0..24 * 3600 {
-            now += EVERY;
+            now += FLUSH_INTERVAL;
             let left = budget.left(now);
             budget.spend(left, now);
             written += left;

@@ -7,43 +7,43 @@ use fluvial_model::kinds::{
     BackupRepository, DataBackup, DataLoad, DataMigrate, Dataset, OperationKind, OperationPhase, Storage,
 };
 use fluvial_model::meta::ObjectMeta;
-use fluvial_model::offer::operation::{Offered, OperationOffer, RegisteredOperation, Target, key};
-use fluvial_model::offer::{SHARED_WITH, Taken, cluster_of, is_shared_with};
+use fluvial_model::registration::operation::{HubOperation, OperationRegistration, RegisteredOperation, Target, key};
+use fluvial_model::registration::{RegistrationRecord, SHARED_WITH, cluster_of, is_shared_with};
 use fluvial_model::resource::{Kind, Resource};
 use fluvial_model::store::{Compare, Op, Txn};
 use fluvial_raft::Consistency;
 use serde_json::Value;
 
-use super::{Offers, no_json, valid};
+use super::{Registrar, no_json, valid};
 use crate::admission;
-use crate::api::delete::{How, Preconditions, delete_object};
+use crate::api::delete::{Deletion, Preconditions, delete_object};
 use crate::api::write::{MAX_ATTEMPTS, refused};
 use crate::clock::begin;
 use crate::objects::Stored;
 use crate::quota;
 use crate::status::{ApiError, Subject};
 
-impl Offers<'_> {
-    /// Creates or updates the hub's operation for an offer and returns its status.
+impl Registrar<'_> {
+    /// Creates or updates the hub's operation for a registration and returns its status.
     ///
     /// # Errors
     /// If the object is rejected, its name is taken, or the cluster is not authorized.
-    pub(crate) async fn take_operation(&self, offer: &OperationOffer) -> Result<Value, ApiError> {
-        match offer.kind {
-            OperationKind::DataLoad => Box::pin(self.operate::<DataLoad>(offer)).await,
-            OperationKind::DataMigrate => Box::pin(self.operate::<DataMigrate>(offer)).await,
-            OperationKind::DataBackup => Box::pin(self.operate::<DataBackup>(offer)).await,
+    pub(crate) async fn take_operation(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
+        match registration.kind {
+            OperationKind::DataLoad => Box::pin(self.operate::<DataLoad>(registration)).await,
+            OperationKind::DataMigrate => Box::pin(self.operate::<DataMigrate>(registration)).await,
+            OperationKind::DataBackup => Box::pin(self.operate::<DataBackup>(registration)).await,
             OperationKind::DataProcess => {
                 Err(ApiError::BadRequest("a cluster runs its DataProcesses itself".to_owned()))
             }
         }
     }
 
-    async fn operate<O: Offered>(&self, offer: &OperationOffer) -> Result<Value, ApiError> {
-        let wanted = || -> Result<O, ApiError> {
-            offer.object(self.cluster).map_err(|error| ApiError::BadRequest(error.to_string()))
+    async fn operate<O: HubOperation>(&self, registration: &OperationRegistration) -> Result<Value, ApiError> {
+        let desired = || -> Result<O, ApiError> {
+            registration.object(self.cluster).map_err(|error| ApiError::BadRequest(error.to_string()))
         };
-        let (key, offered) = (key(self.cluster, &offer.namespace, &offer.name), offer.digest());
+        let (key, offered) = (key(self.cluster, &registration.namespace, &registration.name), registration.digest());
         for _ in 0..MAX_ATTEMPTS {
             let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
             let known = record.and_then(|record| {
@@ -51,20 +51,22 @@ impl Offers<'_> {
                 Some((taken, record.mod_revision))
             });
             let Some((taken, known_at)) = known else {
-                let wanted = wanted()?;
-                valid(&wanted, None)?;
-                self.permit(&wanted).await?;
-                self.make_operation(&key, wanted, &offered).await?;
+                let desired = desired()?;
+                valid(&desired, None)?;
+                self.permit(&desired).await?;
+                self.make_operation(&key, desired, &offered).await?;
                 continue;
             };
-            let Some(Stored { object: there, revision }) = self.made::<O>(&offer.namespace, &taken.taken).await? else {
+            let Some(Stored { object: existing, revision }) =
+                self.read_registered::<O>(&registration.namespace, &taken.taken).await?
+            else {
                 return Ok(deleted());
             };
             if taken.offered == offered {
-                return status_of(&there);
+                return status_of(&existing);
             }
-            let next = with_spec_of(&there, &wanted()?)?;
-            valid(&next, Some(&there))?;
+            let next = with_spec_of(&existing, &desired()?)?;
+            valid(&next, Some(&existing))?;
             let mut txn = Txn::replace(next.key(), revision, self.objects.encode(&next)?);
             txn.compares.push(Compare::UnchangedSince { key: key.clone(), revision: known_at });
             let taken = RegisteredOperation { offered: offered.clone(), ..taken };
@@ -72,20 +74,21 @@ impl Offers<'_> {
             self.objects.store.txn(txn).await?;
         }
         let message = format!("the object changed {MAX_ATTEMPTS} times during this update; try again");
-        Err(ApiError::Conflict { subject: Subject::new(&O::INFO, &offer.name), message })
+        Err(ApiError::Conflict { subject: Subject::new(&O::INFO, &registration.name), message })
     }
 
     /// Denies writing operations on datasets that are not the cluster's own, or to targets not shared with it.
-    async fn permit<O: Offered>(&self, wanted: &O) -> Result<(), ApiError> {
+    async fn permit<O: HubOperation>(&self, desired: &O) -> Result<(), ApiError> {
         let refused = |message: String| {
-            let subject = Some(Subject::new(&O::INFO, &wanted.meta().name));
+            let subject = Some(Subject::new(&O::INFO, &desired.meta().name));
             ApiError::Forbidden { subject, message }
         };
-        let Some(target) = wanted.writes_to().map_err(|why| refused(why.to_owned()))? else { return Ok(()) };
-        let (namespace, name) = wanted.dataset_of();
+        let Some(target) = desired.writes_to().map_err(|why| refused(why.to_owned()))? else { return Ok(()) };
+        let (namespace, name) = desired.dataset_of();
         let dataset = self.objects.get::<Dataset>(namespace, name, Consistency::Linearizable).await?;
         if dataset.is_none_or(|dataset| cluster_of(&dataset.object) != Some(self.cluster)) {
-            let message = format!("dataset {namespace}/{name} is not of this cluster: have that done on the hub");
+            let message =
+                format!("dataset {namespace}/{name} does not belong to this cluster: create the operation on the hub");
             return Err(refused(message));
         }
         let (kind, name, open) = match target {
@@ -116,24 +119,29 @@ impl Offers<'_> {
     }
 
     /// Creates the operation. A conflict is left to the caller's retry.
-    async fn make_operation<O: Offered>(&self, key: &str, mut operation: O, offered: &str) -> Result<(), ApiError> {
+    async fn make_operation<O: HubOperation>(
+        &self,
+        key: &str,
+        mut operation: O,
+        offered: &str,
+    ) -> Result<(), ApiError> {
         begin(operation.meta_mut(), self.clock.now());
         let ObjectMeta { namespace, name, uid, .. } = &operation.meta().clone();
         if self.objects.get::<O>(namespace, name, Consistency::Linearizable).await?.is_some() {
             return Err(ApiError::AlreadyExists(Subject::new(&O::INFO, name)));
         }
-        let there = self.namespace(namespace).await?;
+        let existing = self.namespace(namespace).await?;
         let mut object = operation.to_value().map_err(no_json)?;
         admission::complete(&O::INFO, &mut object, None);
         let admitted = admission::check_create(self.objects, &O::INFO, &object).await;
         let admitted = admitted.map_err(|error| refused(Subject::new(&O::INFO, name), error))?;
         let operation = O::from_value(&object).map_err(|error| ApiError::BadRequest(error.to_string()))?;
         let counted = quota::admit(self.objects, &O::INFO, namespace, name).await?;
-        let taken = Taken { name: name.clone(), uid: uid.clone() };
+        let taken = RegistrationRecord { name: name.clone(), uid: uid.clone() };
         let taken = RegisteredOperation { taken, kind: O::KIND, offered: offered.to_owned() };
         let mut txn = Txn::create(operation.key(), self.objects.encode(&operation)?);
         let first = Compare::Absent { key: key.to_owned() };
-        txn.compares.extend([first, there].into_iter().chain(admitted.compares).chain(counted.0));
+        txn.compares.extend([first, existing].into_iter().chain(admitted.compares).chain(counted.0));
         txn.ops.push(Op::Put { key: key.to_owned(), value: serde_json::to_vec(&taken).map_err(no_json)? });
         txn.ops.extend(admitted.ops.into_iter().chain(counted.1));
         self.objects.store.txn(txn).await?;
@@ -150,12 +158,12 @@ impl Offers<'_> {
         }
     }
 
-    async fn end<O: Offered>(&self, namespace: &str, taken: &Taken) -> Result<(), ApiError> {
-        if self.made::<O>(namespace, taken).await?.is_none() {
+    async fn end<O: HubOperation>(&self, namespace: &str, taken: &RegistrationRecord) -> Result<(), ApiError> {
+        if self.read_registered::<O>(namespace, taken).await?.is_none() {
             return Ok(());
         }
         let this = Preconditions { uid: Some(taken.uid.clone()), resource_version: None };
-        let how = How { preconditions: this, ..How::default() };
+        let how = Deletion { preconditions: this, ..Deletion::default() };
         match delete_object(self.objects, self.clock.now(), &Kind::of::<O>(), namespace, &taken.name, &how).await {
             Ok(_) | Err(ApiError::NotFound(_)) => Ok(()),
             Err(error) => Err(error),
@@ -163,14 +171,14 @@ impl Offers<'_> {
     }
 }
 
-fn status_of<O: Offered>(operation: &O) -> Result<Value, ApiError> {
+fn status_of<O: HubOperation>(operation: &O) -> Result<Value, ApiError> {
     Ok(operation.to_value().map_err(no_json)?["status"].take())
 }
 
 /// The stored operation with the desired spec.
-fn with_spec_of<O: Offered>(there: &O, wanted: &O) -> Result<O, ApiError> {
-    let mut next = there.to_value().map_err(no_json)?;
-    next["spec"] = wanted.to_value().map_err(no_json)?["spec"].take();
+fn with_spec_of<O: HubOperation>(existing: &O, desired: &O) -> Result<O, ApiError> {
+    let mut next = existing.to_value().map_err(no_json)?;
+    next["spec"] = desired.to_value().map_err(no_json)?["spec"].take();
     let mut next = O::from_value(&next).map_err(|error| ApiError::BadRequest(error.to_string()))?;
     next.meta_mut().generation += 1;
     Ok(next)

@@ -1,4 +1,4 @@
-//! ① Dataset registration (offers): how the hub names and imports Datasets from a member cluster's API server.
+//! ① Dataset registration: how the hub names and imports Datasets from a member cluster's API server.
 //! Operations are handled in [`operation`].
 //!
 //! Invariants: a registered dataset is read only by its cluster, with that cluster's secrets, which never leave it; a
@@ -25,25 +25,25 @@ const FORWARDED: [&str; 3] = ["fluvial.io/rescan-every", "fluvial.io/rescan-requ
 /// Lists those that the hub's Dataset has from its cluster, so that they go when the cluster drops them.
 const FORWARDED_KEYS: &str = "fluvial.io/cluster-annotations";
 /// The key prefix of dataset registration records.
-const OFFERS: &str = "/offers/";
+const REGISTRATIONS: &str = "/offers/";
 /// Hex digits of the hash that ends a shortened name. With 8, the chance of a collision among 10,000 names is about 1%.
 const DIGEST: usize = 8;
 
 /// The key prefix of one cluster's dataset registrations.
 #[must_use]
-pub fn offers_prefix(cluster: &str) -> String {
-    format!("{OFFERS}{cluster}/")
+pub fn registrations_prefix(cluster: &str) -> String {
+    format!("{REGISTRATIONS}{cluster}/")
 }
 
 /// The key of one dataset registration.
 #[must_use]
-pub fn offer_key(cluster: &str, namespace: &str, name: &str) -> String {
-    format!("{OFFERS}{cluster}/{namespace}/{name}")
+pub fn registration_key(cluster: &str, namespace: &str, name: &str) -> String {
+    format!("{REGISTRATIONS}{cluster}/{namespace}/{name}")
 }
 
 /// A Dataset that a cluster registers with the hub.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Offer {
+pub struct DatasetRegistration {
     pub namespace: String,
     pub name: String,
     #[serde(default)]
@@ -57,14 +57,14 @@ pub struct Offer {
 
 /// The hub's Dataset that was created for a registration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Taken {
+pub struct RegistrationRecord {
     /// The name on the hub. The namespace is the same as in the cluster.
     pub name: String,
     pub uid: String,
 }
 
-impl Offer {
-    /// The offer of the Dataset with this metadata.
+impl DatasetRegistration {
+    /// The registration of the Dataset with this metadata.
     #[must_use]
     pub fn new(meta: &ObjectMeta, spec: DatasetSpec) -> Self {
         let mut annotations = meta.annotations.clone();
@@ -156,7 +156,7 @@ mod tests {
     use crate::kinds::Mount;
     use crate::uri::Uri;
 
-    fn offer(name: &str) -> Offer {
+    fn offer(name: &str) -> DatasetRegistration {
         let option = EncryptOption { name: "secret_access_key".into(), ..EncryptOption::default() };
         let mount = |point: &str| Mount {
             mount_point: point.into(),
@@ -165,7 +165,7 @@ mod tests {
         };
         let mounts = vec![mount("local:///data"), mount("s3://bucket/")];
         let spec = DatasetSpec { mounts, shared_encrypt_options: vec![option.clone()], ..DatasetSpec::default() };
-        Offer { namespace: "n".into(), name: name.into(), spec, ..Offer::default() }
+        DatasetRegistration { namespace: "n".into(), name: name.into(), spec, ..DatasetRegistration::default() }
     }
 
     #[test]
@@ -173,7 +173,8 @@ mod tests {
         let pair = |key: &str| (key.to_owned(), "10m".to_owned());
         let [every, requested, ..] = FORWARDED;
         let mut on_hub = BTreeMap::from([pair(requested)]);
-        Offer { annotations: [pair(every), pair(SHARED_WITH)].into(), ..offer("set") }.annotate(&mut on_hub);
+        DatasetRegistration { annotations: [pair(every), pair(SHARED_WITH)].into(), ..offer("set") }
+            .annotate(&mut on_hub);
         assert!(on_hub.contains_key(every) && !on_hub.contains_key(SHARED_WITH));
         offer("set").annotate(&mut on_hub);
         assert_eq!(on_hub, BTreeMap::from([pair(requested)]));
@@ -202,7 +203,7 @@ mod tests {
     #[test]
     fn cluster_label_cannot_be_spoofed() {
         let labels = [(CLUSTER_LABEL.to_owned(), "b".to_owned()), ("team".to_owned(), "vision".to_owned())].into();
-        let labels = Offer { labels, ..offer("set") }.labels("a");
+        let labels = DatasetRegistration { labels, ..offer("set") }.labels("a");
         assert_eq!((labels[CLUSTER_LABEL].as_str(), labels["team"].as_str()), ("a", "vision"));
     }
 }

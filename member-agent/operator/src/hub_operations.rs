@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fluvial_model::field::FieldErrors;
 use fluvial_model::kinds::{EventKind, EventRule, OperationPhase};
-use fluvial_model::offer::operation::{self, Offered, OperationOffer};
+use fluvial_model::registration::operation::{self, HubOperation, OperationRegistration};
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -17,23 +17,23 @@ use kube::api::DynamicObject;
 use kube::runtime::controller::{Action, Config, Controller};
 use serde_json::Value;
 
-use crate::agent::{Named, Refusal};
-use crate::context::{AT_ONCE, Context, RETRY, now, waits};
+use crate::agent::{NamespacedName, Refusal};
+use crate::context::{CONCURRENCY, Context, RETRY, now, waits};
 use crate::error::Error;
-use crate::follow::{Informer, Touched, resource};
+use crate::follow::{ChangeStream, Informer, resource};
 use crate::operations::dependency_state;
 
 /// Status poll interval.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An operation's hub name.
-pub(crate) fn called(object: &DynamicObject) -> Named {
+pub(crate) fn called(object: &DynamicObject) -> NamespacedName {
     let uid = object.uid().unwrap_or_default();
     (object.namespace().unwrap_or_default(), operation::called(&object.name_any(), &uid))
 }
 
 /// Sets the status of an operation that is not running, with the reason.
-fn idle<O: Offered>(operation: &mut O, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
+fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: &str, message: &str, now: Timestamp) {
     let status = operation.operation_status_mut();
     if (status.phase, status.reason.as_str(), status.message.as_str()) == (phase, reason, message) {
         // Repeating operations are reconciled again; keep their existing finish time.
@@ -49,14 +49,14 @@ fn idle<O: Offered>(operation: &mut O, phase: OperationPhase, reason: &str, mess
 }
 
 /// The operation with the hub's `status`.
-fn with_status<O: Offered>(operation: &O, status: Value) -> Result<O, Error> {
+fn with_status<O: HubOperation>(operation: &O, status: Value) -> Result<O, Error> {
     let mut object = operation.to_value()?;
     object["status"] = status;
     Ok(O::from_value(&object)?)
 }
 
 impl Context {
-    async fn operate<O: Offered>(&self, object: &DynamicObject) -> Result<Action, Error> {
+    async fn operate<O: HubOperation>(&self, object: &DynamicObject) -> Result<Action, Error> {
         let own = O::from_value(&serde_json::to_value(object)?)?;
         let meta = own.meta();
         if meta.deletion_timestamp.is_some() {
@@ -69,7 +69,7 @@ impl Context {
         let mut next = own.clone();
         let of_operations = |rule: &EventRule| rule.event == EventKind::OperationEnded;
         if repetition.is_some_and(|it| it.trigger.events.iter().any(of_operations)) {
-            let message = "the end of an operation of a cluster is no event yet: use SourceChanged, or runAfter";
+            let message = "OperationEnded is not supported in a member cluster: use SourceChanged, or runAfter";
             if own.phase() != OperationPhase::Failed {
                 idle(&mut next, OperationPhase::Failed, "NotRun", message, now());
                 self.update_status(object, &own, next).await?;
@@ -80,7 +80,7 @@ impl Context {
             dependency_state(O::KIND, &own, |kind, name| self.known_operation(kind, &meta.namespace, name));
         if !next.operation_status_mut().check_dependency(dependency_state.as_ref(), now()) {
             self.update_status(object, &own, next).await?;
-            return Ok(Action::requeue(ASK_EVERY));
+            return Ok(Action::requeue(POLL_INTERVAL));
         }
         let mut errors = FieldErrors::default();
         own.validate(None, &mut errors);
@@ -92,7 +92,7 @@ impl Context {
         // The hub does not know the `runAfter` dependency, so preserve that field.
         let waiting_for = next.operation_status_mut().waiting_for.take();
         let (namespace, dataset) = own.dataset_of();
-        let known_as = if namespace == meta.namespace { self.known_as(namespace, dataset) } else { None };
+        let known_as = if namespace == meta.namespace { self.hub_name_of(namespace, dataset) } else { None };
         if known_as.is_some() {
             self.adopt(&resource(&O::INFO), object, dataset).await;
         }
@@ -102,14 +102,14 @@ impl Context {
                 idle(&mut next, OperationPhase::Pending, "NoDataset", &message, now());
                 RETRY
             }
-            Some(known_as) => match self.agent.operate(&OperationOffer::new(&own, &known_as)?).await {
+            Some(known_as) => match self.agent.operate(&OperationRegistration::new(&own, &known_as)?).await {
                 Ok(status) => {
                     next = with_status(&own, status)?;
-                    ASK_EVERY
+                    POLL_INTERVAL
                 }
                 Err(Refusal::Final(message)) => {
                     idle(&mut next, OperationPhase::Failed, "Refused", &message, now());
-                    ASK_EVERY
+                    POLL_INTERVAL
                 }
                 Err(Refusal::Busy(message)) => {
                     idle(&mut next, own.phase(), "Waiting", &message, now());
@@ -127,7 +127,12 @@ impl Context {
     }
 
     /// Writes an operation's status if it changed.
-    async fn update_status<O: Offered>(&self, object: &DynamicObject, before: &O, mut next: O) -> Result<(), Error> {
+    async fn update_status<O: HubOperation>(
+        &self,
+        object: &DynamicObject,
+        before: &O,
+        mut next: O,
+    ) -> Result<(), Error> {
         next.operation_status_mut().observed_generation = before.meta().generation;
         if next != *before {
             self.write_status(&resource(&O::INFO), object, &next.to_value()?["status"]).await?;
@@ -137,12 +142,12 @@ impl Context {
 }
 
 /// Runs the controller for one operation kind.
-pub(crate) async fn run<O: Offered>(context: Arc<Context>, touched: Option<Touched<DynamicObject>>) {
+pub(crate) async fn run<O: HubOperation>(context: Arc<Context>, touched: Option<ChangeStream<DynamicObject>>) {
     let (Some(operations), Some(touched)) = (context.operations.of(O::KIND).map(Informer::store), touched) else {
         return;
     };
     let controller = Controller::for_stream_with(touched, operations, resource(&O::INFO));
-    let controller = controller.with_config(Config::default().concurrency(AT_ONCE));
+    let controller = controller.with_config(Config::default().concurrency(CONCURRENCY));
     let reconcile = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
         let result = context.operate::<O>(&object).await;
         context.record_result(&resource(&O::INFO), &object, result).await

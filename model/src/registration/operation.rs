@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{CLUSTER_LABEL, DIGEST, Taken};
+use super::{CLUSTER_LABEL, DIGEST, RegistrationRecord};
 use crate::kinds::datamigrate::DatasetRef;
 use crate::kinds::trigger::RUN_SUFFIX;
 use crate::kinds::{DataBackup, DataLoad, DataMigrate, MigrateMode, OperationKind, Recurring};
@@ -33,7 +33,7 @@ pub fn key(cluster: &str, namespace: &str, name: &str) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisteredOperation {
     #[serde(flatten)]
-    pub taken: Taken,
+    pub taken: RegistrationRecord,
     #[serde(default = "load")]
     pub kind: OperationKind,
     /// The digest of the spec that the cluster last submitted. Edits made on the hub are kept until it changes.
@@ -56,11 +56,11 @@ pub enum Target<'a> {
 }
 
 /// An operation kind that the hub runs on behalf of a cluster's API server.
-pub trait Offered: Recurring + PartialEq {
+pub trait HubOperation: Recurring + PartialEq {
     const KIND: OperationKind;
 
     /// Sets the hub's name for the dataset, and clears the fields that only the cluster needs.
-    fn give(&mut self, dataset: &str);
+    fn set_hub_dataset(&mut self, dataset: &str);
 
     /// Restricts the operation to this cluster where possible, and to that cluster's Secrets.
     fn restrict_to(&mut self, _cluster: &str) {}
@@ -86,10 +86,10 @@ macro_rules! without_pods {
     };
 }
 
-impl Offered for DataLoad {
+impl HubOperation for DataLoad {
     const KIND: OperationKind = OperationKind::DataLoad;
 
-    fn give(&mut self, dataset: &str) {
+    fn set_hub_dataset(&mut self, dataset: &str) {
         let namespace = self.metadata.namespace.clone();
         self.spec.dataset = DatasetRef { name: dataset.to_owned(), namespace, ..DatasetRef::default() };
         without_pods!(self.spec);
@@ -100,10 +100,10 @@ impl Offered for DataLoad {
     }
 }
 
-impl Offered for DataMigrate {
+impl HubOperation for DataMigrate {
     const KIND: OperationKind = OperationKind::DataMigrate;
 
-    fn give(&mut self, dataset: &str) {
+    fn set_hub_dataset(&mut self, dataset: &str) {
         for named in [&mut self.spec.from.dataset, &mut self.spec.to.dataset].into_iter().flatten() {
             dataset.clone_into(&mut named.name);
         }
@@ -122,7 +122,7 @@ impl Offered for DataMigrate {
 
     fn writes_to(&self) -> Result<Option<Target<'_>>, &'static str> {
         if self.spec.mode == MigrateMode::Move {
-            return Err("spec.mode: `move` takes away copies that the hub manages: use `copy`, or migrate on the hub");
+            return Err("spec.mode: `move` removes copies that the hub manages: use `copy`, or migrate on the hub");
         }
         let is_outside = self.spec.to.external_storage.is_some() || self.spec.to.dataset.is_some();
         let outside = is_outside.then_some(Target::Outside);
@@ -130,10 +130,10 @@ impl Offered for DataMigrate {
     }
 }
 
-impl Offered for DataBackup {
+impl HubOperation for DataBackup {
     const KIND: OperationKind = OperationKind::DataBackup;
 
-    fn give(&mut self, dataset: &str) {
+    fn set_hub_dataset(&mut self, dataset: &str) {
         dataset.clone_into(&mut self.spec.dataset);
         (self.spec.ttl_seconds_after_finished, self.spec.run_after) = (None, None);
     }
@@ -148,7 +148,7 @@ impl Offered for DataBackup {
 
 /// An operation that a cluster submits to the hub.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct OperationOffer {
+pub struct OperationRegistration {
     pub kind: OperationKind,
     pub namespace: String,
     /// The name to use on the hub.
@@ -156,15 +156,15 @@ pub struct OperationOffer {
     pub spec: Value,
 }
 
-impl OperationOffer {
+impl OperationRegistration {
     /// Prepares an operation for submission; `dataset` is the dataset's name on the hub.
     ///
     /// # Errors
     /// If the operation cannot be serialized to JSON.
-    pub fn new<O: Offered>(own: &O, dataset: &str) -> Result<Self, serde_json::Error> {
+    pub fn new<O: HubOperation>(own: &O, dataset: &str) -> Result<Self, serde_json::Error> {
         let meta = own.meta();
         let mut given = own.clone();
-        given.give(dataset);
+        given.set_hub_dataset(dataset);
         let spec = serde_json::to_value(&given)?["spec"].take();
         Ok(Self { kind: O::KIND, namespace: meta.namespace.clone(), name: called(&meta.name, &meta.uid), spec })
     }
@@ -173,7 +173,7 @@ impl OperationOffer {
     ///
     /// # Errors
     /// If the spec does not match the kind's schema.
-    pub fn object<O: Offered>(&self, cluster: &str) -> Result<O, DecodeError> {
+    pub fn object<O: HubOperation>(&self, cluster: &str) -> Result<O, DecodeError> {
         let labels = json!({ CLUSTER_LABEL: cluster });
         let mut object = O::from_value(&json!({
             "apiVersion": O::INFO.api_version(), "kind": O::INFO.kind,
@@ -209,12 +209,12 @@ mod tests {
     fn load_is_limited_to_its_cluster_and_renamed_when_recreated() {
         let mut own = DataLoad::new("n", &"a".repeat(63), DataLoadSpec { cluster: "b".into(), ..Default::default() });
         own.metadata.uid = "one".into();
-        let offer = OperationOffer::new(&own, "set-a").unwrap();
-        let load: DataLoad = offer.object("a").unwrap();
+        let registration = OperationRegistration::new(&own, "set-a").unwrap();
+        let load: DataLoad = registration.object("a").unwrap();
         assert_eq!((load.spec.cluster.as_str(), load.spec.dataset.name.as_str()), ("a", "set-a"));
-        assert_eq!(NameRule::Dns1035Label.problem(&offer.name), None, "{}", offer.name);
+        assert_eq!(NameRule::Dns1035Label.problem(&registration.name), None, "{}", registration.name);
         own.metadata.uid = "two".into();
-        assert_ne!(OperationOffer::new(&own, "set-a").unwrap().name, offer.name);
+        assert_ne!(OperationRegistration::new(&own, "set-a").unwrap().name, registration.name);
     }
 
     #[test]
@@ -224,7 +224,7 @@ mod tests {
         let to = DataEnd { storage: Some(StorageRef { name: "west".into() }), ..DataEnd::default() };
         let spec = DataMigrateSpec { from, to, parallelism: Some(1), ..DataMigrateSpec::default() };
         let own = DataMigrate::new("n", "m", spec);
-        let mut given: DataMigrate = OperationOffer::new(&own, "set-a").unwrap().object("a").unwrap();
+        let mut given: DataMigrate = OperationRegistration::new(&own, "set-a").unwrap().object("a").unwrap();
         assert_eq!((given.dataset(), given.spec.parallelism), (Some(("n", "set-a")), None));
         assert_eq!(given.target(), Some("west"));
         assert_eq!(given.writes_to(), Ok(Some(Target::Storage("west"))));
