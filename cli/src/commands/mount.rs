@@ -299,7 +299,7 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
 /// Waits until the mount is ready, and returns its mode.
 async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<String> {
     let (mut last, mut waiting) = (String::new(), WaitReason::new());
-    let waited = objects::until::<DatasetMount, String>(client, (namespace, name), limit, "the mount", |mount| {
+    let waited = objects::until::<DatasetMount, String>(client, namespace, name, limit, "the mount", |mount| {
         let Some(mount) = mount else { bail!("DatasetMount {name} was deleted") };
         let status = mount.status.unwrap_or_default();
         last = status.message.clone();
