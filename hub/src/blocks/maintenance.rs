@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use fluvial_model::kinds::Dataset;
-use fluvial_model::manifest::{BlockHash, Root};
+use fluvial_model::manifest::Root;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
 use thiserror::Error;
@@ -103,7 +103,7 @@ mod tests {
     use std::path::Path;
     use std::time::SystemTime;
 
-    use fluvial_model::manifest::{Entry, File, RelativePath, TreeBuilder};
+    use fluvial_model::manifest::{BlockHash, Entry, File, RelativePath, TreeBuilder};
 
     use super::*;
 
