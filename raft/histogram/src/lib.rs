@@ -76,7 +76,7 @@ impl<T> Histogram<T> {
             passed = passed.saturating_add(*count);
             passed >= wanted
         });
-        found.map_or(0, min)
+        found.map_or(0, lower_bound)
     }
 
     /// The common percentiles.
