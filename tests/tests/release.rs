@@ -71,7 +71,9 @@ fn released_binary_runs_the_demo_without_rust() {
     python.arg(repo_root().join("sdk/python/tests/installed.py"));
     stdout_of(python.env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path()));
     let mut demo = Command::new(environment.join("bin/fluvial"));
-    assert_whole(&stdout_of(demo.arg("demo").env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path())));
+    // Like a minimal container, it has no CA certificates.
+    demo.env_clear().env("SSL_CERT_FILE", "/dev/null");
+    assert_whole(&stdout_of(demo.arg("demo").env("HOME", folder.path()).env("TMPDIR", folder.path())));
 
     // An image has no shell and no library but its own.
     let root = folder.path().join("root");

@@ -1,12 +1,13 @@
 //! Shared code for HTTP backends: the client, timeouts and retries.
 
 use std::convert::Infallible;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use reqwest::Method;
 use reqwest::redirect::Policy;
+use rustls::RootCertStore;
 use tokio::sync::Notify;
 
 use crate::TransferError;
@@ -36,12 +37,33 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 pub(super) fn client(redirect: Policy) -> Result<reqwest::Client, String> {
     // The first provider that is installed stays; every crate of the workspace installs this one.
     let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut tls = rustls::ClientConfig::builder().with_root_certificates(system_roots()).with_no_client_auth();
+    tls.alpn_protocols = vec![b"http/1.1".to_vec()];
     reqwest::Client::builder()
+        .tls_backend_preconfigured(tls)
         .connect_timeout(CONNECT_LIMIT)
         .pool_idle_timeout(Duration::from_secs(20))
         .redirect(redirect)
         .build()
         .map_err(|error| format!("the HTTP client cannot be built: {error}"))
+}
+
+/// The system's CA certificates. Parsing them costs more than a request. There may be none, which is enough for plain HTTP.
+fn system_roots() -> Arc<RootCertStore> {
+    /// How soon new clients trust a newly installed CA.
+    const RELOAD_AFTER: Duration = Duration::from_secs(20);
+    static CACHED: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
+    let mut cached = CACHED.lock().unwrap_or_else(PoisonError::into_inner);
+    cached.take_if(|(loaded, _)| loaded.elapsed() > RELOAD_AFTER);
+    let (_, roots) = cached.get_or_insert_with(|| {
+        let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
+        if let Some(error) = found.errors.first().filter(|_| found.certs.is_empty()) {
+            tracing::warn!(%error, "cannot load the system's CA certificates: HTTPS requests will fail");
+        }
+        roots.add_parsable_certificates(found.certs);
+        (Instant::now(), Arc::new(roots))
+    });
+    roots.clone()
 }
 
 /// The time for a body whose progress cannot be observed, at 16 KiB/s: one of 16 streams on a link of 2 Mbit/s.
