@@ -1,7 +1,8 @@
 """`just bench python`: Parquet columns, small files and a model, beside s3fs on the same bucket and local files.
 
 BENCH_SIZE is `full` (1 GiB files and 10,000 images) or `small`. Every reader's result must equal the local one.
-"Cold" is a new fleet with empty caches for each measurement. The page cache is warm for all readers, MinIO included.
+"Cold" is a new fleet with empty caches for each measurement. Each reader has read one other file before, so signing in
+and connecting are not timed. The readers of a comparison alternate, after one untimed round that warms the page cache.
 Images are read and checksummed but not decoded, which would hide the differences.
 """
 
@@ -26,6 +27,8 @@ import fluvial
 
 FILE_BYTES, IMAGES = {"small": (64 << 20, 1000), "full": (1 << 30, 10_000)}[os.environ.get("BENCH_SIZE", "full")]
 ROUNDS = int(os.environ.get("BENCH_ROUNDS", "3"))
+# Warm reads are short, so they vary more.
+WARM_ROUNDS = 3 * ROUNDS
 IMAGE_BYTES, COLUMNS, ROW_GROUPS = 100_000, 32, 8
 NAMES = [f"images/{number % 10}/{number}.jpg" for number in range(IMAGES)]
 
@@ -35,6 +38,7 @@ def generate(directory):
     for name in NAMES:
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_bytes(rng.bytes(IMAGE_BYTES))
+    (directory / "readme").write_text("benchmark")
     rows = FILE_BYTES // 8 // COLUMNS
     columns = {f"c{number}": rng.random(rows) for number in range(COLUMNS)}
     pq.write_table(pa.table(columns), directory / "table.parquet", rows // ROW_GROUPS, use_dictionary=False)
@@ -111,29 +115,29 @@ def main(work, options):
 
     def measure(workload, prepare):
         with prepare() as reader:
+            reader.read("readme")
             started = time.perf_counter()
             result = workload(reader)
             elapsed = time.perf_counter() - started
         assert result == expected[workload], f"{workload.__name__} read wrong data"
         return elapsed
 
-    def row(title, prepare, baseline=None):
-        times = [statistics.median(measure(workload, prepare) for _ in range(ROUNDS)) for workload in expected]
-        cells = [f"{t:.3f} s" + (f" ({baseline[n] / t:.2f}x)" if baseline else "") for n, t in enumerate(times)]
-        print(f"| {title} | {' | '.join(cells)} |", flush=True)
-        return times
+    def compare(case, rounds, ours, peer_name, peer):
+        for workload in expected:
+            pairs = [(measure(workload, ours), measure(workload, peer)) for _ in range(1 + rounds)]
+            mine, theirs = map(statistics.median, zip(*pairs[1:], strict=True))
+            cells = f"{mine:.3f} s | {theirs:.3f} s ({peer_name}) | {theirs / mine:.2f}"
+            print(f"| {case}-{workload.__name__} | {cells} |", flush=True)
 
-    size = f"{FILE_BYTES >> 20} MiB"
-    print(f"| Median of {ROUNDS} | 2 of {COLUMNS} columns, {size} | {IMAGES} images | model, {size} |\n{'|---' * 4}|")
-    peer = row("s3fs", lambda: nullcontext(S3fs(options)))
-    row("Fluvial, cold (speed against s3fs)", lambda: registered(options), peer)
-    native = row("local files", lambda: nullcontext(Local(work / "data")))
+    print("| Case | Fluvial | Peer | Ratio |\n|---|---|---|---|")
+    compare("cold", ROUNDS, lambda: registered(options), "s3fs", lambda: nullcontext(S3fs(options)))
     with registered(options) as warm:
         warm.dataset.preload(page_cache=True).run().wait()
-        row("Fluvial, cached (against local files)", lambda: nullcontext(warm), native)
+        against_local = WARM_ROUNDS, lambda: nullcontext(warm), "local", lambda: nullcontext(Local(work / "data"))
+        compare("cached", *against_local)
         if os.geteuid() == 0:
             with warm.dataset.mount(work / "mount"):
-                row("Fluvial, cached and mounted (against local files)", lambda: nullcontext(warm), native)
+                compare("mounted", *against_local)
 
 
 if __name__ == "__main__":
