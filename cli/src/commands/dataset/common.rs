@@ -32,7 +32,7 @@ pub(super) fn options_secret(
     OptionsSecret::new(namespace, format!("{name}-options"), format!("dataset.{name}"), values)
 }
 
-/// [`scanned`], until Ctrl-C.
+/// [`scanned()`], until Ctrl-C.
 pub(super) async fn wait_for_scan(
     client: &Client,
     namespace: &str,
