@@ -100,7 +100,7 @@ pub fn place<'a>(
             !is_lost
         });
     }
-    let spread_label = spread_label(&choice.spread_by);
+    let (spread_label, eligible) = (spread_label(&choice.spread_by), fitting.len());
     for (place, (cluster, domain)) in ranked(fitting, spread_label, &previous).into_iter().enumerate() {
         let holds = previous.contains(cluster.metadata.name.as_str());
         if place < desired {
@@ -119,7 +119,7 @@ pub fn place<'a>(
                 decision.keep(cluster, reason);
             }
             _ => {
-                let reason = format!("not chosen: fits, but {desired} of {} are enough", desired + 1);
+                let reason = format!("not chosen: fits, but {desired} of {eligible} are enough");
                 decision.reasons.insert(cluster.metadata.name.clone(), reason);
             }
         }

@@ -37,6 +37,8 @@ fn names_labels_count_and_spread_are_respected() {
     let decision = place(&spread, &all, &[], None);
     assert_eq!(decision.clusters, ["a1", "b1"]);
     assert_eq!(decision.reasons["a2"], "not chosen: fits, but 2 of 3 are enough");
+    let one = ClusterChoice { count: Some(1), ..Default::default() };
+    assert_eq!(place(&one, &all, &[], None).reasons["a2"], "not chosen: fits, but 1 of 3 are enough");
 }
 
 #[test]
