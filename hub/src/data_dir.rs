@@ -196,7 +196,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// If the write fails.
-    pub fn note_store(&self) -> Result<(), DataDirError> {
+    pub fn record_store(&self) -> Result<(), DataDirError> {
         let path = self.file("store.made");
         if path.exists() {
             return Ok(());

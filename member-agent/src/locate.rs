@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use fluvial_model::desired::{Endpoint, ScanWork};
 use fluvial_model::manifest::{PathError, RelativePath};
-use fluvial_mount::write::spec::HomeSpec;
+use fluvial_mount::write::spec::WriteTargetSpec;
 use fluvial_transfer::{Location, SourceMount};
 use secrecy::ExposeSecret;
 
@@ -61,11 +61,15 @@ pub fn mounts(endpoints: &[Endpoint], secrets: &Secrets) -> Result<Vec<SourceMou
 ///
 /// # Errors
 /// As [`location`].
-pub fn homes(endpoints: &[Endpoint], read_only_paths: &[String], secrets: &Secrets) -> Result<Vec<HomeSpec>, Error> {
+pub fn homes(
+    endpoints: &[Endpoint],
+    read_only_paths: &[String],
+    secrets: &Secrets,
+) -> Result<Vec<WriteTargetSpec>, Error> {
     let home = |endpoint: &Endpoint| {
         let location = location(endpoint, secrets)?;
         let opened = location.secrets.iter().map(|(key, value)| (key.clone(), value.expose_secret().to_owned()));
-        Ok(HomeSpec {
+        Ok(WriteTargetSpec {
             path: endpoint.path.clone(),
             uri: location.uri.clone(),
             secrets: opened.collect(),

@@ -440,7 +440,7 @@ impl VolumeReconciler {
             }
             (Backing::Forwarded, Some(Ok(serving))) => {
                 let (homes, staging) = (vec![serving.home(!writable)], self.shared.mounts.staging(mount));
-                return self.apply(shown, MountContent::Homes { homes, staging, for_all: true }).await;
+                return self.apply(shown, MountContent::WriteTargets { homes, staging, for_all: true }).await;
             }
             _ => {}
         }
@@ -452,7 +452,7 @@ impl VolumeReconciler {
             }
             let homes = locate::homes(&work.homes, &work.read_only_paths, &secrets).map_err(|error| chain(&error))?;
             // Write access is controlled by which pods can use the PVC.
-            MountContent::Homes { homes, staging: self.shared.mounts.staging(mount), for_all: true }
+            MountContent::WriteTargets { homes, staging: self.shared.mounts.staging(mount), for_all: true }
         } else {
             MountContent::Version(work.root.parse().map_err(|error| chain(&error))?, None)
         };

@@ -113,7 +113,7 @@ impl Workers {
     }
 
     /// Records the first worker of a dataset's external engine, or forgets it.
-    pub fn note_master(&self, uid: &str, node: Option<&String>) {
+    pub fn record_master(&self, uid: &str, node: Option<&String>) {
         self.masters.send_modify(|masters| {
             masters.remove(uid);
             masters.extend(node.map(|node| (uid.to_owned(), node.clone())));
@@ -149,7 +149,7 @@ impl Workers {
     }
 
     /// Waits until this node's worker status for the dataset equals `kept`.
-    pub async fn until_kept(&self, uid: &str, kept: bool) {
+    pub async fn until_worker_status(&self, uid: &str, kept: bool) {
         let (mut nodes, mut by_dataset) = (self.nodes.clone(), self.by_dataset.subscribe());
         loop {
             nodes.borrow_and_update();
@@ -259,8 +259,8 @@ mod tests {
         let workers = Workers::new(&other.name, nodes.subscribe());
         workers.requirements("set", some(0));
         let turns = async {
-            tokio::join!(workers.until_kept("set", true), async { workers.requirements("set", some(1)) });
-            tokio::join!(workers.until_kept("set", false), async { nodes.send_replace(all.clone()) });
+            tokio::join!(workers.until_worker_status("set", true), async { workers.requirements("set", some(1)) });
+            tokio::join!(workers.until_worker_status("set", false), async { nodes.send_replace(all.clone()) });
         };
         tokio::time::timeout(std::time::Duration::from_secs(10), turns).await.unwrap();
     }

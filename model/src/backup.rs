@@ -64,7 +64,7 @@ fn route(
     if !repository.spec.cluster.is_empty() {
         return route::direct(sources, &as_storage(repository, ""), clusters);
     }
-    route::by_any(sources, |cluster| as_storage(repository, cluster), clusters)
+    route::via_nearest_agent(sources, |cluster| as_storage(repository, cluster), clusters)
 }
 
 /// The inputs for reconciling a backup.

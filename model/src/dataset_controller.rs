@@ -312,7 +312,7 @@ fn caches(inputs: &Inputs<'_>, next: &mut Plan) {
                 // A placed dataset is cached in full on every node, and an external engine has its own limits.
                 let Limits { replicas, worker_nodes, quota_bytes } =
                     if placed || external.is_some() { Limits::default() } else { limits };
-                let writes::Homes { endpoints: homes, read_only_paths } =
+                let writes::WriteTargets { endpoints: homes, read_only_paths } =
                     writes::of_volumes(inputs, &next.status, engine.map(|(work, _)| work));
                 let work = Work::Cache(CacheWork {
                     dataset: key(&dataset),

@@ -169,7 +169,7 @@ pub struct MountWork {
     /// The node to mount on; the agent's own machine if empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// The endpoints that a writable mount writes to; empty for a read-only mount.
+    /// The endpoints that a writable mount writes to; empty if the mount shows a version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub homes: Vec<Endpoint>,
     /// Paths that stay read-only in a writable mount.
@@ -347,7 +347,14 @@ impl Work {
             Self::Backup(w) => Some(&w.operation),
             Self::Load(w) => Some(&w.operation),
             Self::Process(w) => Some(&w.operation),
-            _ => None,
+            Self::Scan(_)
+            | Self::Cache(_)
+            | Self::Engine(_)
+            | Self::Remove(_)
+            | Self::Mount(_)
+            | Self::Repository(_)
+            | Self::Paused(_)
+            | Self::Leave(_) => None,
         }
     }
 
@@ -410,7 +417,16 @@ impl Work {
             Self::Migrate(w) if w.relay.is_none() => &w.sources,
             Self::Serve(w) => &w.sources,
             Self::Backup(w) => &w.sources,
-            _ => &[],
+            Self::Engine(_)
+            | Self::Migrate(_)
+            | Self::Remove(_)
+            | Self::Mount(_)
+            | Self::Restore(_)
+            | Self::Repository(_)
+            | Self::Load(_)
+            | Self::Process(_)
+            | Self::Paused(_)
+            | Self::Leave(_) => &[],
         }
     }
 

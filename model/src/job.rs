@@ -147,18 +147,18 @@ fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
     if cluster.state() != ClusterState::Ready {
         return Some(format!("it is {}", cluster.state().as_str()));
     }
-    (!runs_itself(cluster) && !inputs.caches.contains(&candidate.cluster))
+    (!runs_jobs_on_hosts(cluster) && !inputs.caches.contains(&candidate.cluster))
         .then(|| "its pods do not have the dataset: place it there with a Placement".to_owned())
 }
 
-fn runs_itself(cluster: &Cluster) -> bool {
+fn runs_jobs_on_hosts(cluster: &Cluster) -> bool {
     cluster.status.as_ref().is_none_or(|status| status.platform.is_empty() || status.platform == HOST)
 }
 
 /// The cluster was chosen: it gets the work as soon as the dataset can be read there.
 fn place(inputs: &Inputs<'_>, status: DataProcessStatus) -> Plan {
     let cluster = status.operation.executor.clone();
-    if inputs.clusters.get(&cluster).is_none_or(runs_itself) {
+    if inputs.clusters.get(&cluster).is_none_or(runs_jobs_on_hosts) {
         return Plan { status, mounts: mounts(inputs.operation, &cluster), assignment: None };
     }
     assign(inputs, status, cluster, &[])

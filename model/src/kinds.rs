@@ -1,4 +1,4 @@
-//! ① The table of kinds. A new kind is one file below this one and one line here.
+//! ① The table of kinds. To add one, see `docs/extending/add-a-kind.md`.
 
 pub mod backuprepository;
 pub mod cachelocation;

@@ -144,7 +144,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     if let Some(home) = there
         && !inputs.operation.spec.dry_run
     {
-        return already_there(inputs, status, &known.homes, home);
+        return plan_without_copy(inputs, status, &known.homes, home);
     }
     let arrives = outside::source(inputs.operation);
     // The size of an external source is unknown until it is read.
@@ -251,7 +251,7 @@ fn relay_now(inputs: &Inputs<'_>, known: &Relay) -> Relay {
 }
 
 /// The target already has the version: a copy has nothing to do, and a move only retires the other homes.
-fn already_there(inputs: &Inputs<'_>, mut status: DataMigrateStatus, homes: &[Home], home: &Home) -> Plan {
+fn plan_without_copy(inputs: &Inputs<'_>, mut status: DataMigrateStatus, homes: &[Home], home: &Home) -> Plan {
     status.root = Some(home.root.clone());
     let version = inputs.dataset.and_then(|d| d.status.as_ref()).map(|known| Version {
         root: home.root.clone(),

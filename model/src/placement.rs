@@ -33,9 +33,12 @@ impl Decision {
         let (chosen, other): (Vec<&String>, Vec<&String>) = self.reasons.keys().partition(is_chosen);
         let named = other.iter().chain(&chosen).take(max).map(|name| ((*name).clone(), self.reasons[*name].clone()));
         let mut reported: BTreeMap<String, String> = named.collect();
-        let beside = chosen.len() - max.saturating_sub(other.len()).min(chosen.len());
-        let silent = other.len().saturating_sub(max);
-        reported.insert("*".to_owned(), format!("{beside} more clusters are chosen, {silent} more are not"));
+        let omitted_chosen = chosen.len() - max.saturating_sub(other.len()).min(chosen.len());
+        let omitted_rejected = other.len().saturating_sub(max);
+        reported.insert(
+            "*".to_owned(),
+            format!("{omitted_chosen} more clusters are chosen, {omitted_rejected} more are not"),
+        );
         reported
     }
 }

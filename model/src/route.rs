@@ -248,7 +248,7 @@ pub fn direct(sources: &[Source], target: &Storage, clusters: &BTreeMap<String, 
 ///
 /// # Errors
 /// With the reason for every agent, if none reaches both ends.
-pub fn by_any(
+pub fn via_nearest_agent(
     sources: &[Source],
     target: impl Fn(&str) -> Storage,
     clusters: &BTreeMap<String, Cluster>,

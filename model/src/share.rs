@@ -97,7 +97,7 @@ pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) ->
 #[must_use]
 pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a Node> {
     let drawn = |node: &'a Node| (draw(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
-    nodes.iter().filter(|node| node.capacity_bytes > 0).map(drawn).max_by(by_draw).map(|(_, node)| node)
+    nodes.iter().filter(|node| node.capacity_bytes > 0).map(drawn).max_by(compare_scores).map(|(_, node)| node)
 }
 
 /// The nodes that may keep the dataset with this uid.
@@ -118,7 +118,7 @@ pub fn workers<'a>(nodes: &'a [Node], uid: &str, requirements: &WorkerRequiremen
     let Some(replicas) = requirements.replicas else { return may.collect() };
     let key = blake3::hash(uid.as_bytes());
     let mut drawn: Vec<_> = may.map(|node| (draw(&node.name, 1, key.as_bytes(), 0), node)).collect();
-    drawn.sort_by(|one, other| by_draw(other, one));
+    drawn.sort_by(|one, other| compare_scores(other, one));
     drawn.into_iter().take(replicas).map(|(_, node)| node).collect()
 }
 
@@ -155,7 +155,7 @@ fn assign_nodes(nodes: &mut [Node], uid: &str, requirements: &WorkerRequirements
 }
 
 /// Breaks ties by name, so that the order of the list does not matter.
-fn by_draw((one, a): &(f64, &Node), (other, b): &(f64, &Node)) -> Ordering {
+fn compare_scores((one, a): &(f64, &Node), (other, b): &(f64, &Node)) -> Ordering {
     one.total_cmp(other).then_with(|| a.name.cmp(&b.name))
 }
 

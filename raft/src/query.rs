@@ -176,7 +176,7 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
     if after.0 < state.compacted {
         return Err(StoreError::Compacted { oldest: Revision(state.compacted) });
     }
-    if let Some(events) = few_events(&txn, prefix, after).map_err(failed)? {
+    if let Some(events) = events_if_few(&txn, prefix, after).map_err(failed)? {
         return Ok((events.into_iter().map(Arc::new).collect(), Revision(state.revision)));
     }
     let sql = format!("SELECT {EVENT} FROM fv_history WHERE revision > ?1 ORDER BY revision, key LIMIT ?2");
@@ -196,7 +196,7 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
 }
 
 /// All events under `prefix` after `after`, if the history has few of these keys.
-fn few_events(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Result<Option<Vec<Event>>> {
+fn events_if_few(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Result<Option<Vec<Event>>> {
     let Some(end) = prefix_end(prefix) else { return Ok(None) };
     let max = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
     let found: i64 = db

@@ -9,9 +9,9 @@ pub const fn carried<F: Future>(answer: F) -> F {
 /// Awaits `answer`. A simulation may delay or drop it.
 #[cfg(debug_assertions)]
 pub async fn carried<F: Future>(answer: F) -> F::Output {
-    use crate::simulation::{Fate, Lost, with};
+    use crate::simulation::{Lost, RpcFaults, with};
 
-    let Some(Fate { before, after, lost }) = with(|simulation| simulation.fate()) else { return answer.await };
+    let Some(RpcFaults { before, after, lost }) = with(|simulation| simulation.fate()) else { return answer.await };
     tokio::time::sleep(before).await;
     if lost == Lost::Call {
         return std::future::pending().await;

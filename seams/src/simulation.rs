@@ -105,7 +105,7 @@ pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Bytes>>> + 
 
 /// The delays and loss injected into one RPC.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Fate {
+pub struct RpcFaults {
     /// The request's delay.
     pub before: Duration,
     /// The response's delay.
@@ -129,7 +129,7 @@ pub trait Simulation {
     /// Connects this machine to an address.
     fn connect(&self, address: &str) -> Connecting;
     /// The faults for the next incoming RPC.
-    fn fate(&self) -> Fate;
+    fn fate(&self) -> RpcFaults;
     /// The injected bug, if any.
     fn bug(&self) -> Option<Bug>;
     /// The agent of `cluster` has acknowledged this assignment to a hub.

@@ -77,7 +77,7 @@ impl Connection {
             })
         };
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-        let mut over = std::pin::pin!(must_end(&peer, &guard));
+        let mut over = std::pin::pin!(until_rejected(&peer, &guard));
         let mut displaced = std::pin::pin!(async {
             match &unauthenticated_slot {
                 Some(unauthenticated_slot) => unauthenticated_slot.displaced().await,
@@ -123,7 +123,7 @@ impl Connection {
 }
 
 /// Resolves, with the reason, when the connection must be closed.
-pub(super) async fn must_end(peer: &Peer, guard: &Guard) -> &'static str {
+pub(super) async fn until_rejected(peer: &Peer, guard: &Guard) -> &'static str {
     let Some(verified) = &peer.verified else {
         tokio::time::sleep(ANONYMOUS_LIFETIME).await;
         if peer.known.load(Ordering::Relaxed) {

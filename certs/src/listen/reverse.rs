@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use super::accept::identify;
-use super::connection::{Connection, ShutdownSignals, must_end};
+use super::connection::{Connection, ShutdownSignals, until_rejected};
 use super::handler::{Answer, Guard, Limits, Peer, RequestHandler};
 use crate::tls::ALPN_REVERSE;
 
@@ -55,7 +55,7 @@ impl Connection {
         };
         let why = tokio::select! {
             why = carried => why,
-            why = must_end(&self.peer, &self.guard) => why,
+            why = until_rejected(&self.peer, &self.guard) => why,
             () = self.ending.soon.cancelled() => "the server is shutting down",
         };
         debug!(%address, why, "reverse connection closed");

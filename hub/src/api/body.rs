@@ -30,14 +30,14 @@ pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bodies up to this size are read immediately; larger ones are rare and need a permit.
 const SMALL: usize = 64 * 1024;
 /// Maximum large bodies received concurrently: 24 MiB in total.
-const RECEIVED_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_BODIES: usize = 16;
 /// Maximum large bodies processed concurrently: one, because it occupies a shared thread. A list of numbers grows
 /// 16-fold when parsed and is held three times during decoding: about 75 MB.
 const MAX_CONCURRENT_LARGE_BODIES: usize = 1;
 /// How long a large body waits for a permit.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-static RECEIVED: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(RECEIVED_AT_ONCE)));
+static RECEIVED: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(MAX_CONCURRENT_BODIES)));
 static LARGE_BODY_PERMITS: LazyLock<Arc<Semaphore>> =
     LazyLock::new(|| Arc::new(Semaphore::new(MAX_CONCURRENT_LARGE_BODIES)));
 

@@ -102,7 +102,7 @@ impl Issuer {
         let revoked = stored.map_err(|source| IssueError::Store { identity: name(), source })?;
         let revoked = revoked.map(|kv| Revocation::read(&kv.key, &kv.value)).transpose();
         let revoked = revoked.map_err(|source| IssueError::Revocation { identity: name(), source })?;
-        let now = dated_after(self.clock.now(), revoked.map(|r| r.before));
+        let now = issue_time_after(self.clock.now(), revoked.map(|r| r.before));
         let names = address.map(server_names).unwrap_or_default();
         let leaf = self.keys.trust().issuing.issue(csr, identity, &names, now, self.lifetime);
         let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
@@ -140,7 +140,7 @@ impl Issuer {
     }
 }
 
-fn dated_after(now: Timestamp, revoked: Option<Timestamp>) -> Timestamp {
+fn issue_time_after(now: Timestamp, revoked: Option<Timestamp>) -> Timestamp {
     match revoked.and_then(|before| before.checked_add(SignedDuration::from_nanos(1)).ok()) {
         Some(after) => now.max(after),
         None => now,
@@ -154,8 +154,8 @@ mod tests {
     #[test]
     fn certificate_is_dated_after_the_revocation() {
         let at = |s| Timestamp::from_second(s).unwrap();
-        assert_eq!(dated_after(at(100), None), at(100));
-        assert_eq!(dated_after(at(100), Some(at(50))), at(100));
-        assert!(dated_after(at(100), Some(at(200))) > at(200));
+        assert_eq!(issue_time_after(at(100), None), at(100));
+        assert_eq!(issue_time_after(at(100), Some(at(50))), at(100));
+        assert!(issue_time_after(at(100), Some(at(200))) > at(200));
     }
 }

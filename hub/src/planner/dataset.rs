@@ -18,7 +18,7 @@ use crate::clock::fresh_uid;
 use crate::objects::{ObjectError, Stored};
 
 /// Maximum CacheLocations written before yielding to other changes.
-const LOCATIONS_AT_ONCE: usize = 1000;
+const LOCATION_BATCH: usize = 1000;
 /// Datasets planned and written concurrently, sharing the store's group commits. Each may have ten thousand
 /// assignments.
 const CONCURRENCY: usize = 8;
@@ -131,8 +131,8 @@ async fn write_statuses(
         known.is_none_or(|known| !informer.locations.has_status(known, location.status.as_ref()))
     };
     let mut news: Vec<CacheLocation> = locations.into_iter().filter(is_changed).collect();
-    let is_all = news.len() <= LOCATIONS_AT_ONCE;
-    news.truncate(LOCATIONS_AT_ONCE);
+    let is_all = news.len() <= LOCATION_BATCH;
+    news.truncate(LOCATION_BATCH);
     news.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
     let is_known =
         |location: &&CacheLocation| informer.locations.get(name.namespace(), &location.metadata.name).is_some();
@@ -155,7 +155,7 @@ async fn write_statuses(
         reported.put(context, &location, known.map(|known| known.revision))?;
     }
     retire_locations(&mut reported, informer, name, &located);
-    reported.commit_alone(context).await?;
+    reported.commit_unbatched(context).await?;
     Ok(is_all)
 }
 

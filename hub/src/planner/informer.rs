@@ -294,11 +294,11 @@ impl InformerCache {
 
     fn put_cluster(&mut self, at: Revisioned<Cluster>) {
         let name = at.value.metadata.name.clone();
-        let steers = |c: &Cluster| {
+        let planning_inputs = |c: &Cluster| {
             let agent = c.status.as_ref().map(|status| (status.address.clone(), status.engines.clone()));
             (c.state(), agent, c.metadata.labels.clone(), c.spec.clone(), c.metadata.deletion_timestamp.is_some())
         };
-        if self.clusters.get(&name).is_none_or(|old| steers(old) != steers(&at.value)) {
+        if self.clusters.get(&name).is_none_or(|old| planning_inputs(old) != planning_inputs(&at.value)) {
             self.enqueue_for_cluster(&name);
         }
         self.work_queue.cluster(&name);

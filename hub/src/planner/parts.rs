@@ -74,7 +74,7 @@ impl Change {
     ///
     /// # Errors
     /// As [`Change::commit`].
-    pub(super) async fn commit_alone(self, context: &PlannerContext) -> Result<bool, ObjectError> {
+    pub(super) async fn commit_unbatched(self, context: &PlannerContext) -> Result<bool, ObjectError> {
         self.commit_in_parts(context, None).await
     }
 

@@ -174,7 +174,7 @@ async fn open_raft(
     (config.snapshot_after, config.keep_log, config.history) = (log.snapshot_after, log.keep, log.history);
     home.check_store()?;
     let store = RaftStore::open(config, Arc::new(dialler.clone())).await.map_err(RunError::Store)?;
-    home.note_store()?;
+    home.record_store()?;
     if record.first && !store.is_initialized().await.map_err(RunError::Store)? {
         let members = [(record.node_id, record.advertise.clone())].into();
         store.initialize(members).await.map_err(RunError::Store)?;

@@ -37,7 +37,7 @@ const LIFETIME_JITTER: f64 = 0.25;
 /// Maximum random reconnect delay for redirected agents.
 const MAX_RECONNECT_DELAY_MS: u64 = 2000;
 /// Denied identities in one message, each of some 100 bytes.
-const DENIED_AT_ONCE: usize = 1000;
+const DENY_LIST_BATCH: usize = 1000;
 /// Time allowed per agent when spreading out a fleet-wide renewal.
 const RENEWAL_MS: u64 = 20;
 /// Timeout for sending the final message.
@@ -197,8 +197,8 @@ impl Session {
                 }
                 events = watch.next() => queue.note(&events.map_err(|error| store_status(&error))?),
                 change = secrets.recv() => match change {
-                    Ok(key) => queue.note_secret(key.as_deref()),
-                    Err(broadcast::error::RecvError::Lagged(_)) => queue.note_secret(None),
+                    Ok(key) => queue.enqueue_secret_users(key.as_deref()),
+                    Err(broadcast::error::RecvError::Lagged(_)) => queue.enqueue_secret_users(None),
                     Err(broadcast::error::RecvError::Closed) => return Ok(End::Move),
                 },
                 room = self.outbound.reserve(), if talk.has_work() || queue.has_work(watch.revision()) => {
@@ -218,7 +218,7 @@ impl Session {
                         return Err(Status::deadline_exceeded("the agent stopped responding").into());
                     }
                     talk.forget_abandoned();
-                    queue.owe_sync();
+                    queue.schedule_synced();
                 }
                 Ok(()) = denied_changed.changed() => {
                     let now = self.context.denied.current();
@@ -325,7 +325,7 @@ impl ControlMessages {
                 before_ns: i64::try_from(before.as_nanosecond()).unwrap_or(i64::MAX),
             })
             .collect();
-        self.denied.extend(identities.chunks(DENIED_AT_ONCE).map(|some| v1::Denied { identities: some.to_vec() }));
+        self.denied.extend(identities.chunks(DENY_LIST_BATCH).map(|some| v1::Denied { identities: some.to_vec() }));
     }
 
     /// Queues a request under a session-local id, which routes the reply back to the requester.

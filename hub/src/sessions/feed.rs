@@ -135,7 +135,7 @@ impl Queue {
     }
 
     /// Enqueues the assignments that use this Secret, or any Secret if `key` is `None`.
-    pub(super) fn note_secret(&mut self, key: Option<&str>) {
+    pub(super) fn enqueue_secret_users(&mut self, key: Option<&str>) {
         let names = |keys: &BTreeSet<String>| key.is_none_or(|key| keys.contains(key));
         for id in self.secrets.iter().filter(|(_, keys)| names(keys)).map(|(id, _)| id) {
             self.pending.entry(id.clone()).or_default();
@@ -143,7 +143,7 @@ impl Queue {
     }
 
     /// Schedules another `Synced` if the revision has advanced.
-    pub(super) fn owe_sync(&mut self) {
+    pub(super) fn schedule_synced(&mut self) {
         self.sync_owed = true;
     }
 

@@ -141,7 +141,7 @@ impl Saver {
             let after = page.items.last().map(|kv| kv.key.clone());
             for kv in page.items {
                 if kv.key.starts_with(&datasets) {
-                    self.note_roots(&kv, &mut roots);
+                    self.collect_roots(&kv, &mut roots);
                 }
                 footer.objects += 1;
                 let value = if kv.key.starts_with(&secrets) { self.sealed(&kv, &vault)? } else { kv.value };
@@ -168,7 +168,7 @@ impl Saver {
     }
 
     /// Collects the manifest roots that a dataset references.
-    fn note_roots(&self, kv: &KeyValue, roots: &mut Vec<BlockHash>) {
+    fn collect_roots(&self, kv: &KeyValue, roots: &mut Vec<BlockHash>) {
         let dataset = match self.objects.decode::<Dataset>(kv) {
             Ok(stored) => stored.object,
             Err(error) => {

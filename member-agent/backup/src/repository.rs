@@ -161,16 +161,16 @@ impl Repository {
         self.stop.settle(result.map_err(|error| BackupError::library(op, self.backend(), &error)))
     }
 
-    pub(crate) fn lock(&self, alone: bool) -> Result<Lock, BackupError> {
-        Lock::take(self.files.clone(), &self.inner.key(), alone, self.stop.clone())
+    pub(crate) fn lock(&self, exclusive: bool) -> Result<Lock, BackupError> {
+        Lock::take(self.files.clone(), &self.inner.key(), exclusive, self.stop.clone())
     }
 
-    /// Runs `work` under a shared lock, or an exclusive one if `alone`.
+    /// Runs `work` under a shared lock, or an exclusive one if `exclusive`.
     ///
     /// # Errors
     /// [`BackupError::Locked`].
-    pub fn locked<T>(&self, alone: bool, work: impl FnOnce() -> T) -> Result<T, BackupError> {
-        let lock = self.lock(alone)?;
+    pub fn locked<T>(&self, exclusive: bool, work: impl FnOnce() -> T) -> Result<T, BackupError> {
+        let lock = self.lock(exclusive)?;
         let done = work();
         drop(lock);
         Ok(done)

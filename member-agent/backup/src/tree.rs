@@ -88,11 +88,11 @@ impl Selection {
 
     /// Whether a node is restored: it is chosen, or is a directory above a chosen path, whose mode protects that path.
     pub(crate) fn includes(&self, path: &RelativePath, node: &Node) -> bool {
-        if node.is_dir() { self.leads_through(path) } else { self.has(path) }
+        if node.is_dir() { self.may_select_below(path) } else { self.has(path) }
     }
 
     /// Whether something below a path may be chosen.
-    fn leads_through(&self, path: &RelativePath) -> bool {
+    fn may_select_below(&self, path: &RelativePath) -> bool {
         self.has(path) || self.0.iter().any(|chosen| chosen.strip_prefix(path).is_some())
     }
 }
@@ -145,7 +145,7 @@ impl Walk {
                 }
                 Err(_) => continue,
             };
-            if !self.selection.leads_through(&path) {
+            if !self.selection.may_select_below(&path) {
                 continue;
             }
             if let Some(tree) = node.subtree {
@@ -190,9 +190,9 @@ mod tests {
     fn selection_covers_descendants_and_traverses_ancestors() {
         let path = |text: &str| RelativePath::parse(text).unwrap();
         let selection = Selection(vec![path("a/b")]);
-        assert!(selection.leads_through(&path("a")) && !selection.has(&path("a")));
+        assert!(selection.may_select_below(&path("a")) && !selection.has(&path("a")));
         assert!(selection.has(&path("a/b")) && selection.has(&path("a/b/c")));
-        assert!(!selection.leads_through(&path("a/bc")) && !selection.leads_through(&path("b")));
+        assert!(!selection.may_select_below(&path("a/bc")) && !selection.may_select_below(&path("b")));
         assert!(Selection::default().has(&path("b")));
     }
 }

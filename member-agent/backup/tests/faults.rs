@@ -84,8 +84,8 @@ async fn restic_respects_our_locks() {
     fs::write(bench.path("source/f"), noise(1, 1000)).unwrap();
     let source = bench.path("source").display().to_string();
     let (target, handle) = (bench.target(), tokio::runtime::Handle::current());
-    let hold = move |alone: bool, work: Box<dyn FnOnce() + Send>| {
-        Repository::open(&target, &handle, CancellationToken::new())?.locked(alone, work)
+    let hold = move |exclusive: bool, work: Box<dyn FnOnce() + Send>| {
+        Repository::open(&target, &handle, CancellationToken::new())?.locked(exclusive, work)
     };
     let theirs = {
         let (repository, source) = (bench.path("repository"), source.clone());

@@ -106,13 +106,13 @@ impl Client {
         let open: Vec<Arc<Complete>> = self.complete().values().filter_map(Weak::upgrade).collect();
         for complete in open {
             if complete.handle().is_none_or(|(number, _)| number != link.number) {
-                complete.keep_by(link).await;
+                complete.pin_over(link).await;
             }
         }
     }
 
     /// Tracks an open complete file and the agent handle that pins it.
-    fn note_complete(self: &Arc<Self>, root: Root, path: RelativePath, handle: Option<(u64, u64)>) -> Arc<Complete> {
+    fn track_complete(self: &Arc<Self>, root: Root, path: RelativePath, handle: Option<(u64, u64)>) -> Arc<Complete> {
         let number = self.requests.fetch_add(1, Ordering::Relaxed);
         let complete = Arc::new(Complete { client: self.clone(), number, root, path, handle: Mutex::new(handle) });
         self.complete().insert(number, Arc::downgrade(&complete));
@@ -438,7 +438,7 @@ impl Complete {
         *self.handle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn keep_by(&self, link: &Link) {
+    async fn pin_over(&self, link: &Link) {
         let keep = |request| FromMount::Keep { request, root: self.root, path: self.path.clone() };
         match self.client.ask(link, keep).await {
             Ok(Some(Answer::Opened { handle, .. })) => {
@@ -489,14 +489,14 @@ impl Files for RemoteFiles {
     }
 
     fn keep(&self, root: Root, path: RelativePath) -> Box<dyn Any + Send + Sync> {
-        Box::new(self.0.note_complete(root, path, None))
+        Box::new(self.0.track_complete(root, path, None))
     }
 
     async fn open(&self, root: Root, path: &RelativePath, size: u64) -> io::Result<Opened> {
         let client = self.0.clone();
         let held = client.open(root, path).await?;
         if let (OpenedAs::Complete, Some(file)) = (held.opened, &held.file) {
-            let complete = client.note_complete(root, path.clone(), Some((held.link, held.handle)));
+            let complete = client.track_complete(root, path.clone(), Some((held.link, held.handle)));
             return Ok(Opened { contents: Contents::Complete(file.clone()), lease: Some(Box::new(complete)) });
         }
         let whole = held.opened == OpenedAs::Filling && MODEL_SUFFIXES.iter().any(|end| path.as_str().ends_with(end));

@@ -30,9 +30,9 @@ use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
 use crate::wire::{self, FromAgent, FromMount, NumberedVersion, Received};
 use crate::write::debounce::WriteNotifier;
-use crate::write::fs::{HomeFs, HomeProbe};
-use crate::write::homes::Homes;
-use crate::write::spec::{self, HomeSpec, StagingSpec};
+use crate::write::fs::{WritableFs, WritableFsProbe};
+use crate::write::homes::WriteTargets;
+use crate::write::spec::{self, StagingSpec, WriteTargetSpec};
 use crate::write::staging::Staging;
 
 /// How long a mount without an agent and without open files stays.
@@ -73,7 +73,7 @@ pub enum ProcessError {
     Blocks(#[source] fluvial_transfer::TransferError),
     /// A home cannot be written.
     #[error("open homes")]
-    Homes(#[source] spec::OpenError),
+    WriteTargets(#[source] spec::OpenError),
     /// The mount cannot be made.
     #[error("mount {directory}")]
     Mount {
@@ -103,28 +103,28 @@ struct Process {
 #[derive(Clone)]
 enum Served {
     Versions(Probe),
-    Homes(HomeProbe, Arc<WriteNotifier>, Staging),
+    WriteTargets(WritableFsProbe, Arc<WriteNotifier>, Staging),
 }
 
 /// A list of homes being received from the agent.
 #[derive(Default)]
-struct PendingHomes {
+struct PendingWriteTargets {
     count: usize,
-    specs: Vec<HomeSpec>,
+    specs: Vec<WriteTargetSpec>,
 }
 
 impl Served {
     fn mode(&self) -> Mode {
         match self {
             Self::Versions(probe) => probe.mode(),
-            Self::Homes(..) => Mode::ReadWrite,
+            Self::WriteTargets(..) => Mode::ReadWrite,
         }
     }
 
     fn open_files(&self) -> usize {
         match self {
             Self::Versions(probe) => probe.open_files(),
-            Self::Homes(probe, ..) => probe.open_files(),
+            Self::WriteTargets(probe, ..) => probe.open_files(),
         }
     }
 }
@@ -176,7 +176,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         let at = MountParams { directory: directory.clone(), source, access };
         let taken_over = file.map(|file| (file, init));
         let started = if let Some((staging, count)) = homes {
-            let (homes, staging) = match open_homes(&connection, count, &staging).await {
+            let (homes, staging) = match open_write_targets(&connection, count, &staging).await {
                 Ok(opened) => opened,
                 Err(error) => {
                     report_startup_failure(&connection, chain(&error)).await;
@@ -185,8 +185,8 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             };
             let serve = move |_: &Device| {
                 let news = Arc::new(WriteNotifier::default());
-                let fs = HomeFs::new(homes, news.clone(), runtime);
-                let served = Served::Homes(fs.probe(), news, staging);
+                let fs = WritableFs::new(homes, news.clone(), runtime);
+                let served = Served::WriteTargets(fs.probe(), news, staging);
                 Ok((fs, served))
             };
             begin(at, taken_over, serve).await
@@ -213,7 +213,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
                 return Err(ProcessError::Mount { directory: directory.display().to_string(), source: error });
             }
         };
-        if let Served::Homes(probe, ..) = &served {
+        if let Served::WriteTargets(probe, ..) = &served {
             probe.notify_by(notifier.clone());
         }
         let process = Process {
@@ -243,19 +243,19 @@ async fn report_startup_failure(connection: &UnixSeqpacket, problem: String) {
 }
 
 /// Receives the home specs and opens them.
-async fn open_homes(
+async fn open_write_targets(
     connection: &UnixSeqpacket,
     count: usize,
     staging: &StagingSpec,
-) -> Result<(Homes, Staging), ProcessError> {
-    let mut specs: Vec<HomeSpec> = Vec::new();
+) -> Result<(WriteTargets, Staging), ProcessError> {
+    let mut specs: Vec<WriteTargetSpec> = Vec::new();
     while specs.len() < count {
         match wire::receive(connection).await {
             Ok(Some(Received { message: FromAgent::Home(spec), .. })) => specs.push(spec),
             _ => return Err(ProcessError::NoWelcome),
         }
     }
-    spec::open(&specs, staging).await.map_err(ProcessError::Homes)
+    spec::open(&specs, staging).await.map_err(ProcessError::WriteTargets)
 }
 
 /// Mount parameters.
@@ -338,7 +338,7 @@ impl Process {
         match self.served.clone() {
             Served::Versions(probe) => sweeping.spawn(sweep(probe)),
             // Report a write at startup, in case the previous process had unreported writes.
-            Served::Homes(_, news, _) => sweeping.spawn(gather(news, written.clone())),
+            Served::WriteTargets(_, news, _) => sweeping.spawn(gather(news, written.clone())),
         };
         loop {
             if let Some(socket) = connection.take() {
@@ -381,7 +381,7 @@ impl Process {
 
     /// Handles the agent's messages until the connection breaks.
     async fn listen(&mut self, socket: &UnixSeqpacket) {
-        let mut pending = PendingHomes::default();
+        let mut pending = PendingWriteTargets::default();
         loop {
             let received = match wire::receive::<FromAgent>(socket).await {
                 Ok(Some(received)) => received,
@@ -395,9 +395,9 @@ impl Process {
                 Some(FromAgent::Version(version)) => self.show(version),
                 Some(FromAgent::Welcome { versions, homes, .. }) => {
                     versions.into_iter().for_each(|version| self.show(version));
-                    pending = PendingHomes { count: homes.map_or(0, |(_, count)| count), specs: Vec::new() };
+                    pending = PendingWriteTargets { count: homes.map_or(0, |(_, count)| count), specs: Vec::new() };
                 }
-                Some(FromAgent::Homes(count)) => pending = PendingHomes { count, specs: Vec::new() },
+                Some(FromAgent::WriteTargets(count)) => pending = PendingWriteTargets { count, specs: Vec::new() },
                 Some(FromAgent::Home(spec)) => {
                     pending.specs.push(spec);
                     if pending.specs.len() == pending.count {
@@ -411,8 +411,8 @@ impl Process {
     }
 
     /// Switches to new homes. Open files keep their original ones.
-    async fn write_to(&self, specs: &[HomeSpec]) {
-        let Served::Homes(probe, _, staging) = &self.served else { return };
+    async fn write_to(&self, specs: &[WriteTargetSpec]) {
+        let Served::WriteTargets(probe, _, staging) = &self.served else { return };
         match spec::place(specs, staging, &[]).await {
             Ok(homes) => probe.replace(homes),
             Err(error) => {

@@ -27,7 +27,7 @@ use tokio_seqpacket::UnixSeqpacket;
 
 use crate::fs::{MAX_READ_BYTES, Mode};
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, Received};
-use crate::write::spec::{HomeSpec, StagingSpec};
+use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
 /// How long a reader waits for a source.
 pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -48,9 +48,9 @@ pub enum MountContent {
     /// A version of the dataset, read-only, and the mode of its top directory unless that is the default.
     Version(Root, Option<u32>),
     /// The dataset's homes (replicas of record), writable.
-    Homes {
+    WriteTargets {
         /// The homes.
-        homes: Vec<HomeSpec>,
+        homes: Vec<WriteTargetSpec>,
         /// Where files are staged.
         staging: StagingSpec,
         /// Skips permission checks for every user who can reach the mount.
@@ -73,7 +73,7 @@ pub struct Slot {
     /// All versions served so far; the last is current. Empty for a writable mount.
     versions: watch::Sender<Vec<NumberedVersion>>,
     /// A writable mount's homes.
-    homes: watch::Sender<Vec<HomeSpec>>,
+    homes: watch::Sender<Vec<WriteTargetSpec>>,
     /// Where it stages files, and whether it is for all users.
     writes: Option<(StagingSpec, bool)>,
     /// Whether an unmount was requested.
@@ -123,7 +123,7 @@ impl Slot {
             MountContent::Version(root, top_mode) => {
                 (vec![NumberedVersion { number: 1, root, top_mode }], Vec::new(), None)
             }
-            MountContent::Homes { homes, staging, for_all } => (Vec::new(), homes, Some((staging, for_all))),
+            MountContent::WriteTargets { homes, staging, for_all } => (Vec::new(), homes, Some((staging, for_all))),
         };
         Self {
             id,
@@ -150,7 +150,7 @@ impl Slot {
     pub fn show(&self, shows: &MountContent) -> bool {
         match (&self.writes, shows) {
             (None, MountContent::Version(root, top_mode)) => self.show_version(*root, *top_mode),
-            (Some((_, requester)), MountContent::Homes { homes, for_all, .. }) if requester == for_all => {
+            (Some((_, requester)), MountContent::WriteTargets { homes, for_all, .. }) if requester == for_all => {
                 self.homes.send_if_modified(|known| {
                     let changed = known != homes;
                     known.clone_from(homes);
@@ -316,8 +316,8 @@ impl Connection {
                 }
                 Ok(()) = homes.changed() => {
                     let now = homes.borrow_and_update().clone();
-                    self.send(&FromAgent::Homes(now.len())).await?;
-                    self.send_homes(&now).await?;
+                    self.send(&FromAgent::WriteTargets(now.len())).await?;
+                    self.send_write_targets(&now).await?;
                 }
                 () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !reported => {
                     reported = true;
@@ -357,14 +357,19 @@ impl Connection {
         wire::send(&self.socket, message, None::<&File>).await
     }
 
-    async fn send_homes(&self, homes: &[HomeSpec]) -> io::Result<()> {
+    async fn send_write_targets(&self, homes: &[WriteTargetSpec]) -> io::Result<()> {
         for home in homes {
             self.send(&FromAgent::Home(home.clone())).await?;
         }
         Ok(())
     }
 
-    async fn welcome(&self, serving: bool, versions: Vec<NumberedVersion>, homes: &[HomeSpec]) -> io::Result<()> {
+    async fn welcome(
+        &self,
+        serving: bool,
+        versions: Vec<NumberedVersion>,
+        homes: &[WriteTargetSpec],
+    ) -> io::Result<()> {
         let slot = &self.slot;
         let (device, table, init) = {
             let takeover = slot.takeover();
@@ -389,7 +394,7 @@ impl Connection {
         if let Some(table) = table {
             wire::send(&self.socket, &FromAgent::OpenFiles, Some(&table)).await?;
         }
-        self.send_homes(homes).await
+        self.send_write_targets(homes).await
     }
 
     async fn request(&self, message: FromMount) {

@@ -17,7 +17,7 @@ use tokio_seqpacket::UnixSeqpacket;
 use tokio_seqpacket::ancillary::{AncillaryMessageReader, AncillaryMessageWriter, OwnedAncillaryMessage};
 
 use crate::fs::Mode;
-use crate::write::spec::{HomeSpec, StagingSpec};
+use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
 /// Maximum message size: a 4 KiB path with sixfold JSON escaping, plus a margin.
 const MAX_BYTES: usize = 32 << 10;
@@ -165,9 +165,10 @@ pub enum FromAgent {
         for_all: bool,
     },
     /// The homes or their credentials changed. This many `Home` messages follow.
-    Homes(usize),
+    #[serde(rename = "Homes")]
+    WriteTargets(usize),
     /// A home of a writable mount.
-    Home(HomeSpec),
+    Home(WriteTargetSpec),
     /// Attached: the previous process's open-file table.
     OpenFiles,
     /// A newer version is current.

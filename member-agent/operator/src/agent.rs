@@ -94,7 +94,7 @@ pub trait Agent: Send + Sync + 'static {
     fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>>;
 
     /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
-    fn note_adopted(&self, dataset: NamespacedName, reported: Option<Adopted>);
+    fn record_adopted(&self, dataset: NamespacedName, reported: Option<Adopted>);
 
     /// The external engines that may run in the cluster.
     fn engines(&self) -> EnabledEngines;
@@ -105,7 +105,7 @@ pub trait Agent: Send + Sync + 'static {
     /// Records which scheduling rules each node fails, named by
     /// [`WorkerNodes::rule`](fluvial_model::desired::WorkerNodes::rule). The node must not cache datasets with those
     /// rules.
-    fn note_unmet(&self, by_machine: HashMap<String, BTreeSet<String>>);
+    fn record_unmet(&self, by_machine: HashMap<String, BTreeSet<String>>);
 
     /// The sidecar settings for pods that read on their own; `None` if every node has an agent.
     fn sidecar(&self) -> Option<Sidecar>;

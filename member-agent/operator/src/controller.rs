@@ -248,7 +248,7 @@ impl Context {
         let refusal = match self.offer(dataset, runtime.as_ref()).await {
             Ok(known_as) => {
                 let status = served_by.map(|kind| runtime::fluid_status(dataset, kind));
-                self.agent.note_adopted((meta.namespace.clone(), known_as), status);
+                self.agent.record_adopted((meta.namespace.clone(), known_as), status);
                 return Action::requeue(REREGISTER_INTERVAL);
             }
             Err(refusal) => refusal,

@@ -23,7 +23,7 @@ use crate::{claims, webhook};
 
 /// What is left after a cleanup pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Remains {
+pub struct RemainingObjects {
     /// PVs and PVCs still in use by pods.
     pub in_use: usize,
 }
@@ -36,12 +36,12 @@ pub fn leave<'a>(
     client: &'a Client,
     service: Service,
     runtimes: Vec<&'static KindInfo>,
-) -> BoxFuture<'a, Result<Remains, Error>> {
+) -> BoxFuture<'a, Result<RemainingObjects, Error>> {
     async move {
         if service == Service::Fluids {
             // Fluid owns the status of the other objects.
             forget_kind(client, &DataLoad::INFO, false).await?;
-            return Ok(Remains::default());
+            return Ok(RemainingObjects::default());
         }
         webhook::forget(client).await?;
         // The Jobs of user-created processes would survive the deletion of the hub's objects.
@@ -79,7 +79,7 @@ pub fn leave<'a>(
         for volume in volumes.iter().filter(|volume| volume.metadata.deletion_timestamp.is_none()) {
             delete(&all, &volume.name_any(), "delete a volume").await?;
         }
-        Ok(Remains { in_use: claims.len() + volumes.len() })
+        Ok(RemainingObjects { in_use: claims.len() + volumes.len() })
     }
     .boxed()
 }

@@ -65,7 +65,7 @@ pub use self::client::{choose_proxy, client};
 pub use self::context::apply_params;
 pub use self::error::Error as ObjectError;
 pub use self::follow::resource;
-pub use self::leave::{Remains, leave};
+pub use self::leave::{RemainingObjects, leave};
 pub use self::service::Service;
 
 /// Capacity of the queue of Datasets to reconcile after agent updates.

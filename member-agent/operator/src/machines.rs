@@ -47,7 +47,7 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
                 .chain(engines)
                 .map(|nodes| (nodes.rule(), nodes));
             let rules: BTreeMap<String, &WorkerNodes> = rules.collect();
-            context.agent.note_unmet(unmet(&rules, &machines.state()));
+            context.agent.record_unmet(unmet(&rules, &machines.state()));
             // Debounce: ten thousand nodes each update their status every few minutes.
             tokio::time::sleep(debounce(started, DEBOUNCE)).await;
             tokio::select! {

@@ -109,11 +109,11 @@ impl WebhookEndpoint {
 /// The relevant fields of an AdmissionReview.
 #[derive(Deserialize)]
 struct Review {
-    request: Asked,
+    request: AdmissionRequest,
 }
 
 #[derive(Deserialize)]
-struct Asked {
+struct AdmissionRequest {
     uid: String,
     #[serde(default)]
     namespace: String,
@@ -171,7 +171,7 @@ impl Webhook {
         datasets.iter().copied().filter_map(read).collect()
     }
 
-    fn answer(&self, Asked { uid, namespace, object: pod }: Asked) -> Answer {
+    fn answer(&self, AdmissionRequest { uid, namespace, object: pod }: AdmissionRequest) -> Answer {
         let datasets: BTreeSet<&str> =
             claims(&pod).into_iter().filter(|claim| self.context.has_claim(&namespace, claim)).collect();
         if datasets.is_empty() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fluvial_model::engines::{Access, Role, Usage};
 use fluvial_mount::device;
-use fluvial_mount::write::spec::{HIDDEN_NAME, HomeSpec, MOUNTED_DEVICES};
+use fluvial_mount::write::spec::{HIDDEN_NAME, MOUNTED_DEVICES, WriteTargetSpec};
 use tokio::sync::watch;
 
 use super::config::Config;
@@ -33,11 +33,11 @@ pub struct Serving {
 impl Serving {
     /// The engine's mount, as the directory that one of Fluvial's mounts forwards to.
     #[must_use]
-    pub fn home(&self, read_only: bool) -> HomeSpec {
+    pub fn home(&self, read_only: bool) -> WriteTargetSpec {
         let mut options = BTreeMap::from([(MOUNTED_DEVICES.to_owned(), self.devices.clone())]);
         options.extend(self.control_file.map(|name| (HIDDEN_NAME.to_owned(), name.to_owned())));
         let uri = format!("file://{}", self.directory.display());
-        HomeSpec { path: String::new(), uri, options, secrets: BTreeMap::new(), read_only }
+        WriteTargetSpec { path: String::new(), uri, options, secrets: BTreeMap::new(), read_only }
     }
 }
 

@@ -492,14 +492,14 @@ impl Agent for Kubernetes {
         Ok(())
     }
 
-    fn note_adopted(&self, dataset: NamespacedName, reported: Option<Adopted>) {
+    fn record_adopted(&self, dataset: NamespacedName, reported: Option<Adopted>) {
         match reported {
             Some(reported) => self.all_adopted().insert(dataset, reported),
             None => self.all_adopted().remove(&dataset),
         };
     }
 
-    fn note_unmet(&self, by_machine: Unmet) {
+    fn record_unmet(&self, by_machine: Unmet) {
         self.workers.note(by_machine);
     }
 

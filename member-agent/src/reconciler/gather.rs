@@ -51,7 +51,7 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
         id: assignment.id.clone(),
         generation: assignment.generation,
         unassigned: assignment.unassigned,
-        leaves_traces: match assignment.work.underlying() {
+        needs_cleanup: match assignment.work.underlying() {
             Work::Cache(_)
             | Work::Engine(_)
             | Work::Migrate(_)

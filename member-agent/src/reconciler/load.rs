@@ -27,7 +27,7 @@ impl WorkContext {
             if self.env.caches && workers.is_local_worker(uid) {
                 tokio::select! {
                     loaded = Box::pin(self.run_prefetch(id, generation, work, quota)) => return loaded,
-                    () = workers.until_kept(uid, false) => {}
+                    () = workers.until_worker_status(uid, false) => {}
                 }
             }
             let idle = LoadReport { idle: true, root: work.root.clone(), ..LoadReport::default() };
@@ -36,7 +36,7 @@ impl WorkContext {
                 // A non-caching agent never becomes a worker.
                 std::future::pending::<()>().await;
             }
-            workers.until_kept(uid, true).await;
+            workers.until_worker_status(uid, true).await;
         }
     }
 

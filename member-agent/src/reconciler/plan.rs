@@ -31,7 +31,7 @@ pub struct Assigned {
     /// Whether the hub has unassigned it.
     pub unassigned: bool,
     /// Whether unassigning it requires cleanup.
-    pub leaves_traces: bool,
+    pub needs_cleanup: bool,
     /// Whether this generation's work, or its cleanup if unassigned, is finished.
     pub settled: bool,
 }
@@ -92,7 +92,7 @@ fn step_without_task(assigned: &Assigned) -> Option<Step> {
     match (assigned.unassigned, assigned.settled) {
         (false, false) => Some(Step::Start { id, generation }),
         (false, true) => None,
-        (true, false) if assigned.leaves_traces => Some(Step::Clean { id, generation }),
+        (true, false) if assigned.needs_cleanup => Some(Step::Clean { id, generation }),
         (true, _) => Some(Step::Forget { id, generation }),
     }
 }
@@ -103,8 +103,8 @@ mod tests {
 
     use super::*;
 
-    fn assigned(generation: u64, unassigned: bool, leaves_traces: bool, settled: bool) -> Assigned {
-        Assigned { id: "a".to_owned(), generation, unassigned, leaves_traces, settled }
+    fn assigned(generation: u64, unassigned: bool, needs_cleanup: bool, settled: bool) -> Assigned {
+        Assigned { id: "a".to_owned(), generation, unassigned, needs_cleanup, settled }
     }
 
     fn running(generation: u64, doing: TaskKind, stopping: bool) -> Running {
@@ -175,7 +175,7 @@ mod tests {
     fn worlds() -> impl Strategy<Value = (Vec<Assigned>, Vec<Running>)> {
         let assigned =
             (0u8..6, 1u64..4, any::<[bool; 3]>()).prop_map(|(id, generation, [unassigned, traces, settled])| {
-                Assigned { id: id.to_string(), generation, unassigned, leaves_traces: traces, settled }
+                Assigned { id: id.to_string(), generation, unassigned, needs_cleanup: traces, settled }
             });
         let running =
             (0u8..6, 1u64..4, any::<[bool; 2]>()).prop_map(|(id, generation, [cleaning, stopping])| Running {

@@ -64,7 +64,7 @@ async fn ask_hub(uplink: &Uplink, hub: &str, question: &HubRequest) -> Result<An
 /// Returns the cluster agent's address.
 pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> {
     if uplink.pod.is_some() {
-        return uplink.agent.member.clone().ok_or(SessionError::Homeless);
+        return uplink.agent.member.clone().ok_or(SessionError::NoAgentAddress);
     }
     let found = match ask(uplink, &HubRequest::FindMember).await {
         Ok(Answer::Member(address)) => Ok(address),
@@ -85,7 +85,7 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> 
             Ok(address)
         }
         (Ok(_), Some(known)) => Ok(known),
-        (Ok(_), None) => Err(SessionError::Homeless),
+        (Ok(_), None) => Err(SessionError::NoAgentAddress),
         (Err(status), Some(known)) => {
             tracing::debug!(why = status.message(), "no hub returned the address of the agent of the cluster");
             Ok(known)

@@ -20,7 +20,7 @@ pub(crate) enum SessionError {
     #[error("hub session: {0}")]
     Protocol(&'static str),
     #[error("find the cluster's agent: it has no listen address: run it with --listen and --advertise")]
-    Homeless,
+    NoAgentAddress,
     #[error("hub session: use ledger")]
     Ledger(#[source] ledger::Error),
     #[error("replace the expired certificate")]

@@ -72,7 +72,7 @@ impl Verifier {
             return Err(Fault::Changed { sequence });
         }
         if record.entry.verb == CHECKPOINT
-            && self.before.is_some_and(|before| Record::checkpoint(&before, record.entry.time) == record.entry_alone())
+            && self.before.is_some_and(|before| Record::checkpoint(&before, record.entry.time) == record.to_entry())
         {
             self.before = None;
         }
@@ -107,7 +107,7 @@ impl Verifier {
 }
 
 impl Record {
-    fn entry_alone(&self) -> super::record::Entry {
+    fn to_entry(&self) -> super::record::Entry {
         super::record::Entry { count: 0, ..self.entry.clone() }
     }
 }

@@ -51,7 +51,7 @@ pub(super) enum Refusal {
 
 /// The endpoints that a mount writes to, and its read-only paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Homes {
+pub(super) struct WriteTargets {
     pub endpoints: Vec<Endpoint>,
     pub read_only_paths: Vec<String>,
 }
@@ -60,9 +60,13 @@ pub(super) struct Homes {
 ///
 /// # Errors
 /// Why the mount cannot be writable, and how to fix that.
-pub(super) fn homes(inputs: &Inputs<'_>, status: &DatasetStatus, mount: &DatasetMount) -> Result<Homes, Refusal> {
+pub(super) fn homes(
+    inputs: &Inputs<'_>,
+    status: &DatasetStatus,
+    mount: &DatasetMount,
+) -> Result<WriteTargets, Refusal> {
     let fails = |message: String| Err(Refusal::Fails(message));
-    let Homes { endpoints, read_only_paths } = sources(inputs, status).map_err(Refusal::Fails)?;
+    let WriteTargets { endpoints, read_only_paths } = sources(inputs, status).map_err(Refusal::Fails)?;
     if let Some(local) = endpoints.iter().find(|endpoint| endpoint.uri.is_local()) {
         if !mount.spec.node.is_empty() {
             return fails(format!(
@@ -83,16 +87,20 @@ pub(super) fn homes(inputs: &Inputs<'_>, status: &DatasetStatus, mount: &Dataset
         }
     }
     check_single_writer(inputs, mount)?;
-    Ok(Homes { endpoints, read_only_paths })
+    Ok(WriteTargets { endpoints, read_only_paths })
 }
 
 /// The endpoint of a mount that forwards to an engine's mount.
-pub(super) fn through_engine(inputs: &Inputs<'_>, engine: &EngineWork, mount: &DatasetMount) -> Result<Homes, Refusal> {
+pub(super) fn through_engine(
+    inputs: &Inputs<'_>,
+    engine: &EngineWork,
+    mount: &DatasetMount,
+) -> Result<WriteTargets, Refusal> {
     let endpoints = vec![Endpoint::engine()];
     if mount.spec.read_only || !engine.writable {
-        return Ok(Homes { endpoints, read_only_paths: vec![String::new()] });
+        return Ok(WriteTargets { endpoints, read_only_paths: vec![String::new()] });
     }
-    check_single_writer(inputs, mount).map(|()| Homes { endpoints, read_only_paths: Vec::new() })
+    check_single_writer(inputs, mount).map(|()| WriteTargets { endpoints, read_only_paths: Vec::new() })
 }
 
 fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), Refusal> {
@@ -109,7 +117,7 @@ fn check_single_writer(inputs: &Inputs<'_>, mount: &DatasetMount) -> Result<(), 
 }
 
 /// The sources of a dataset, if all of them can be written through a mount.
-fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<Homes, String> {
+fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<WriteTargets, String> {
     let spec = &inputs.dataset.spec;
     let endpoints = route::mount_endpoints(inputs.dataset);
     let other =
@@ -137,18 +145,18 @@ fn sources(inputs: &Inputs<'_>, status: &DatasetStatus) -> Result<Homes, String>
         }
     }
     let read_only = spec.mounts.iter().filter(|mount| mount.read_only);
-    Ok(Homes { endpoints, read_only_paths: read_only.map(|mount| mount.tree_path().to_owned()).collect() })
+    Ok(WriteTargets { endpoints, read_only_paths: read_only.map(|mount| mount.tree_path().to_owned()).collect() })
 }
 
 /// The endpoints that pod volumes write to; empty if they are read-only. Local directories are excluded because pods
 /// run on any machine, and `ReadWriteOnce` because nothing enforces a single writer.
-pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus, engine: Option<&EngineWork>) -> Homes {
-    let is_everywhere = |homes: &Homes| homes.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
+pub(super) fn of_volumes(inputs: &Inputs<'_>, status: &DatasetStatus, engine: Option<&EngineWork>) -> WriteTargets {
+    let is_everywhere = |homes: &WriteTargets| homes.endpoints.iter().all(|endpoint| !endpoint.uri.is_local());
     let many = access(&inputs.dataset.spec.access_modes) == WriteAccess::Many;
     if let Some(engine) = engine {
-        return Homes {
+        return WriteTargets {
             endpoints: (many && engine.writable).then(Endpoint::engine).into_iter().collect(),
-            ..Homes::default()
+            ..WriteTargets::default()
         };
     }
     let homes = many.then(|| sources(inputs, status).ok()).flatten();

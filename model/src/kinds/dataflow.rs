@@ -340,7 +340,7 @@ impl DataFlow {
     }
 }
 
-operation::operation!(DataFlow, DataFlow::no_dataset, alone);
+operation::operation!(DataFlow, DataFlow::no_dataset, no_run_after);
 
 impl Resource for DataFlow {
     const INFO: KindInfo = KindInfo {

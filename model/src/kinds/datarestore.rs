@@ -131,7 +131,7 @@ impl DataRestore {
     }
 }
 
-operation::operation!(DataRestore, |of| (&of.metadata.namespace, &of.spec.dataset), alone);
+operation::operation!(DataRestore, |of| (&of.metadata.namespace, &of.spec.dataset), no_run_after);
 
 impl Resource for DataRestore {
     const INFO: KindInfo = KindInfo {

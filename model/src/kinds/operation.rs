@@ -74,7 +74,7 @@ macro_rules! operation {
         $crate::kinds::operation::operation!(@ $kind, $dataset, own, own.spec.run_after.as_ref());
     };
     // A kind that supports recurrence but not `runAfter`.
-    ($kind:ty, $dataset:expr, alone) => {
+    ($kind:ty, $dataset:expr, no_run_after) => {
         $crate::kinds::operation::operation!(@ $kind, $dataset, own, {
             let _ = own;
             None

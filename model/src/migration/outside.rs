@@ -119,7 +119,7 @@ pub(super) fn route(
     let mut owners = target.spec.encrypt_options.iter().map(|option| &option.value_from.secret_key_ref.cluster);
     let found = match owners.find(|owner| !owner.is_empty()) {
         Some(owner) => route_by_owner(sources, &of(owner), clusters),
-        None => route::by_any(sources, of, clusters),
+        None => route::via_nearest_agent(sources, of, clusters),
     };
     found.map(|route| Route { name: "push", ..route })
 }

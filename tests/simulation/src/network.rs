@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use fluvial_seams::Stream as Carried;
-use fluvial_seams::simulation::{Bytes, Connecting, Fate, Lost};
+use fluvial_seams::simulation::{Bytes, Connecting, Lost, RpcFaults};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::figures::Figures;
@@ -401,7 +401,7 @@ impl fluvial_seams::simulation::Incoming for Incoming {
 impl Network {
     /// Chooses the faults for the next RPC.
     #[must_use]
-    pub fn fate(&self) -> Fate {
+    pub fn fate(&self) -> RpcFaults {
         let mut inner = lock(&self.0);
         let inner = &mut *inner;
         let mut late = || {
@@ -421,6 +421,6 @@ impl Network {
         if lost != Lost::Nothing {
             inner.figures.count("calls lost");
         }
-        Fate { before, after, lost }
+        RpcFaults { before, after, lost }
     }
 }

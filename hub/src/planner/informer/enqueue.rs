@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use super::{AnyOperation, CachedOperation, DatasetName, Dependent, InformerCache, NamespacedName, OperationKey, work};
 
 /// Maximum datasets enqueued per second for due scans.
-const DUE_AT_ONCE: usize = 5_000;
+const MAX_DUE_PER_SECOND: usize = 5_000;
 
 impl InformerCache {
     /// Enqueues everything, as after becoming the leader.
@@ -47,7 +47,7 @@ impl InformerCache {
 
     /// Enqueues datasets whose scan is due and Placements whose decision may change with time.
     pub(in crate::planner) fn enqueue_due(&mut self, now: Timestamp) {
-        let due = self.datasets.take_due(now, DUE_AT_ONCE);
+        let due = self.datasets.take_due(now, MAX_DUE_PER_SECOND);
         self.work_queue.datasets(due);
         let again = self.decisions.iter().filter(|(_, decision)| decision.again.is_some_and(|at| at <= now));
         self.work_queue.placements.extend(again.map(|(key, _)| key.clone()));

@@ -35,7 +35,7 @@ pub(super) trait Handler: Recurring + Debug + PartialEq {
     }
 
     /// Why it has to pause although its user did not ask for that.
-    fn blocked(&self, _mirror: &InformerCache, _now: Timestamp) -> Option<String> {
+    fn blocked(&self, _informer: &InformerCache, _now: Timestamp) -> Option<String> {
         None
     }
 }

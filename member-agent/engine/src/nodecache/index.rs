@@ -362,7 +362,7 @@ impl Index {
             transaction.commit().map_err(failed(OP))?;
             return Ok(Vec::new());
         }
-        set_aside(&transaction, uid).map_err(failed(OP))?;
+        move_uses_to_previous(&transaction, uid).map_err(failed(OP))?;
         let mut links = 0u64;
         for step in walk(request.root, get) {
             let (path, entry) = step.map_err(|error| EngineError::Manifest {
@@ -397,7 +397,7 @@ impl Index {
     pub(super) fn evict(&mut self, uid: &str) -> Result<Vec<Object>, EngineError> {
         let evict = |connection: &mut Connection| {
             let transaction = connection.transaction()?;
-            set_aside(&transaction, uid)?;
+            move_uses_to_previous(&transaction, uid)?;
             transaction.execute("DELETE FROM datasets WHERE uid = ?1", [uid])?;
             transaction.execute("DELETE FROM listed WHERE uid = ?1", [uid])?;
             let dropped = drop_unused(&transaction)?;
@@ -515,7 +515,7 @@ fn object_of(row: &rusqlite::Row<'_>) -> rusqlite::Result<Object> {
 }
 
 /// Moves a dataset's uses to the table `previous`.
-fn set_aside(transaction: &Transaction<'_>, uid: &str) -> rusqlite::Result<()> {
+fn move_uses_to_previous(transaction: &Transaction<'_>, uid: &str) -> rusqlite::Result<()> {
     transaction.execute("DELETE FROM previous", [])?;
     transaction.execute(
         "INSERT INTO previous(path, object, bytes, mtime) SELECT path, object, bytes, mtime FROM uses WHERE uid = ?1",

@@ -72,7 +72,7 @@ pub(super) fn note(shared: &Shared) -> Result<(), EngineError> {
             }
         }
         good.extend(suspended.iter().filter(|file| synced(file) && inner.mark_checkpointed(file)));
-        inner.index.note_unfinished(&good)?;
+        inner.index.write_checkpoints(&good)?;
     }
     // Dropping a download's last reference suspends it, which takes the lock.
     drop(open);

@@ -407,7 +407,7 @@ impl Partial {
                 if let Some(hashes) = hashes.filter(|hashes| hashes.len() == parts.parts.len()) {
                     shared.proofs.put(self.object(), Arc::new(hashes));
                 }
-                shared.partials.forget_this(self);
+                shared.partials.remove_download(self);
             }
             Ok(None) => {
                 // Retry from the source before reporting an error.
@@ -449,7 +449,7 @@ impl Partial {
     fn give_up(&self, shared: &Shared, error: EngineError) -> EngineError {
         if let EngineError::TierFailed { tier, why, .. } = &error {
             self.parts().broken = Some((tier.clone(), why.clone()));
-            shared.partials.forget_this(self);
+            shared.partials.remove_download(self);
             self.changed.notify_waiters();
         }
         error
@@ -511,7 +511,7 @@ impl Drop for Partial {
             reservation.suspend(file, from);
         }
         if let Some(shared) = self.shared.upgrade() {
-            shared.partials.forget_this(self);
+            shared.partials.remove_download(self);
         }
     }
 }
@@ -602,7 +602,7 @@ impl Partials {
     }
 
     /// Removes this download, but not a newer one of the same object.
-    fn forget_this(&self, partial: &Partial) {
+    fn remove_download(&self, partial: &Partial) {
         let mut by_object = self.by_object();
         if by_object.get(partial.object()).is_some_and(|known| std::ptr::eq(known.as_ptr(), partial)) {
             by_object.remove(partial.object());

@@ -20,7 +20,7 @@ use crate::engine::EngineError;
 /// Files that are fetched ahead of the one that is opened.
 const WINDOW: usize = 32;
 /// Files that are fetched at a time.
-const FILES_AT_ONCE: usize = 8;
+const CONCURRENT_FILES: usize = 8;
 /// Parts that all replays together may have in flight, at most.
 pub(super) const PARTS: u32 = 16;
 
@@ -71,7 +71,7 @@ fn fetch(shared: &Arc<Shared>, uid: &str, accesses: Vec<Access>) {
         };
         tokio::select! {
             _ = stopped.wait_for(|stopped| *stopped) => {}
-            () = futures::stream::iter(accesses).for_each_concurrent(FILES_AT_ONCE, one) => {}
+            () = futures::stream::iter(accesses).for_each_concurrent(CONCURRENT_FILES, one) => {}
         }
     });
 }

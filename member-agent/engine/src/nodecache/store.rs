@@ -34,7 +34,7 @@ const UNFINISHED: &str = "unfinished";
 /// The granularity of last-open times, in seconds.
 const OPEN_TIME_GRANULARITY: i64 = 30;
 /// Files that are synced together.
-const SYNCED_AT_ONCE: usize = 512;
+const SYNC_BATCH: usize = 512;
 /// Bytes deleted per attempt to make space for the index on a full disk.
 const EMERGENCY_EVICTION_BYTES: u64 = 16 << 20;
 /// The maximum interval between syncs while files keep arriving.
@@ -262,7 +262,7 @@ impl Store {
     pub(super) fn sync(&self, now: bool) -> Result<(), EngineError> {
         let objects = {
             let mut inner = self.lock();
-            let due = inner.unsynced.len() >= SYNCED_AT_ONCE || inner.synced_at.elapsed() >= SYNC_INTERVAL;
+            let due = inner.unsynced.len() >= SYNC_BATCH || inner.synced_at.elapsed() >= SYNC_INTERVAL;
             if inner.unsynced.is_empty() || !(due || now) {
                 return Ok(());
             }

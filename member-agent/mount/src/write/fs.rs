@@ -24,10 +24,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::interrupt::{Pending, Reply, Requests};
 use crate::write::debounce::WriteNotifier;
-pub use crate::write::handlers::HomeProbe;
+pub use crate::write::handlers::WritableFsProbe;
 use crate::write::handlers::{BLOCK_SIZE, Shared, answer, create_attrs, open_mode, set, text};
 use crate::write::home::{Changes, OpenMode, Space, WritableBackend, errno};
-use crate::write::homes::Homes;
+use crate::write::homes::WriteTargets;
 
 /// TTL of kernel entry and attribute caches.
 const TTL: Duration = Duration::ZERO;
@@ -40,7 +40,7 @@ const TRANSFERS: usize = 64;
 const MAX_BACKGROUND: u16 = 16;
 
 /// The file system.
-pub struct HomeFs {
+pub struct WritableFs {
     shared: Arc<Shared>,
     requests: Arc<Requests>,
     runtime: Handle,
@@ -67,10 +67,10 @@ fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result
     respond!(reply, entry, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation), forget);
 }
 
-impl HomeFs {
+impl WritableFs {
     /// Creates a file system over these homes that signals writes through `debounce`.
     #[must_use]
-    pub fn new(home: Homes, news: Arc<WriteNotifier>, runtime: Handle) -> Self {
+    pub fn new(home: WriteTargets, news: Arc<WriteNotifier>, runtime: Handle) -> Self {
         let shared = Shared::new(home, news, TRANSFERS);
         // No request of a writable mount waits for the agent.
         Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
@@ -78,8 +78,8 @@ impl HomeFs {
 
     /// Returns a handle for inspecting the running file system.
     #[must_use]
-    pub fn probe(&self) -> HomeProbe {
-        HomeProbe::new(self.shared.clone())
+    pub fn probe(&self) -> WritableFsProbe {
+        WritableFsProbe::new(self.shared.clone())
     }
 
     /// Runs the work of a request for these inodes on a thread of its own.
@@ -102,7 +102,7 @@ impl HomeFs {
         parent: INodeNo,
         name: &OsStr,
         reply: ReplyEmpty,
-        remove: fn(&Homes, &RelativePath) -> io::Result<()>,
+        remove: fn(&WriteTargets, &RelativePath) -> io::Result<()>,
     ) {
         let name = text(name);
         let reply = self.requests.track(req, &[parent], reply);
@@ -123,7 +123,7 @@ impl HomeFs {
     }
 }
 
-impl Filesystem for HomeFs {
+impl Filesystem for WritableFs {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let wanted = InitFlags::FUSE_ASYNC_READ
             | InitFlags::FUSE_ATOMIC_O_TRUNC
@@ -242,11 +242,11 @@ impl Filesystem for HomeFs {
     }
 
     fn unlink(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(req, parent, name, reply, Homes::unlink);
+        self.remove(req, parent, name, reply, WriteTargets::unlink);
     }
 
     fn rmdir(&self, req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(req, parent, name, reply, Homes::remove_directory);
+        self.remove(req, parent, name, reply, WriteTargets::remove_directory);
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
@@ -368,7 +368,7 @@ impl Filesystem for HomeFs {
         // Writeback of mapped pages has fixed offsets, even with `O_APPEND`.
         let append = open_mode(flags).append && !write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
         self.call([ino], reply, move |shared, reply| {
-            shared.note_written(fh.0);
+            shared.mark_written(fh.0);
             let wrote = shared.file(ino, fh).and_then(|file| file.write(offset, &data, append));
             let length = u32::try_from(data.len()).unwrap_or(MAX_BYTES);
             respond!(reply, wrote, |()| reply.written(length));
@@ -510,7 +510,7 @@ impl Filesystem for HomeFs {
     ) {
         let reply = self.requests.track(req, &[ino], reply);
         self.call([ino], reply, move |shared, reply| {
-            shared.note_written(fh.0);
+            shared.mark_written(fh.0);
             let done = shared.file(ino, fh).and_then(|file| file.reserve(mode, offset, length));
             respond!(reply, done, |()| reply.ok());
         });

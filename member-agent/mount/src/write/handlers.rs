@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use crate::write::debounce::WriteNotifier;
 use crate::write::home::{Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Time, WritableBackend, errno};
-use crate::write::homes::Homes;
+use crate::write::homes::WriteTargets;
 use crate::write::nodes::{Nodes, bad_path};
 
 /// The preferred I/O size reported to programs.
@@ -27,12 +27,12 @@ pub(super) const BLOCK_SIZE: u32 = 128 << 10;
 /// Inode count (about 300 bytes each) at which the kernel is asked to forget some.
 const MAX_NODES: usize = 200_000;
 /// Inodes to invalidate per batch.
-const FORGET_AT_ONCE: usize = 20_000;
+const INVALIDATION_BATCH: usize = 20_000;
 
 /// State shared by the handler threads.
 pub(super) struct Shared {
     /// Replaced when the dataset's sources or credentials change. Open files keep the old homes.
-    home: RwLock<Arc<Homes>>,
+    home: RwLock<Arc<WriteTargets>>,
     nodes: Mutex<Nodes>,
     /// Read-locked by path operations; write-locked by directory renames.
     paths: RwLock<()>,
@@ -49,9 +49,9 @@ pub(super) struct Shared {
 
 /// A handle for inspecting and updating the running file system.
 #[derive(Clone)]
-pub struct HomeProbe(Arc<Shared>);
+pub struct WritableFsProbe(Arc<Shared>);
 
-impl HomeProbe {
+impl WritableFsProbe {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self(shared)
     }
@@ -63,7 +63,7 @@ impl HomeProbe {
     }
 
     /// Switches to new homes.
-    pub fn replace(&self, homes: Homes) {
+    pub fn replace(&self, homes: WriteTargets) {
         *self.0.home.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(homes);
     }
 
@@ -78,7 +78,7 @@ impl HomeProbe {
 type Done<T> = io::Result<T>;
 
 impl Shared {
-    pub(super) fn new(home: Homes, news: Arc<WriteNotifier>, transfers: usize) -> Self {
+    pub(super) fn new(home: WriteTargets, news: Arc<WriteNotifier>, transfers: usize) -> Self {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // The kernel keeps 31 bits: the milliseconds of 24 days.
         let generation = u64::try_from(since.as_millis()).unwrap_or_default() & u64::from(u32::MAX >> 1);
@@ -97,7 +97,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn home(&self) -> Arc<Homes> {
+    pub(super) fn home(&self) -> Arc<WriteTargets> {
         self.home.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -159,7 +159,7 @@ impl Shared {
             Some(file) => {
                 file.change(changes)?;
                 if let Some(fh) = fh {
-                    self.note_written(fh.0);
+                    self.mark_written(fh.0);
                 }
             }
             None => self.home().change(&self.path(ino)?, changes)?,
@@ -167,7 +167,7 @@ impl Shared {
         self.attr(ino, fh)
     }
 
-    pub(super) fn note_written(&self, handle: u64) {
+    pub(super) fn mark_written(&self, handle: u64) {
         if let Some(written) = self.written().get_mut(&handle) {
             *written = true;
         }
@@ -295,7 +295,7 @@ impl Shared {
         if self.nodes().len() < MAX_NODES || self.forgetting.swap(true, Ordering::AcqRel) {
             return;
         }
-        let idle = self.nodes().idle(FORGET_AT_ONCE);
+        let idle = self.nodes().idle(INVALIDATION_BATCH);
         for (parent, name) in idle {
             // The kernel may have dropped the entry already.
             let _ = notifier.inval_entry(INodeNo(parent), OsStr::new(&*name));

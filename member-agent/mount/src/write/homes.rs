@@ -16,7 +16,7 @@ const NUMBER_BITS: u32 = 56;
 const SYNTHETIC_PARENT_MODE: u32 = 0o555;
 
 /// A home and its position in the tree.
-pub struct Placed {
+pub struct MountedSource {
     /// The home's path. No other home is at or below it.
     pub path: RelativePath,
     /// The home.
@@ -26,48 +26,48 @@ pub struct Placed {
 }
 
 /// The combined tree, which itself implements `WritableBackend`.
-pub struct Homes {
-    placed: Vec<Placed>,
+pub struct WriteTargets {
+    sources: Vec<MountedSource>,
     since: SystemTime,
 }
 
 /// Where a path leads.
 enum Found<'h> {
-    WritableBackend(usize, &'h Placed, RelativePath),
+    WritableBackend(usize, &'h MountedSource, RelativePath),
     /// A synthetic directory above one or more homes.
-    Way,
+    SyntheticDirectory,
 }
 
-impl Homes {
+impl WriteTargets {
     /// Combines homes, which must not be nested.
     #[must_use]
-    pub fn new(placed: Vec<Placed>) -> Self {
-        Self { placed, since: SystemTime::now() }
+    pub fn new(sources: Vec<MountedSource>) -> Self {
+        Self { sources, since: SystemTime::now() }
     }
 
     fn find(&self, path: &RelativePath) -> io::Result<Found<'_>> {
-        for (index, placed) in self.placed.iter().enumerate() {
-            if let Some(inside) = path.strip_prefix(&placed.path) {
-                return Ok(Found::WritableBackend(index, placed, inside));
+        for (index, sources) in self.sources.iter().enumerate() {
+            if let Some(inside) = path.strip_prefix(&sources.path) {
+                return Ok(Found::WritableBackend(index, sources, inside));
             }
         }
-        let way = self.placed.iter().any(|placed| placed.path.strip_prefix(path).is_some());
-        if way { Ok(Found::Way) } else { Err(errno(libc::ENOENT)) }
+        let is_ancestor = self.sources.iter().any(|sources| sources.path.strip_prefix(path).is_some());
+        if is_ancestor { Ok(Found::SyntheticDirectory) } else { Err(errno(libc::ENOENT)) }
     }
 
     /// Resolves a path for writing.
-    fn writable(&self, path: &RelativePath) -> io::Result<(&Placed, RelativePath)> {
+    fn writable(&self, path: &RelativePath) -> io::Result<(&MountedSource, RelativePath)> {
         match self.find(path) {
-            Ok(Found::WritableBackend(_, placed, inside)) if !placed.read_only => Ok((placed, inside)),
+            Ok(Found::WritableBackend(_, sources, inside)) if !sources.read_only => Ok((sources, inside)),
             // Paths outside every home have no backing storage.
             _ => Err(errno(libc::EROFS)),
         }
     }
 
     /// Resolves a path for create, remove or rename, none of which applies to a home's root.
-    fn named(&self, path: &RelativePath) -> io::Result<(&Placed, RelativePath)> {
-        let (placed, inside) = self.writable(path)?;
-        if inside.is_root() { Err(errno(libc::EBUSY)) } else { Ok((placed, inside)) }
+    fn named(&self, path: &RelativePath) -> io::Result<(&MountedSource, RelativePath)> {
+        let (sources, inside) = self.writable(path)?;
+        if inside.is_root() { Err(errno(libc::EBUSY)) } else { Ok((sources, inside)) }
     }
 
     fn synthetic_parent(&self, path: &RelativePath) -> Attr {
@@ -93,27 +93,27 @@ fn tagged(index: usize, number: u64) -> u64 {
     number ^ (u64::try_from(index).unwrap_or(0) << NUMBER_BITS)
 }
 
-impl WritableBackend for Homes {
+impl WritableBackend for WriteTargets {
     fn stat(&self, path: &RelativePath) -> io::Result<Attr> {
         match self.find(path)? {
-            Found::WritableBackend(index, placed, inside) => {
-                let attr = placed.home.stat(&inside)?;
+            Found::WritableBackend(index, sources, inside) => {
+                let attr = sources.home.stat(&inside)?;
                 Ok(Attr { number: tagged(index, attr.number), ..attr })
             }
-            Found::Way => Ok(self.synthetic_parent(path)),
+            Found::SyntheticDirectory => Ok(self.synthetic_parent(path)),
         }
     }
 
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
         match self.find(path)? {
-            Found::WritableBackend(index, placed, inside) => {
-                let listed = placed.home.list(&inside)?.into_iter();
+            Found::WritableBackend(index, sources, inside) => {
+                let listed = sources.home.list(&inside)?.into_iter();
                 Ok(listed.map(|listed| Listed { number: tagged(index, listed.number), ..listed }).collect())
             }
-            Found::Way => {
+            Found::SyntheticDirectory => {
                 let mut names = BTreeMap::new();
-                for placed in &self.placed {
-                    let next = placed.path.strip_prefix(path);
+                for sources in &self.sources {
+                    let next = sources.path.strip_prefix(path);
                     if let Some(name) = next.as_ref().and_then(|next| next.components().next()) {
                         let child = path.join(name).map_err(|_| errno(libc::ENAMETOOLONG))?;
                         names.insert(name.to_owned(), self.synthetic_parent(&child).number);
@@ -127,70 +127,70 @@ impl WritableBackend for Homes {
 
     fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         if how.write || how.truncate {
-            let (placed, inside) = self.writable(path)?;
-            return placed.home.open(&inside, how);
+            let (sources, inside) = self.writable(path)?;
+            return sources.home.open(&inside, how);
         }
         match self.find(path)? {
-            Found::WritableBackend(_, placed, inside) => placed.home.open(&inside, how),
-            Found::Way => Err(errno(libc::EISDIR)),
+            Found::WritableBackend(_, sources, inside) => sources.home.open(&inside, how),
+            Found::SyntheticDirectory => Err(errno(libc::EISDIR)),
         }
     }
 
     fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
-        let (placed, inside) = self.named(path)?;
-        placed.home.create(&inside, attrs, how)
+        let (sources, inside) = self.named(path)?;
+        sources.home.create(&inside, attrs, how)
     }
 
     fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
-        let (placed, inside) = self.named(path)?;
-        placed.home.make_directory(&inside, attrs)
+        let (sources, inside) = self.named(path)?;
+        sources.home.make_directory(&inside, attrs)
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, attrs: CreateAttrs) -> io::Result<()> {
-        let (placed, inside) = self.named(path)?;
-        placed.home.make_link(&inside, target, attrs)
+        let (sources, inside) = self.named(path)?;
+        sources.home.make_link(&inside, target, attrs)
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
         match self.find(path)? {
-            Found::WritableBackend(_, placed, inside) => placed.home.read_link(&inside),
-            Found::Way => Err(errno(libc::EINVAL)),
+            Found::WritableBackend(_, sources, inside) => sources.home.read_link(&inside),
+            Found::SyntheticDirectory => Err(errno(libc::EINVAL)),
         }
     }
 
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
-        let (placed, inside) = self.named(path)?;
-        placed.home.unlink(&inside)
+        let (sources, inside) = self.named(path)?;
+        sources.home.unlink(&inside)
     }
 
     fn remove_directory(&self, path: &RelativePath) -> io::Result<()> {
-        let (placed, inside) = self.named(path)?;
-        placed.home.remove_directory(&inside)
+        let (sources, inside) = self.named(path)?;
+        sources.home.remove_directory(&inside)
     }
 
     fn rename(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
-        let (placed, from) = self.named(from)?;
+        let (sources, from) = self.named(from)?;
         let (other, to) = self.named(to)?;
-        if !Arc::ptr_eq(&placed.home, &other.home) {
+        if !Arc::ptr_eq(&sources.home, &other.home) {
             return Err(errno(libc::EXDEV));
         }
-        placed.home.rename(&from, &to, replace)
+        sources.home.rename(&from, &to, replace)
     }
 
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()> {
-        let (placed, inside) = self.writable(path)?;
-        placed.home.change(&inside, changes)
+        let (sources, inside) = self.writable(path)?;
+        sources.home.change(&inside, changes)
     }
 
     fn sync_directory(&self, path: &RelativePath) -> io::Result<()> {
         match self.find(path)? {
-            Found::WritableBackend(_, placed, inside) => placed.home.sync_directory(&inside),
-            Found::Way => Ok(()),
+            Found::WritableBackend(_, sources, inside) => sources.home.sync_directory(&inside),
+            Found::SyntheticDirectory => Ok(()),
         }
     }
 
     /// Reports the first home's capacity, since a sum would be meaningless.
     fn space(&self) -> io::Result<Space> {
-        self.placed.first().map_or_else(|| Ok(Space::default()), |placed| placed.home.space())
+        self.sources.first().map_or_else(|| Ok(Space::default()), |sources| sources.home.space())
     }
 }

@@ -38,14 +38,14 @@ const BUCKET_BYTES: u64 = 1 << 50;
 const BUCKET_FILES: u64 = 1 << 40;
 
 /// A prefix of a bucket.
-pub struct S3Home {
+pub struct S3Target {
     context: Arc<Context>,
     open: Mutex<HashMap<RelativePath, Weak<Staged>>>,
     turns: [Mutex<()>; LOCK_STRIPES],
     since: SystemTime,
 }
 
-impl S3Home {
+impl S3Target {
     /// Opens a prefix without contacting the store. `number` is its index among the mount's homes.
     ///
     /// # Errors
@@ -253,7 +253,7 @@ fn directory_at(path: &RelativePath) -> Found {
     Found { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()) }
 }
 
-impl WritableBackend for S3Home {
+impl WritableBackend for S3Target {
     fn stat(&self, path: &RelativePath) -> io::Result<Attr> {
         let staged = self.staged(path);
         if let Some(staged) = staged.as_ref().filter(|staged| staged.is_newer()) {

@@ -15,8 +15,8 @@ use tokio::runtime::Handle;
 use crate::device;
 use crate::write::directory::Directory;
 use crate::write::home::WritableBackend;
-use crate::write::homes::{Homes, Placed};
-use crate::write::s3::S3Home;
+use crate::write::homes::{MountedSource, WriteTargets};
+use crate::write::s3::S3Target;
 use crate::write::staging::{Staging, Unfinished};
 
 /// An option of a directory that is an engine's mount: its [`device::devices_below`].
@@ -26,7 +26,7 @@ pub const HIDDEN_NAME: &str = "hidden_name";
 
 /// A home and its credentials.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HomeSpec {
+pub struct WriteTargetSpec {
     /// Where it appears in the dataset's tree; empty for all of it.
     pub path: String,
     /// Where it is.
@@ -39,10 +39,10 @@ pub struct HomeSpec {
     pub read_only: bool,
 }
 
-impl fmt::Debug for HomeSpec {
+impl fmt::Debug for WriteTargetSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { path, uri, read_only, .. } = self;
-        f.debug_struct("HomeSpec")
+        f.debug_struct("WriteTargetSpec")
             .field("path", path)
             .field("uri", uri)
             .field("read_only", read_only)
@@ -109,7 +109,7 @@ pub enum OpenError {
 ///
 /// # Errors
 /// For the first home that cannot be opened.
-pub async fn open(specs: &[HomeSpec], staging: &StagingSpec) -> Result<(Homes, Staging), OpenError> {
+pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(WriteTargets, Staging), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
     let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
     Ok((place(specs, &staging, &unfinished).await?, staging))
@@ -129,7 +129,11 @@ fn open_directory(path: &Path, options: &BTreeMap<String, String>) -> io::Result
 ///
 /// # Errors
 /// For the first home that cannot be opened.
-pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinished]) -> Result<Homes, OpenError> {
+pub async fn place(
+    specs: &[WriteTargetSpec],
+    staging: &Staging,
+    unfinished: &[Unfinished],
+) -> Result<WriteTargets, OpenError> {
     let mut placed = Vec::new();
     for (index, spec) in specs.iter().enumerate() {
         let uri = spec.uri.clone();
@@ -147,7 +151,7 @@ pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinish
                     options: spec.options.clone(),
                     secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
                 };
-                let home = S3Home::open(&location, staging.clone(), index, Handle::current());
+                let home = S3Target::open(&location, staging.clone(), index, Handle::current());
                 let home = home.map_err(|source| OpenError::Store { uri, source })?;
                 for upload in unfinished.iter().filter(|upload| upload.home == index) {
                     // Best effort: the store's lifecycle rules are the fallback for orphaned uploads.
@@ -159,7 +163,7 @@ pub async fn place(specs: &[HomeSpec], staging: &Staging, unfinished: &[Unfinish
             }
             _ => return Err(OpenError::Scheme { uri }),
         };
-        placed.push(Placed { path, home, read_only: spec.read_only });
+        placed.push(MountedSource { path, home, read_only: spec.read_only });
     }
-    Ok(Homes::new(placed))
+    Ok(WriteTargets::new(placed))
 }

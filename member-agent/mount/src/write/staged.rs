@@ -30,7 +30,7 @@ pub const CHUNK_BYTES: u64 = 1 << 20;
 /// Files up to this size are uploaded at once, larger ones in parts of at least it.
 const PART_BYTES: u64 = 8 << 20;
 /// Concurrent part uploads per file. They buffer 32 MiB, unless the file needs more than 10,000 minimum-size parts.
-const PARTS_AT_ONCE: usize = 4;
+const CONCURRENT_PARTS: usize = 4;
 
 /// State shared by a home's open files.
 pub(super) struct Context {
@@ -388,7 +388,7 @@ impl Staged {
                     backend.put_part(path, upload, number, start, data).await.map_err(|error| shown(&error))
                 }
             };
-            let receipts = stream::iter(0..parts).map(put).buffered(PARTS_AT_ONCE).try_collect::<Vec<String>>();
+            let receipts = stream::iter(0..parts).map(put).buffered(CONCURRENT_PARTS).try_collect::<Vec<String>>();
             let receipts = self.context.runtime.block_on(receipts)?;
             let tag = self.context.wait(backend.complete(path, &upload, entry, &receipts))?;
             drop(note);

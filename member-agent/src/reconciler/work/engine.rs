@@ -139,7 +139,7 @@ impl WorkContext {
         if topology.workers.is_empty() {
             report.problem = Some("no connected node has the engine enabled and may cache the dataset".to_owned());
         } else {
-            self.env.workers.note_master(&work.dataset.uid, topology.workers.first());
+            self.env.workers.record_master(&work.dataset.uid, topology.workers.first());
             report.topology = Some(topology);
             report.update_worker_addresses();
         }
@@ -153,7 +153,7 @@ impl WorkContext {
 
     /// Stops an engine and deletes its cache.
     pub(super) async fn remove_engine(&self, work: &EngineWork) -> Result<(), WorkError> {
-        self.env.workers.note_master(&work.dataset.uid, None);
+        self.env.workers.record_master(&work.dataset.uid, None);
         if let Some(pods) = self.engine_pods() {
             pods.remove(&work.dataset.uid).await.map_err(|error| WorkError::new("Unreachable", &error, true))?;
         }

@@ -39,7 +39,7 @@ impl WorkContext {
                         uid: uid.clone(),
                         source: mounts::source(&work.dataset, &work.mount),
                         directory: directory.clone(),
-                        shows: MountContent::Homes { homes, staging, for_all },
+                        shows: MountContent::WriteTargets { homes, staging, for_all },
                     }));
                 }
                 shown = Some(serving.clone());

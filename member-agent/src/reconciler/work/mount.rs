@@ -34,7 +34,7 @@ impl WorkContext {
             // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.
             let has_owners = work.homes.iter().any(|home| home.uri.is_folder());
             let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
-            MountContent::Homes { homes, staging: self.mounts.staging(&work.mount), for_all }
+            MountContent::WriteTargets { homes, staging: self.mounts.staging(&work.mount), for_all }
         };
         let desired = DesiredMount {
             id: work.mount.clone(),

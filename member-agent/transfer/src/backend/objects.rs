@@ -39,7 +39,7 @@ use crate::location::Access;
 /// Concurrent stat requests when listing, and concurrent deletes.
 const CONCURRENCY: usize = 32;
 /// Listed blobs buffered before their stat: 1,000 of about 1 KiB each.
-const LISTED_AT_ONCE: usize = 1000;
+const LIST_BUFFER: usize = 1000;
 /// Timeout for one page or part, including retries.
 const STEP_LIMIT: Duration = Duration::from_secs(90);
 /// The mode of a blob without mode metadata.
@@ -283,7 +283,7 @@ impl StorageBackend for Objects {
         let mut lister = self.lister().await?;
         let mut any = false;
         loop {
-            let page = self.page(&mut lister, LISTED_AT_ONCE).await?;
+            let page = self.page(&mut lister, LIST_BUFFER).await?;
             if page.is_empty() {
                 break;
             }
@@ -492,7 +492,7 @@ impl StorageBackend for Objects {
         }
         let mut lister = self.lister().await?;
         loop {
-            let page = self.page(&mut lister, LISTED_AT_ONCE).await?;
+            let page = self.page(&mut lister, LIST_BUFFER).await?;
             if page.is_empty() {
                 return Ok(());
             }

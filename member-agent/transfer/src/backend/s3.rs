@@ -35,9 +35,9 @@ use crate::TransferError;
 use crate::location::{Access, Location};
 
 /// Concurrent HEAD requests when listing: 1,600 per second at a 20 ms round trip.
-const HEADS_AT_ONCE: usize = 32;
+const CONCURRENT_HEADS: usize = 32;
 /// Concurrent DELETE requests.
-const DELETES_AT_ONCE: usize = 32;
+const CONCURRENT_DELETES: usize = 32;
 /// Maximum bytes to accept when an object is larger than expected.
 const MAX_OTHER_VERSION: u64 = 16 << 20;
 /// The mode of an object without mode metadata.
@@ -228,7 +228,7 @@ impl S3Backend {
             let page = self.client.list(&self.prefix, token.take(), None).await?;
             let deletes: Vec<_> =
                 page.contents.iter().map(|object| self.client.delete(&object.key, &object.key)).collect();
-            stream::iter(deletes).buffer_unordered(DELETES_AT_ONCE).try_collect::<Vec<()>>().await?;
+            stream::iter(deletes).buffer_unordered(CONCURRENT_DELETES).try_collect::<Vec<()>>().await?;
             match page.next_continuation_token {
                 Some(next) => token = Some(next),
                 None => return Ok(()),
@@ -556,7 +556,7 @@ impl StorageBackend for S3Backend {
     }
 
     async fn target_state(&self) -> Result<TargetState, TransferError> {
-        self.client.calls_ended().await?;
+        self.client.wait_for_pending_calls().await?;
         let page = self.client.list(&self.prefix, None, Some(1)).await?;
         Ok(if page.contents.is_empty() { TargetState::Absent } else { TargetState::Partial })
     }

@@ -30,7 +30,7 @@ const MAX_REDIRECTS: usize = 5;
 /// The longest index page: some 100,000 entries.
 const MAX_INDEX: u64 = 16 << 20;
 /// Concurrent HEAD requests when listing.
-const HEADS_AT_ONCE: usize = 16;
+const CONCURRENT_HEADS: usize = 16;
 /// The mode of every file, since servers report none.
 const MODE: u32 = 0o644;
 
@@ -354,7 +354,7 @@ impl Source for Web {
             let looks = files
                 .into_iter()
                 .map(|path| async move { self.unless_vanished(&path, self.stat_entry(&path).await).await });
-            let mut looks = stream::iter(looks).buffer_unordered(HEADS_AT_ONCE);
+            let mut looks = stream::iter(looks).buffer_unordered(CONCURRENT_HEADS);
             while let Some(file) = looks.next().await {
                 if let Some(file) = file?
                     && found.send(file).await.is_err()

@@ -16,7 +16,7 @@ use crate::listing::{Listed, Listing, OpenMount, top_mode};
 /// Read, write and search for the owner.
 const OWNER: u32 = 0o700;
 /// Directories of a store that are asked for their modes together.
-const LOOKUPS_AT_ONCE: usize = 32;
+const CONCURRENT_LOOKUPS: usize = 32;
 
 /// Makes a directory that the copy can write into.
 pub(super) async fn create(
@@ -40,7 +40,7 @@ pub(super) async fn read_modes(listing: &Listing, sources: &[OpenMount]) -> Resu
     let mut cursor = None;
     while let Some(page) = next_page(listing, &mut cursor).await? {
         let lookups: Vec<_> = page.iter().map(|row| read_mode(listing, &sources[row.mount], &row.path)).collect();
-        stream::iter(lookups).buffer_unordered(LOOKUPS_AT_ONCE).try_collect::<()>().await?;
+        stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect::<()>().await?;
     }
     Ok(())
 }

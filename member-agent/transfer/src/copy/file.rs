@@ -91,7 +91,7 @@ pub(super) async fn copy_entry(
         }
         let Some(found) = shared.settled(&row, backend.stat(&shared.below(&row)).await)? else { return Ok(()) };
         if found.tag != row.tag {
-            shared.note_changed(&row.path);
+            shared.record_changed(&row.path);
             return Ok(());
         }
         row.entry = found.entry;
@@ -125,7 +125,7 @@ impl Shared {
         permit.map_err(|_| TransferError::Cancelled { op: "copy" })
     }
 
-    fn note_changed(&self, path: &RelativePath) {
+    fn record_changed(&self, path: &RelativePath) {
         self.changed.lock().unwrap_or_else(PoisonError::into_inner).push(path.clone());
     }
 
@@ -139,7 +139,7 @@ impl Shared {
         match answer {
             Ok(answer) => Ok(Some(answer)),
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
-                self.note_changed(&row.path);
+                self.record_changed(&row.path);
                 Ok(None)
             }
             Err(error) => Err(error),
@@ -151,7 +151,7 @@ impl Shared {
         match self.settled(row, data)? {
             Some(data) if data.len() as u64 == length => Ok(Some(data)),
             Some(_) => {
-                self.note_changed(&row.path);
+                self.record_changed(&row.path);
                 Ok(None)
             }
             None => Ok(None),

@@ -31,7 +31,7 @@ impl Index {
     }
 
     /// Writes checkpoints for parts that have been synced.
-    pub(in super::super) fn note_unfinished(&mut self, files: &[&Unfinished]) -> Result<(), EngineError> {
+    pub(in super::super) fn write_checkpoints(&mut self, files: &[&Unfinished]) -> Result<(), EngineError> {
         let mut note = || {
             let transaction = self.connection.transaction()?;
             {

@@ -17,7 +17,7 @@ use crate::nodecache::store;
 /// Candidates per eviction pass; about 200 bytes each.
 const EVICTION_CANDIDATES: u32 = 10_000;
 /// Objects that a background sweep evicts before it releases the lock.
-const SWEPT_AT_ONCE: usize = 128;
+const SWEEP_BATCH: usize = 128;
 
 /// A space reservation for one file. Dropping it releases the space and deletes the file, unless the file was completed
 /// or suspended.
@@ -158,7 +158,7 @@ impl Store {
             while sweeping {
                 let mut inner = self.lock();
                 let aim = self.taken(&inner, tier).saturating_sub(made.low_bytes());
-                let (chosen, _) = self.choose(&inner, tier, aim, SWEPT_AT_ONCE)?;
+                let (chosen, _) = self.choose(&inner, tier, aim, SWEEP_BATCH)?;
                 sweeping = aim > 0 && !chosen.is_empty();
                 if sweeping {
                     inner.index.forget(&chosen)?;

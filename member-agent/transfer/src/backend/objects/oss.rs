@@ -107,9 +107,9 @@ mod tests {
 
     /// Records request headers and fails every request.
     #[derive(Clone, Default)]
-    struct Kept(Arc<Mutex<Vec<Parts>>>);
+    struct CapturedRequests(Arc<Mutex<Vec<Parts>>>);
 
-    impl HttpTransport for Kept {
+    impl HttpTransport for CapturedRequests {
         async fn fetch(&self, request: Request<Buffer>) -> opendal::Result<Response<HttpBody>> {
             self.0.lock().unwrap().push(request.into_parts().0);
             Err(Error::new(ErrorKind::Unexpected, "no answer"))
@@ -122,10 +122,10 @@ mod tests {
         for (key, value) in options {
             location.options.insert((*key).into(), (*value).into());
         }
-        let kept = Kept::default();
-        let backend = Objects::oss_over(&location, "bucket/x", HttpTransporter::new(kept.clone())).unwrap();
+        let captured = CapturedRequests::default();
+        let backend = Objects::oss_over(&location, "bucket/x", HttpTransporter::new(captured.clone())).unwrap();
         backend.stat(&RelativePath::parse("a").unwrap()).await.unwrap_err();
-        let heads = kept.0.lock().unwrap();
+        let heads = captured.0.lock().unwrap();
         let header = |name: &str| heads[0].headers.get(name).map_or("", |value| value.to_str().unwrap()).to_owned();
         (heads[0].uri.to_string(), header("authorization"), header("x-oss-security-token"))
     }

@@ -300,7 +300,7 @@ impl Client {
     ///
     /// # Errors
     /// On timeout.
-    pub(super) async fn calls_ended(&self) -> Result<(), TransferError> {
+    pub(super) async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
         self.calls.ended(&self.backend).await
     }
 

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rusty_s3::actions::list_objects_v2::ListObjectsContent;
 use tokio::sync::mpsc;
 
-use super::{DEFAULT_MODE, HEADS_AT_ONCE, PROBE, S3Backend, tag};
+use super::{CONCURRENT_HEADS, DEFAULT_MODE, PROBE, S3Backend, tag};
 use crate::TransferError;
 use crate::backend::StorageBackend as _;
 use crate::backend::types::{Detail, Found, Tag, if_present};
@@ -53,7 +53,7 @@ impl S3Backend {
             token = page.next_continuation_token.take();
             any |= !page.contents.is_empty();
             let entries = stream::iter(page.contents).map(|object| self.entry_of(object, detail));
-            let mut entries = entries.buffer_unordered(HEADS_AT_ONCE);
+            let mut entries = entries.buffer_unordered(CONCURRENT_HEADS);
             while let Some(entry) = entries.try_next().await? {
                 if let Some(entry) = entry
                     && found.send(entry).await.is_err()

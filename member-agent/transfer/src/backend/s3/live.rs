@@ -3,7 +3,7 @@
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{DEFAULT_MODE, HEADS_AT_ONCE, LINK_LIMIT, S3Backend, metadata, tag};
+use super::{CONCURRENT_HEADS, DEFAULT_MODE, LINK_LIMIT, S3Backend, metadata, tag};
 use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::types::{Found, Tag};
@@ -68,7 +68,7 @@ impl S3Backend {
             }
         };
         let looked: Vec<Option<Found>> =
-            stream::iter(looks).map(look).buffer_unordered(HEADS_AT_ONCE).try_collect().await?;
+            stream::iter(looks).map(look).buffer_unordered(CONCURRENT_HEADS).try_collect().await?;
         found.extend(looked.into_iter().flatten());
         Ok(found)
     }
