@@ -7,6 +7,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 const TRAINING: &str = include_str!("../../deploy/examples/training.yaml");
+const PYTHON: &str = "docker.io/local/python:1";
 
 #[test]
 fn training_example_runs_in_pods_and_writes_back_its_output() {
@@ -27,7 +28,7 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     let example = TRAINING
         .replace("webhdfs://namenode.example.org:9870/letters", "s3://corpus/letters")
         .replace(letters, keys)
-        .replace("image: python:3", "image: docker.io/local/python:1");
+        .replace("image: python:3", &format!("image: {PYTHON}"));
     let api = &bed.federation.api;
     api.apply(&store.fill_in(&example)).unwrap();
     let ended = api.fluvial(&["op", "wait", "training", "--timeout", "150s"]);
@@ -49,4 +50,26 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
         let files = api.get("dataset", "models").unwrap()["status"]["files"].clone();
         if files == 1 { Ok(()) } else { Err(files) }
     });
+    uses_the_sdk_in_a_pod(&bed);
+}
+
+/// A pod signs in with a mounted Secret, reads its volume, and runs a function in another pod.
+fn uses_the_sdk_in_a_pod(bed: &Installation) {
+    let kubeconfig = format!("--from-file=kubeconfig={}", bed.federation.api.kubeconfig.display());
+    bed.cluster.kubectl(&["create", "secret", "generic", "hub", &kubeconfig]).unwrap();
+    let container = json!({
+        "name": "main", "image": PYTHON, "env": [{ "name": "PYTHONPATH", "value": "/sdk" }],
+        "args": ["-c", include_str!("../../sdk/python/tests/in_pod.py"), PYTHON],
+        "volumeMounts": [{ "name": "data", "mountPath": "/data" }, { "name": "hub", "mountPath": "/var/run/secrets/fluvial.io" }],
+    });
+    let volumes = json!([
+        { "name": "data", "persistentVolumeClaim": { "claimName": "corpus" } },
+        { "name": "hub", "secret": { "secretName": "hub" } },
+    ]);
+    let spec = json!({ "restartPolicy": "Never", "containers": [container], "volumes": volumes });
+    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "sdk" }, "spec": spec });
+    bed.cluster.create(&pod.to_string()).unwrap();
+    bed.cluster
+        .wait_long(3 * DEADLINE, "pod", "sdk", "/status/phase", |phase| phase == "Succeeded" || phase == "Failed");
+    assert_eq!(bed.cluster.kubectl(&["logs", "sdk"]).unwrap(), "/data/books/one\nCounter({'the': 2, 'cat': 1})\n");
 }

@@ -9,10 +9,25 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use super::command::succeed;
-use crate::bed::bed_bin;
+use crate::bed::{bed_bin, repo_root};
 
 /// The busybox image on every node. By default it sleeps until SIGTERM, so it doubles as the pause image.
 pub const BUSYBOX: &str = "docker.io/local/busybox:1";
+
+/// The packages that the SDK imports. They work with any version of Python.
+const SDK_DEPENDENCIES: &[&str] = &[
+    "anyio",
+    "cloudpickle",
+    "fsspec",
+    "h11",
+    "httpcore2",
+    "httpx2",
+    "idna",
+    "tqdm",
+    "truststore",
+    "typing_extensions",
+    "yaml",
+];
 
 /// An image under construction.
 #[derive(Debug)]
@@ -33,7 +48,7 @@ impl Image {
         image
     }
 
-    /// An image with the test bed's `python3` and its standard library.
+    /// An image with a shell, the test bed's `python3` and its standard library. `PYTHONPATH=/sdk` adds Fluvial's SDK.
     #[track_caller]
     pub fn python() -> Self {
         let where_it_is = "import os, sys, sysconfig\n\
@@ -53,6 +68,24 @@ impl Image {
         succeed(Command::new("tar").args(without).arg("-cf").arg(&archive).arg("-C").arg(modules).arg("."));
         succeed(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(to));
         std::fs::remove_file(archive).expect("the archive can be removed");
+        image.add(Path::new("/bin/busybox"), "bin/sh");
+        for extension in modules.join("lib-dynload").read_dir().into_iter().flatten().flatten() {
+            if ["_ssl.", "zlib.", "_ctypes."]
+                .iter()
+                .any(|name| extension.file_name().to_string_lossy().starts_with(name))
+            {
+                image.add_libraries(&extension.path());
+            }
+        }
+        let packages = ["-c", "import site; print(site.getsitepackages()[0])"];
+        let packages = succeed(Command::new(bed_bin("python-sdk")).args(packages));
+        for entry in Path::new(packages.trim()).read_dir().expect("the SDK's dependencies are installed").flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.split(['-', '.']).next().is_some_and(|package| SDK_DEPENDENCIES.contains(&package)) {
+                image.add_tree(&entry.path(), &format!("sdk/{name}"));
+            }
+        }
+        image.add_tree(&repo_root().join("sdk/python/src"), "sdk");
         image
     }
 
