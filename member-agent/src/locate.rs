@@ -123,8 +123,8 @@ mod tests {
             secrets: BTreeMap::from([("access_key_id".to_owned(), reference)]),
         };
         let missing = mount(&endpoint, &Secrets::default()).unwrap_err().to_string();
-        let expected = "open s3://bucket/prefix: the value of option \"access_key_id\" (secret team/keys/id) did not come \
-                        with the work";
+        let expected = "open s3://bucket/prefix: the value of option \"access_key_id\" (secret team/keys/id) is missing \
+                        from the assignment";
         assert_eq!(missing, expected);
         let secrets = Secrets(BTreeMap::from([("team/keys/id".to_owned(), "AKIA".to_owned())]));
         let mount = mount(&endpoint, &secrets).unwrap();

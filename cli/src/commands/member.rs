@@ -279,7 +279,7 @@ mod tests {
         }
         for bad in ["", "SSD", "TAPE=/t", "SSD=", "SSD=:1", "SSD=/c:", "SSD=/c:0", "SSD=/c:1.5Gi", "SSD=/c:99999999Ti"]
         {
-            assert!(tier(bad).unwrap_err().starts_with(&format!("\"{bad}\" is no tier")), "{bad}");
+            assert!(tier(bad).unwrap_err().starts_with(&format!("\"{bad}\" is not a valid tier")), "{bad}");
         }
     }
 }
