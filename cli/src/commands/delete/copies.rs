@@ -84,8 +84,10 @@ impl CopyOptions {
         if copies.is_empty() {
             return Ok(());
         }
-        // Nothing is removed for a deletion that would be refused.
-        client::write(client, Method::DELETE, &client::with_query(target.path, [("dryRun", "All")]), None).await?;
+        // Nothing is removed for a deletion that would be refused. Its warnings that copies stay do not apply yet.
+        let path = &client::with_query(target.path, [("dryRun", "All")]);
+        client::open(client, client::Call { method: Method::DELETE, path, content: None, accept: client::JSON })
+            .await?;
         if !self.remove_copies && !ask(&copies).await? {
             return Ok(());
         }
