@@ -17,6 +17,8 @@ fn collection(kind: &str) -> Option<String> {
         "pod" => ("v1".to_owned(), "pods", Scope::Namespaced),
         "pvc" | "persistentvolumeclaim" => ("v1".to_owned(), "persistentvolumeclaims", Scope::Namespaced),
         "node" => ("v1".to_owned(), "nodes", Scope::Cluster),
+        // A member cluster's quota is not the hub's kind, so kubectl resolves the name.
+        "quota" => return None,
         _ => {
             let info = &KINDS.iter().find(|known| known.info.singular == kind)?.info;
             (info.api_version(), info.plural, info.scope)

@@ -93,6 +93,11 @@ impl Proxy {
         self.shared.hits.store(0, Ordering::Relaxed);
     }
 
+    /// Open connections. Each holds the shared state, as do this handle and the accept loop.
+    pub fn connections(&self) -> usize {
+        Arc::strong_count(&self.shared) - 2
+    }
+
     /// The number of object reads so far.
     pub fn requests(&self) -> u64 {
         self.shared.requests.load(Ordering::Relaxed)

@@ -166,6 +166,10 @@ fn killed_agent_resumes_partial_downloads() {
         if bytes >= 24 << 20 { Ok(bytes) } else { Err(bytes) }
     });
     federation.kill_member("m");
+    wait_for(DEADLINE, "the killed agent's reads to end", || match proxy.connections() {
+        0 => Ok(()),
+        open => Err(open),
+    });
     // Block the source until the cached bytes have been checked.
     proxy.set(Some(Plan { fault: Fault::Status(503), every: 1 }));
     federation.run_member("m");
