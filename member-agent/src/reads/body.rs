@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_engine::PART_BYTES;
 use fluvial_model::manifest::Digest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
@@ -38,10 +39,18 @@ impl AsRef<[u8]> for Chunk {
     }
 }
 
+/// The length of the next chunk: about `size`, up to a part boundary. A rest of less than a part is not worth a request.
+fn chunk_length(rest: &Range<u64>, size: u64) -> u64 {
+    let end = (rest.start + size.max(PART_BYTES) + PART_BYTES / 2) / PART_BYTES * PART_BYTES;
+    (if end + PART_BYTES > rest.end { rest.end } else { end }) - rest.start
+}
+
 /// The chunks of a range, in order. Dropping it cancels its reads.
 pub(super) struct Chunks {
     reader: Arc<Reader>,
     budget: Arc<Semaphore>,
+    /// Of the whole range. A short one is read in halves, so that fetching and sending overlap.
+    length: u64,
     unstarted: Range<u64>,
     started: VecDeque<AbortOnDropHandle<Result<Bytes, ReadError>>>,
     check: Option<(Digest, Box<blake3::Hasher>)>,
@@ -51,14 +60,21 @@ impl Chunks {
     pub(super) fn new(reader: Reader, range: Range<u64>, budget: Arc<Semaphore>) -> Self {
         let digest = reader.file.digest.filter(|_| range == (0..reader.file.size) && !reader.is_complete());
         let check = digest.map(|digest| (digest, Box::default()));
-        Self { reader: Arc::new(reader), budget, unstarted: range, started: VecDeque::new(), check }
+        Self {
+            reader: Arc::new(reader),
+            budget,
+            length: range.end.saturating_sub(range.start),
+            unstarted: range,
+            started: VecDeque::new(),
+            check,
+        }
     }
 
     fn read_ahead(&mut self) {
         let (size, depth) = if self.reader.is_complete() { CACHED } else { FETCHED };
         while !self.unstarted.is_empty() && self.started.len() < depth {
             let start = self.unstarted.start;
-            let length = (size - start % size).min(self.unstarted.end - start);
+            let length = chunk_length(&self.unstarted, size.min(self.length / 2));
             let permit = self.budget.clone().try_acquire_many_owned(u32::try_from(length).unwrap_or(u32::MAX)).ok();
             let end = match permit {
                 Some(_) => start + length,
@@ -92,5 +108,24 @@ impl Chunks {
             }
         }
         Ok(Some(data))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_end_at_part_boundaries_and_leave_no_small_rest() {
+        const MIB: u64 = PART_BYTES;
+        for (rest, size, length) in [
+            (0..1, 0, 1),
+            (MIB - 9..MIB + 9, 9, 18),
+            (9..4 * MIB + 9, 2 * MIB, 2 * MIB - 9),
+            (2 * MIB..4 * MIB + 9, 2 * MIB, 2 * MIB + 9),
+            (MIB - 9..99 * MIB, 4 * MIB, 4 * MIB + 9),
+        ] {
+            assert_eq!(chunk_length(&rest, size), length, "{rest:?}");
+        }
     }
 }

@@ -85,6 +85,8 @@ def test_every_way_gives_the_same_files(fleet, folder, way, proxy, tmp_path):
         assert fs.cat_file(f"{top}/large", start, end) == LARGE[start:end]
     with fs.open(f"{top}/large") as file:
         assert isinstance(file, LocalFile if way in ("mount", "socket") else RemoteFile)
+        parts = [file.read(5), *(bytes(file.read_buffer(size)) for size in (1 << 20, 7, 1 << 40, 1 << 20))]
+        assert b"".join(parts) == LARGE and [len(part) for part in parts[:3]] == [5, 1 << 20, 7]
     with fs.as_file(f"{top}/large") as path, path.open("rb") as file:
         assert path.is_relative_to(tmp_path) == (way == "mount")
         mapped = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
@@ -117,7 +119,7 @@ def test_odd_names_are_signed_correctly(folder):
 
 def test_remote_files_behave_like_local_ones():
     rng, requests = random.Random(0), []
-    remote = RemoteFile(len(LARGE), lambda start, end: requests.append(start) or LARGE[start:end])
+    remote = RemoteFile(len(LARGE), lambda start, end: requests.append(start) or LARGE[start:end], lambda *_: False)
     local = io.BytesIO(LARGE)
     assert list(remote) == list(local) and len(requests) < 10
     for _ in range(2000):

@@ -186,13 +186,28 @@ class Agent:
         return (self._socket and self._socket.use(exchange)) or ({}, None)
 
     def read(self, root: str, path: str, headers: dict[str, str]) -> bytes | None:
+        return self._get(root, path, headers, http.client.HTTPResponse.read)
+
+    def read_into(self, root: str, path: str, start: int, buffer: memoryview) -> bool:
+        def receive(response: http.client.HTTPResponse) -> bool:
+            if response.length != len(buffer) or response.readinto(buffer) != len(buffer):
+                raise http.client.IncompleteRead(b"", len(buffer))
+            return True
+
+        return bool(self._get(root, path, {"Range": f"bytes={start}-{start + len(buffer) - 1}"}, receive))
+
+    def _get(
+        self, root: str, path: str, headers: dict[str, str], receive: Callable[[http.client.HTTPResponse], T]
+    ) -> T | None:
         target, query = quote(f"{self._access.url.removeprefix('s3:/')}/{path}"), f"versionId={quote(root, safe='')}"
 
-        def exchange(connection: http.client.HTTPConnection) -> bytes | None:
+        def exchange(connection: http.client.HTTPConnection) -> T | None:
             connection.request("GET", f"{target}?{query}", headers=headers | self._sign(target, query))
             response = connection.getresponse()
-            body = response.read()
-            return body if response.status == (206 if "Range" in headers else 200) else None
+            if response.status == (206 if "Range" in headers else 200):
+                return receive(response)
+            response.read()
+            return None
 
         return self._http.use(exchange)
 

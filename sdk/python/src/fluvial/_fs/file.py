@@ -4,13 +4,28 @@ import errno
 import io
 import os
 from collections.abc import Callable
+from typing import Any
+
+from .._util import require
 
 MIN_READAHEAD = 64 << 10
 MAX_READAHEAD = 16 << 20
+# From this size on, a range is received straight into the caller's buffer.
+MIN_UNBUFFERED = 1 << 20
+
+
+def _read_buffer(file: "LocalFile | RemoteFile", size: int) -> Any:
+    """PyArrow prefers this method to `read`. Its pool reuses memory, where new `bytes` fault in every page."""
+    if size < MIN_UNBUFFERED:
+        return file.read(size)
+    buffer = require("pyarrow", "arrow").allocate_buffer(min(size, file.size))
+    return buffer.slice(0, file.readinto(buffer))
 
 
 class LocalFile(io.BufferedReader):
     """A file in a mount or a cache, with the `size` that users of fsspec expect."""
+
+    read_buffer = _read_buffer
 
     @property
     def size(self) -> int:
@@ -25,9 +40,13 @@ class RemoteFile(io.BufferedIOBase):
     """
 
     mode = "rb"
+    read_buffer = _read_buffer
 
-    def __init__(self, size: int, fetch: Callable[[int, int], bytes]) -> None:
-        self.size, self._fetch = size, fetch
+    def __init__(
+        self, size: int, fetch: Callable[[int, int], bytes], fetch_into: Callable[[int, memoryview], bool]
+    ) -> None:
+        """`fetch_into` returns False if it cannot fill the buffer. `fetch` is used then."""
+        self.size, self._fetch, self._fetch_into = size, fetch, fetch_into
         self._position = self._buffer_start = self._sequential = 0
         self._buffer = b""
 
@@ -51,6 +70,13 @@ class RemoteFile(io.BufferedIOBase):
             parts.append(part)
             left -= len(part)
         return b"".join(parts)
+
+    def readinto(self, buffer: Any) -> int:
+        view = memoryview(buffer).cast("B")[: max(0, self.size - self._position)]
+        if len(view) < MIN_UNBUFFERED or self.closed or not self._fetch_into(self._position, view):
+            return super().readinto(view)
+        self._position += len(view)
+        return len(view)
 
     def read1(self, size: int = -1) -> bytes:
         size = MIN_READAHEAD if size < 0 else size

@@ -178,8 +178,10 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             if isinstance(file, LocalFile) and os.access(held := f"/proc/{os.getpid()}/fd/{file.fileno()}", os.R_OK):
                 local.symlink_to(held)
             else:
+                buffer = memoryview(bytearray(min(file.size, 2 * MAX_READAHEAD)))
                 with local.open("wb") as copy:
-                    shutil.copyfileobj(file, copy, 4 * MAX_READAHEAD)
+                    while length := file.readinto(buffer):
+                        copy.write(buffer[:length])
             yield local
 
     def _writable(self, path: str) -> Path:

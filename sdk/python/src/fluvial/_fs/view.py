@@ -111,7 +111,7 @@ class Version:
             path = target
         size, descriptor = opened
         if descriptor is None:
-            return RemoteFile(size, functools.partial(self._range, path))
+            return RemoteFile(size, functools.partial(self._range, path), functools.partial(self._range_into, path))
         return LocalFile(io.FileIO(descriptor))
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
@@ -150,6 +150,9 @@ class Version:
         if len(data) != end - start:
             raise OSError(errno.EIO, f"asked for {end - start} bytes and got {len(data)}", f"{self._url}/{path}")
         return data
+
+    def _range_into(self, path: str, start: int, buffer: memoryview) -> bool:
+        return any(agent.read_into(self.root, path, start, buffer) for agent in self._agents())
 
     def _tree(self, path: str, **query: object) -> Json:
         with as_os_errors(f"{self._url}/{path}"):
