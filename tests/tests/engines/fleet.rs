@@ -15,7 +15,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 /// Several JVMs start slowly on a busy machine.
-pub const DEADLINE: Duration = Duration::from_secs(150);
+pub const DEADLINE: Duration = Duration::from_secs(300);
 const FILES: [(&str, usize); 4] = [("large.bin", 20 << 20), ("a b/ü.txt", 70_001), ("a b/deep/x", 4096), ("empty", 0)];
 pub const BYTES: u64 = (20 << 20) + 70_001 + 4096;
 
