@@ -138,8 +138,6 @@ const ALLOWED_CYCLES: &[&str] = &[
     "fluvial-engine: nodecache/store, nodecache/store/reservation, nodecache/store/suspended",
     // Quota is a kind, and is validated against the list of kinds.
     "fluvial-model: kinds, kinds/quota",
-    // The backend trait downcasts to two of its implementations, for copies within one store.
-    "fluvial-transfer: backend, backend/local, backend/s3",
 ];
 
 /// A file that has grown past this holds more than one idea.

@@ -7,6 +7,7 @@ use fluvial_engine::PART_BYTES;
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::reads::DatasetVersion;
 use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::local::LocalBackend;
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::listing::OpenMount;
 use quick_cache::sync::Cache;
@@ -81,7 +82,7 @@ impl Sources {
         file: &File,
     ) -> Result<Option<std::fs::File>, ReadError> {
         let (backend, below) = self.locate(path)?;
-        let Some(local) = backend.as_local() else { return Ok(None) };
+        let Some(local) = backend.downcast_ref::<LocalBackend>() else { return Ok(None) };
         let (opened, found) = local.open_file(&below).await.map_err(|error| failed(path, error))?;
         if version.matches(file, &found) { Ok(Some(opened)) } else { Err(ReadError::changed(path)) }
     }

@@ -16,6 +16,8 @@ pub(crate) mod store;
 mod types;
 pub(crate) mod web;
 
+use std::any::Any;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_model::manifest::{Entry, File, RelativePath};
@@ -56,8 +58,9 @@ pub trait StorageBackend: Send + Sync + 'static {
         Ok(())
     }
 
-    /// This place, if it is a directory of this machine.
-    fn as_local(&self) -> Option<&local::LocalBackend> {
+    /// The concrete backend, for `downcast_ref`. Only backends with operations beyond this trait, such as server-side
+    /// copies, expose it.
+    fn as_any(&self) -> Option<&dyn Any> {
         None
     }
 
@@ -110,11 +113,6 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Like [`StorageBackend::put`], and also reports whether the backend verified the data.
     async fn put_checked(&self, path: &RelativePath, file: &File, data: Bytes) -> Result<Written, TransferError> {
         Ok(Written { tag: self.put(path, file, data).await?, checked: false })
-    }
-
-    /// Downcasts to an S3 backend, for server-side copies within one store.
-    fn as_s3(&self) -> Option<&s3::S3Backend> {
-        None
     }
 
     /// Copies a file server-side from another backend in the same store, where it is listed at `below` with `tag` and
@@ -195,4 +193,18 @@ pub trait StorageBackend: Send + Sync + 'static {
 
     /// Makes everything durable and visible at once.
     async fn commit(&self) -> Result<(), TransferError>;
+}
+
+impl dyn StorageBackend {
+    /// This backend as a `T`, if [`StorageBackend::as_any`] exposes one.
+    #[must_use]
+    pub fn downcast_ref<T: StorageBackend>(&self) -> Option<&T> {
+        self.as_any()?.downcast_ref::<T>()
+    }
+
+    /// Whether this backend can be downcast to a `T`.
+    #[must_use]
+    pub fn is<T: StorageBackend>(&self) -> bool {
+        self.downcast_ref::<T>().is_some()
+    }
 }

@@ -6,6 +6,7 @@ use std::sync::Mutex;
 
 use fluvial_model::manifest::RelativePath;
 use fluvial_transfer::backend::Detail;
+use fluvial_transfer::backend::s3::S3Backend;
 use fluvial_transfer::{Location, Scan, TransferError, copy};
 use tokio_util::sync::CancellationToken;
 
@@ -127,7 +128,8 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
         assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
         let summary = found.skipped.summary();
         assert!(["3 left out", "\"a//b\"", "\"out/\"", "\"a\""].iter().all(|part| summary.contains(part)), "{summary}");
-        let shown = location.open().unwrap().as_s3().unwrap().children(&RelativePath::root()).await.unwrap();
+        let backend = location.open().unwrap();
+        let shown = backend.downcast_ref::<S3Backend>().unwrap().children(&RelativePath::root()).await.unwrap();
         assert!(shown.iter().any(|found| found.path.as_str() == "z"));
     }
 }

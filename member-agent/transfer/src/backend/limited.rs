@@ -4,6 +4,7 @@
 //! allowance ([`BURST`]) and one read; readers proceed in FIFO order; a rate change takes effect within [`RECHECK_INTERVAL`].
 //! Listings and server-side copies move no content here and are not limited.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,8 +167,9 @@ impl StorageBackend for Limited {
         self.backend.put_checked(path, file, data).await
     }
 
-    fn as_s3(&self) -> Option<&S3Backend> {
-        self.backend.as_s3()
+    fn as_any(&self) -> Option<&dyn Any> {
+        // Only S3 copies server-side. Direct access to a local directory would bypass the limit.
+        if self.backend.is::<S3Backend>() { self.backend.as_any() } else { None }
     }
 
     async fn copy_server_side(

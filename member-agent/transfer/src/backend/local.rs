@@ -8,6 +8,7 @@ mod files;
 mod walk;
 mod write;
 
+use std::any::Any;
 use std::fs::{File as FsFile, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -146,7 +147,7 @@ impl StorageBackend for LocalBackend {
         self.run("set mode", path, move |inner, full| write::set_directory_mode(&inner.root, full, mode)).await
     }
 
-    fn as_local(&self) -> Option<&LocalBackend> {
+    fn as_any(&self) -> Option<&dyn Any> {
         Some(self)
     }
 
@@ -158,7 +159,7 @@ impl StorageBackend for LocalBackend {
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
-        let Some(from) = from.as_local() else { return Ok(None) };
+        let Some(from) = from.downcast_ref::<Self>() else { return Ok(None) };
         let (from, below, file, tag) = (from.inner.clone(), below.clone(), *file, tag.clone());
         self.run("copy", path, move |inner, full| {
             let source = write::open_inside(&from.root, &from.full(&below))?;

@@ -17,6 +17,7 @@ pub mod live;
 mod options;
 mod response;
 
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
@@ -432,7 +433,7 @@ impl StorageBackend for S3Backend {
         self.put_object(path, metadata(file), data).await
     }
 
-    fn as_s3(&self) -> Option<&S3Backend> {
+    fn as_any(&self) -> Option<&dyn Any> {
         Some(self)
     }
 
@@ -444,7 +445,7 @@ impl StorageBackend for S3Backend {
         below: &RelativePath,
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
-        match from.as_s3() {
+        match from.downcast_ref::<Self>() {
             Some(from) => self.copy_between(path, file, from, below, tag).await,
             None => Ok(None),
         }

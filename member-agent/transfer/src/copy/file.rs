@@ -16,6 +16,7 @@ use super::progress::Meter;
 use super::record::Recorder;
 use super::verify::without_digest;
 use crate::backend::local::blocking;
+use crate::backend::s3::S3Backend;
 use crate::backend::{Detail, PartLimits, StorageBackend, Tag, Written};
 use crate::digest::{merge, part_value};
 use crate::journal::{Done, DoneFile, DonePart, Journal, Upload};
@@ -172,7 +173,7 @@ impl Shared {
     async fn link(&self, row: &Listed, target: &str) -> Result<(), TransferError> {
         let Written { tag, checked } = self.target.make_symlink_checked(&row.path, target).await?;
         // Symlinks stored as objects are verified like files. Native symlinks need no check.
-        if !self.trusts(checked) && self.target.as_s3().is_some() {
+        if !self.trusts(checked) && self.target.is::<S3Backend>() {
             let back = self.target.read(&row.path, Some(&tag), 0, target.len() as u64 + 1).await?;
             if back != target.as_bytes() {
                 return Err(self.mismatch(&row.path));
@@ -245,7 +246,7 @@ impl Shared {
 
     /// Tries a server-side copy, which needs store support and a digest in the manifest.
     async fn inside(self: &Arc<Self>, row: &Listed, backend: &dyn StorageBackend) -> Result<bool, TransferError> {
-        if backend.as_s3().is_none() || self.target.as_s3().is_none() {
+        if !backend.is::<S3Backend>() || !self.target.is::<S3Backend>() {
             return Ok(false);
         }
         let Some(file) = self.in_manifest(&row.path).await? else { return Ok(false) };

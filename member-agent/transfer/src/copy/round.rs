@@ -14,7 +14,8 @@ use super::job::{CopyContext, CopyJob, CopyReport};
 use super::progress::{Meter, Phase};
 use super::record::{Recorder, recorder};
 use super::verify::{self, NAMED_PATHS};
-use crate::backend::local::blocking;
+use crate::backend::local::{LocalBackend, blocking};
+use crate::backend::s3::S3Backend;
 use crate::backend::{Detail, StorageBackend};
 use crate::journal::{DoneFile, Journal, Stage};
 use crate::listing::{Listed, Listing, OpenMount, Rows};
@@ -180,7 +181,7 @@ impl Round {
 
     /// The last complete copy of the job's series, where the target can copy from it.
     fn previous(&self) -> Result<Option<Previous>, TransferError> {
-        let copies_inside = self.target.as_s3().is_some() || self.target.as_local().is_some();
+        let copies_inside = self.target.is::<S3Backend>() || self.target.is::<LocalBackend>();
         let Some(series) = self.job.series.as_ref().filter(|_| copies_inside) else { return Ok(None) };
         let Some((job, uri)) = self.ctx.journal.last_of(series)? else { return Ok(None) };
         Ok(Some(Previous { job, backend: Location { uri, ..self.job.target.clone() }.open()? }))
@@ -229,7 +230,7 @@ impl Round {
                     Work::Directory { path, mode, empty } => {
                         let create = directories::create(self.target.clone(), path, mode, empty);
                         // A marker object protects nothing, so files need not wait for it.
-                        if self.target.as_s3().is_some() {
+                        if self.target.is::<S3Backend>() {
                             set.spawn(create);
                         } else {
                             create.await?;
