@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use fluvial_model::budget;
 use fluvial_model::kinds::quota::counted;
-use fluvial_model::kinds::{Quota, QuotaStatus};
+use fluvial_model::kinds::{KINDS, Quota, QuotaStatus};
 use fluvial_model::resource::{KindInfo, Resource as _};
 use fluvial_model::store::{Compare, Op, Txn};
 use fluvial_raft::store::REMAINING_CAP;
@@ -35,7 +35,7 @@ pub async fn admit(
     namespace: &str,
     name: &str,
 ) -> Result<(Vec<Compare>, Vec<Op>), ApiError> {
-    if counted(info.plural).is_none_or(|known| known.group != info.group) {
+    if counted(KINDS, info.plural).is_none_or(|known| known.group != info.group) {
         return Ok(Default::default());
     }
     match admit_by(objects, info, namespace, name, Consistency::Stale).await {
@@ -107,7 +107,7 @@ pub async fn refresh(objects: &Objects) -> Result<(), ObjectError> {
     for Stored { object: mut quota, revision } in objects.list::<Quota>(Consistency::Linearizable).await? {
         let mut existing = BTreeMap::new();
         for plural in quota.spec.objects.keys() {
-            if let Some(info) = counted(plural) {
+            if let Some(info) = counted(KINDS, plural) {
                 existing.insert(
                     plural.clone(),
                     count(objects, info, &quota.metadata.namespace, Consistency::Linearizable).await?,

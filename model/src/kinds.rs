@@ -77,8 +77,11 @@ pub use self::user::{User, UserSpec, UserToken, UserTokenSpec};
 pub use self::window::{Day, Window};
 pub use crate::names::{DATA_GROUP, FLUVIAL_GROUP, VERSION};
 
+use serde_json::Value;
+
 use crate::catalog::Row;
-use crate::resource::{Kind, KindInfo, Resource as _};
+use crate::field::FieldErrors;
+use crate::resource::{DecodeError, Kind, KindInfo, Resource as _, validate};
 
 /// Every kind that the hub serves.
 pub static KINDS: &[Kind] = &[
@@ -111,7 +114,7 @@ pub static KINDS: &[Kind] = &[
     Kind::of::<CacheLocation>(),
     Kind::of::<DatasetMount>(),
     Kind::of::<SourceHook>(),
-    Kind::of::<Quota>(),
+    Kind { validate: validate_quota, ..Kind::of::<Quota>() },
     Kind::of::<JoinToken>(),
     Kind::of::<Role>(),
     Kind::of::<RoleBinding>(),
@@ -125,6 +128,13 @@ pub static KINDS: &[Kind] = &[
 /// The kinds that run to completion, in the order in which `fluvial op` lists them.
 pub static OPERATIONS: &[KindInfo] =
     &[DataFlow::INFO, DataMigrate::INFO, DataLoad::INFO, DataBackup::INFO, DataRestore::INFO, DataProcess::INFO];
+
+/// Validates a Quota, including the kinds that it names.
+fn validate_quota(new: &Value, old: Option<&Value>) -> Result<FieldErrors, DecodeError> {
+    let mut errors = validate::<Quota>(new, old)?;
+    Quota::from_value(new)?.validate_kinds(KINDS, &mut errors);
+    Ok(errors)
+}
 
 /// The kind that a store key belongs to.
 #[must_use]

@@ -236,7 +236,7 @@ fn decode<R: Resource>(value: &Value) -> Result<Decoded, DecodeError> {
     Ok(Decoded { object, unknown })
 }
 
-fn validate<R: Resource>(new: &Value, old: Option<&Value>) -> Result<FieldErrors, DecodeError> {
+pub(crate) fn validate<R: Resource>(new: &Value, old: Option<&Value>) -> Result<FieldErrors, DecodeError> {
     let new = R::from_value(new)?;
     let old = old.map(R::from_value).transpose()?;
     let mut errors = FieldErrors::default();

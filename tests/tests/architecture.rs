@@ -136,8 +136,6 @@ const ALLOWED_CYCLES: &[&str] = &[
     "fluvial-engine: nodecache/origin, nodecache/partial, nodecache/state",
     // A reservation returns its space to the store when it is dropped.
     "fluvial-engine: nodecache/store, nodecache/store/reservation, nodecache/store/suspended",
-    // Quota is a kind, and is validated against the list of kinds.
-    "fluvial-model: kinds, kinds/quota",
 ];
 
 /// A file that has grown past this holds more than one idea.

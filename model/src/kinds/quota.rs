@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{FLUVIAL_GROUP, KINDS, VERSION};
+use super::{FLUVIAL_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::names::NameRule;
-use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
+use crate::resource::{Kind, KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
 
 object!(
     /// Limits the number of objects and the migration costs of a namespace.
@@ -45,11 +45,23 @@ pub struct QuotaStatus {
     pub cost: f64,
 }
 
-/// The namespaced, user-writable kind with this plural name. Such plural names are unique.
+/// The namespaced, user-writable kind among `kinds` with this plural name. Such plural names are unique.
 #[must_use]
-pub fn counted(plural: &str) -> Option<&'static KindInfo> {
-    let found = KINDS.iter().map(|kind| &kind.info).find(|info| info.plural == plural);
+pub fn counted<'a>(kinds: &'a [Kind], plural: &str) -> Option<&'a KindInfo> {
+    let found = kinds.iter().map(|kind| &kind.info).find(|info| info.plural == plural);
     found.filter(|info| info.scope == Scope::Namespaced && info.writers == Writers::Users)
+}
+
+impl Quota {
+    /// Reports limits on anything that is not a [`counted`] kind among `kinds`.
+    pub(super) fn validate_kinds(&self, kinds: &[Kind], errors: &mut FieldErrors) {
+        let at = Path::root("spec").key("objects");
+        for plural in self.spec.objects.keys().filter(|plural| counted(kinds, plural).is_none()) {
+            let known = kinds.iter().map(|kind| kind.info.plural).filter(|plural| counted(kinds, plural).is_some());
+            let problem = format!("must be one of {}", known.collect::<Vec<_>>().join(", "));
+            errors.invalid(&at, plural, problem);
+        }
+    }
 }
 
 impl Resource for Quota {
@@ -86,17 +98,13 @@ impl Resource for Quota {
         if self.spec.monthly_cost.is_some_and(|max| !max.is_finite() || max < 0.0) {
             errors.push(&Path::root("spec").key("monthlyCost"), "must not be less than nothing");
         }
-        for plural in self.spec.objects.keys().filter(|plural| counted(plural).is_none()) {
-            let known = KINDS.iter().map(|kind| kind.info.plural).filter(|plural| counted(plural).is_some());
-            let problem = format!("must be one of {}", known.collect::<Vec<_>>().join(", "));
-            errors.invalid(&at, plural, problem);
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kinds::{KINDS, find};
 
     #[test]
     fn a_quota_counts_what_users_make_in_namespaces() {
@@ -105,9 +113,10 @@ mod tests {
         unique.sort_unstable();
         unique.dedup();
         assert_eq!(unique.len(), plurals.len(), "a plural name means one kind");
-        let mut errors = FieldErrors::default();
         let objects = ["datasets", "secrets", "clusters", "cachelocations", "things"].map(|name| (name.to_owned(), 1));
-        Quota::new("a", "q", QuotaSpec { objects: objects.into(), ..QuotaSpec::default() }).validate(None, &mut errors);
+        let quota = Quota::new("a", "q", QuotaSpec { objects: objects.into(), ..QuotaSpec::default() });
+        let kind = find(FLUVIAL_GROUP, "quotas").unwrap();
+        let errors = (kind.validate)(&quota.to_value().unwrap(), None).unwrap();
         assert_eq!(errors.0.len(), 3, "{errors:?}");
         assert!(errors.0[0].message.contains("datasets"), "{errors:?}");
     }
