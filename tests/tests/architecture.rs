@@ -134,8 +134,6 @@ const NOT_IN_MODEL: &[(&str, &str)] = &[
 const ALLOWED_CYCLES: &[&str] = &[
     // The cache's state lists its downloads, which use that state to fetch.
     "fluvial-engine: nodecache/origin, nodecache/partial, nodecache/state",
-    // A reservation returns its space to the store when it is dropped.
-    "fluvial-engine: nodecache/store, nodecache/store/reservation, nodecache/store/suspended",
 ];
 
 /// A file that has grown past this holds more than one idea.

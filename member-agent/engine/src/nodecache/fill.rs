@@ -13,7 +13,7 @@ use super::index::{ListedFile, Missing};
 use super::origin::{DatasetVersion, Origin};
 use super::partial::Partial;
 use super::state::{Shared, blocking, with_index};
-use super::store::Reservation;
+use super::store::reservation::Reservation;
 use crate::engine::{CacheRequest, EngineError, Loaded};
 
 /// Missing files that are looked up at a time: enough to keep all fetches busy, some 100 KiB of names.

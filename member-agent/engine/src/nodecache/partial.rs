@@ -29,7 +29,8 @@ use super::origin::Origin;
 use super::provenance::{Provenance, digest_of};
 use super::share::{FromPeer, hashes_of};
 use super::state::{Shared, blocking};
-use super::store::{Lease, PartialBytes, Reservation};
+use super::store::reservation::Reservation;
+use super::store::{Lease, PartialBytes};
 use crate::engine::{EngineError, Filling};
 
 /// Parts of one fetch.

@@ -14,17 +14,14 @@ use std::{fs, io};
 
 use fluvial_model::kinds::MediumUsage;
 use fluvial_model::manifest::RelativePath;
-use suspended::Suspended;
 
 use super::config::Tier;
-use super::index::{DatasetTotals, Index, Object};
-use super::provenance::digest_of;
+use super::index::{DatasetTotals, Index, Object, Unfinished};
+use super::provenance::{Provenance, digest_of};
 use crate::engine::EngineError;
 
-mod reservation;
+pub(super) mod reservation;
 mod suspended;
-
-pub(super) use reservation::Reservation;
 
 /// Directory of complete files in a tier.
 const OBJECTS: &str = "objects";
@@ -41,6 +38,8 @@ const EMERGENCY_EVICTION_BYTES: u64 = 16 << 20;
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a tier is skipped after a file system error.
 const TIER_BACKOFF: Duration = Duration::from_secs(10);
+/// The maximum number of suspended downloads.
+const MAX_SUSPENDED: usize = 64;
 
 /// Tiers and index.
 pub(super) struct Store {
@@ -72,6 +71,15 @@ pub(super) struct Inner {
     pub load_number: u64,
     /// Datasets that did not fit, each with a message.
     pub partial: HashMap<String, String>,
+}
+
+/// A suspended download.
+struct Suspended {
+    file: Unfinished,
+    from: Provenance,
+    tier: usize,
+    /// Whether its checkpoint is up to date.
+    noted: bool,
 }
 
 /// Protects an open object from eviction.
@@ -136,7 +144,7 @@ impl Store {
             }
         }
         index.forget(&gone)?;
-        let suspended = suspended::found(&index, &tiers, &used)?;
+        let suspended = recover_suspended(&index, &tiers, &used)?;
         let mut promised = vec![0; used.len()];
         suspended.iter().for_each(|suspended| promised[suspended.tier] += suspended.file.bytes);
         for (number, tier) in tiers.iter().enumerate() {
@@ -392,6 +400,29 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
     index.synced(&right)
 }
 
+/// Recovers the previous run's partial files that fit, and discards the rest.
+fn recover_suspended(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDeque<Suspended>, EngineError> {
+    let mut found = VecDeque::new();
+    let mut taken = used.to_vec();
+    for file in index.unfinished()? {
+        let tier = tiers.iter().position(|tier| key(tier) == file.tier);
+        let there = tier.filter(|tier| {
+            let long = fs::metadata(tiers[*tier].dir.join(UNFINISHED).join(&file.file)).map(|found| found.len());
+            long.is_ok_and(|bytes| bytes == file.bytes)
+                && taken[*tier].saturating_add(file.bytes) <= tiers[*tier].quota_bytes
+        });
+        let wanted = index.is_used(&file.object)? && index.tier_of(&file.object)?.is_none();
+        match there.filter(|_| wanted && found.len() < MAX_SUSPENDED) {
+            Some(tier) => {
+                taken[tier] += file.bytes;
+                found.push_back(Suspended { file, from: Provenance::earlier(), tier, noted: true });
+            }
+            None => index.forget_unfinished(&file.object, &file.file)?,
+        }
+    }
+    Ok(found)
+}
+
 /// Syncs a tier's file system.
 fn sync_tier(tier: &Tier) -> io::Result<()> {
     nix::unistd::syncfs(fs::File::open(&tier.dir)?).map_err(io::Error::from)
@@ -440,7 +471,13 @@ pub(super) fn partial_files(inner: &Inner, open: Vec<PartialBytes>) -> Result<Ve
             partial_files.push(file);
         }
     }
-    partial_files.extend(inner.suspended_bytes());
+    for Suspended { file, .. } in &inner.suspended {
+        partial_files.push(PartialBytes {
+            object: file.object.clone(),
+            tier: file.tier.clone(),
+            bytes: file.present_bytes(),
+        });
+    }
     Ok(partial_files)
 }
 

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use fluvial_model::manifest::Digest;
 
-use super::{Inner, Store, UNFINISHED, failed, is_backing_off, key, now, object_path};
+use super::{Inner, Store, Suspended, UNFINISHED, failed, is_backing_off, key, now, object_path};
 use crate::engine::EngineError;
 use crate::nodecache::index::{DatasetTotals, Object, Unfinished};
 use crate::nodecache::provenance::Provenance;
@@ -70,6 +70,29 @@ impl Store {
             noted: Arc::default(),
             is_suspended: false,
         }))
+    }
+
+    /// Resumes a suspended download, if the source version is unchanged.
+    pub(in crate::nodecache) fn resume(
+        self: &Arc<Self>,
+        object: &str,
+        tag: Option<&str>,
+    ) -> Option<(Reservation, fs::File, (Unfinished, Provenance))> {
+        let mut inner = self.lock();
+        let Suspended { file, from, tier, .. } = inner.wake(object)?;
+        drop(inner);
+        // From here on, dropping the reservation deletes the file.
+        let reservation = Reservation::of(self, tier, &file);
+        if file.tag.as_deref() != tag {
+            return None;
+        }
+        match fs::File::options().read(true).write(true).open(reservation.path()) {
+            Ok(open) => Some((reservation, open, (file, from))),
+            Err(error) => {
+                tracing::warn!(object, %error, "cannot open a file whose download was suspended; fetching it again");
+                None
+            }
+        }
     }
 
     /// How many bytes must be freed for `bytes` more to fit.
@@ -182,7 +205,7 @@ fn is_loaded(inner: &Inner, object: &str) -> Result<bool, EngineError> {
 
 impl Reservation {
     /// The reservation of a suspended download.
-    pub(super) fn of(store: &Arc<Store>, tier: usize, file: &Unfinished) -> Self {
+    fn of(store: &Arc<Store>, tier: usize, file: &Unfinished) -> Self {
         Self {
             store: store.clone(),
             tier,
@@ -194,7 +217,7 @@ impl Reservation {
         }
     }
 
-    pub(super) fn path(&self) -> PathBuf {
+    fn path(&self) -> PathBuf {
         self.store.tiers[self.tier].dir.join(UNFINISHED).join(&self.name)
     }
 

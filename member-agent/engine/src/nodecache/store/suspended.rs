@@ -2,51 +2,12 @@
 //!
 //! They can predate a restart, because parts are synced before they are checkpointed.
 
-use std::collections::VecDeque;
 use std::fs;
-use std::sync::Arc;
 
-use super::reservation::Reservation;
-use super::{Inner, PartialBytes, Store, UNFINISHED, key};
+use super::{Inner, MAX_SUSPENDED, Store, Suspended, UNFINISHED};
 use crate::engine::EngineError;
-use crate::nodecache::config::Tier;
 use crate::nodecache::index::{Index, Unfinished};
 use crate::nodecache::provenance::Provenance;
-
-/// The maximum number of suspended downloads.
-const MAX_SUSPENDED: usize = 64;
-
-/// A suspended download.
-pub(super) struct Suspended {
-    pub file: Unfinished,
-    pub from: Provenance,
-    pub tier: usize,
-    /// Whether its checkpoint is up to date.
-    pub noted: bool,
-}
-
-/// Recovers the previous run's partial files that fit, and discards the rest.
-pub(super) fn found(index: &Index, tiers: &[Tier], used: &[u64]) -> Result<VecDeque<Suspended>, EngineError> {
-    let mut found = VecDeque::new();
-    let mut taken = used.to_vec();
-    for file in index.unfinished()? {
-        let tier = tiers.iter().position(|tier| key(tier) == file.tier);
-        let there = tier.filter(|tier| {
-            let long = fs::metadata(tiers[*tier].dir.join(UNFINISHED).join(&file.file)).map(|found| found.len());
-            long.is_ok_and(|bytes| bytes == file.bytes)
-                && taken[*tier].saturating_add(file.bytes) <= tiers[*tier].quota_bytes
-        });
-        let wanted = index.is_used(&file.object)? && index.tier_of(&file.object)?.is_none();
-        match there.filter(|_| wanted && found.len() < MAX_SUSPENDED) {
-            Some(tier) => {
-                taken[tier] += file.bytes;
-                found.push_back(Suspended { file, from: Provenance::earlier(), tier, noted: true });
-            }
-            None => index.forget_unfinished(&file.object, &file.file)?,
-        }
-    }
-    Ok(found)
-}
 
 impl Inner {
     /// Suspends a download, keeping its reservation.
@@ -97,7 +58,8 @@ impl Inner {
         Ok(())
     }
 
-    fn wake(&mut self, object: &str) -> Option<Suspended> {
+    /// Removes an object's download from the suspended ones. Its space stays reserved.
+    pub(super) fn wake(&mut self, object: &str) -> Option<Suspended> {
         let at = self.suspended.iter().position(|suspended| suspended.file.object == object)?;
         self.suspended.remove(at)
     }
@@ -121,15 +83,6 @@ impl Inner {
         }
     }
 
-    /// The object, tier and fetched bytes of each suspended download.
-    pub(in crate::nodecache) fn suspended_bytes(&self) -> Vec<PartialBytes> {
-        let of = |suspended: &Suspended| {
-            let file = &suspended.file;
-            PartialBytes { object: file.object.clone(), tier: file.tier.clone(), bytes: file.present_bytes() }
-        };
-        self.suspended.iter().map(of).collect()
-    }
-
     /// Suspended downloads that need a checkpoint.
     pub(in crate::nodecache) fn suspended_without_checkpoint(&self) -> Vec<Unfinished> {
         self.suspended.iter().filter(|suspended| !suspended.noted).map(|suspended| suspended.file.clone()).collect()
@@ -144,29 +97,6 @@ impl Inner {
 }
 
 impl Store {
-    /// Resumes a suspended download, if the source version is unchanged.
-    pub(in crate::nodecache) fn resume(
-        self: &Arc<Self>,
-        object: &str,
-        tag: Option<&str>,
-    ) -> Option<(Reservation, fs::File, (Unfinished, Provenance))> {
-        let mut inner = self.lock();
-        let Suspended { file, from, tier, .. } = inner.wake(object)?;
-        drop(inner);
-        // From here on, dropping the reservation deletes the file.
-        let reservation = Reservation::of(self, tier, &file);
-        if file.tag.as_deref() != tag {
-            return None;
-        }
-        match fs::File::options().read(true).write(true).open(reservation.path()) {
-            Ok(open) => Some((reservation, open, (file, from))),
-            Err(error) => {
-                tracing::warn!(object, %error, "cannot open a file whose download was suspended; fetching it again");
-                None
-            }
-        }
-    }
-
     /// Syncs the tiers that contain `files`, and returns those that failed.
     pub(in crate::nodecache) fn sync_tiers_of(&self, files: &[&Unfinished]) -> Vec<String> {
         self.sync_tiers(|tier| files.iter().any(|file| file.tier == tier))
