@@ -130,12 +130,6 @@ const NOT_IN_MODEL: &[(&str, &str)] = &[
     ("tracing", "logging"),
 ];
 
-/// The only import cycles, each between definitions that refer to each other.
-const ALLOWED_CYCLES: &[&str] = &[
-    // The cache's state lists its downloads, which use that state to fetch.
-    "fluvial-engine: nodecache/origin, nodecache/partial, nodecache/state",
-];
-
 /// A file that has grown past this holds more than one idea.
 const MAX_LINES: usize = 700;
 
@@ -457,7 +451,7 @@ fn modules_have_no_import_cycles() {
         }
     }
     faults.sort();
-    assert_eq!(faults, ALLOWED_CYCLES, "move what these modules share into one below them");
+    assert_eq!(faults, Vec::<String>::new(), "move what these modules share into one below them");
 }
 
 #[test]

@@ -20,7 +20,9 @@
 //! ([`share`] only requests ranges).
 
 mod access_order;
+mod blocking;
 mod config;
+mod context;
 mod fill;
 mod index;
 mod locations;
@@ -51,11 +53,11 @@ use fluvial_model::report::{CachePhase, CacheReport};
 use fluvial_transfer::BlockStore;
 use tokio::sync::{Semaphore, watch};
 
+use self::blocking::blocking;
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
-use self::orders::AccessOrders;
-use self::partial::Partials;
+use self::context::FetchContext;
 use self::share::{Peers, Proofs, SharedRange};
-use self::state::{MaintenanceTask, Shared, blocking};
+use self::state::{MaintenanceTask, Shared};
 use self::store::Store;
 use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, PrefetchProgress, PrefetchRequest};
 
@@ -113,27 +115,31 @@ impl NodeCache {
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
         let prefetched = pattern_prefetch::PARTS.min(parts / 4);
         let store = Store::open(&index, tiers)?;
-        let shared = Shared {
-            node,
-            blocks,
-            store,
+        let fetch = FetchContext {
+            store: store.clone(),
             ranges: Arc::new(Semaphore::new(parts as usize)),
             parts,
             peers,
             asked: Arc::new(Semaphore::new(in_flight.asked.max(1))),
             proofs: Proofs::default(),
-            pieces: Arc::new(Semaphore::new(in_flight.pieces.max(1))),
-            partials: Partials::default(),
             mounts: Mutex::default(),
+            source_bytes: AtomicU64::new(0),
+            peer_bytes: AtomicU64::new(0),
+        };
+        let shared = Shared {
+            node,
+            blocks,
+            store,
+            fetch: Arc::new(fetch),
+            pieces: Arc::new(Semaphore::new(in_flight.pieces.max(1))),
+            partials: Arc::default(),
             stopped: watch::Sender::new(false),
             maintenance: MaintenanceTask::default(),
-            orders: AccessOrders::default(),
+            orders: Arc::default(),
             pattern_prefetches: Semaphore::new(prefetched as usize),
             prefetched,
             misses: AtomicU64::new(0),
             hits: AtomicU64::new(0),
-            source_bytes: AtomicU64::new(0),
-            peer_bytes: AtomicU64::new(0),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -162,7 +168,8 @@ impl NodeCache {
     /// Bytes fetched since startup, from sources and from peers.
     #[must_use]
     pub fn fetched_bytes(&self) -> (u64, u64) {
-        (self.shared.source_bytes.load(Ordering::Relaxed), self.shared.peer_bytes.load(Ordering::Relaxed))
+        let fetch = &self.shared.fetch;
+        (fetch.source_bytes.load(Ordering::Relaxed), fetch.peer_bytes.load(Ordering::Relaxed))
     }
 
     /// Runs a call until the engine is stopped.
@@ -203,7 +210,7 @@ impl Engine for NodeCache {
             let mounts = fill::mounts(&request);
             let mut inner = shared.store.lock();
             let dropped = inner.index.prepare(&request, &shared.blocks.getter())?;
-            shared.mounts().insert(request.dataset.uid.clone(), Arc::new(mounts));
+            shared.fetch.mounts().insert(request.dataset.uid.clone(), Arc::new(mounts));
             shared.store.remove(&mut inner, &dropped)?;
             inner.discard_unused(&shared.store)?;
             shared.orders.prepared(&request.dataset.uid, &inner.index)
@@ -288,7 +295,7 @@ impl Engine for NodeCache {
     async fn evict(&self, uid: &str) -> Result<(), EngineError> {
         let uid = uid.to_owned();
         self.blocking("evict", move |shared| {
-            shared.mounts().remove(&uid);
+            shared.fetch.mounts().remove(&uid);
             pattern_prefetch::write(shared)?;
             pattern_prefetch::forget(shared, &uid);
             let mut inner = shared.store.lock();

@@ -8,11 +8,12 @@ use fluvial_transfer::listing::OpenMount;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::blocking::blocking;
 use super::config::PARALLEL_FILES;
 use super::index::{ListedFile, Missing};
 use super::origin::{DatasetVersion, Origin};
 use super::partial::Partial;
-use super::state::{Shared, blocking, with_index};
+use super::state::{Shared, with_index};
 use super::store::reservation::Reservation;
 use crate::engine::{CacheRequest, EngineError, Loaded};
 
@@ -210,7 +211,7 @@ pub(super) async fn begin(
     mounts: &[OpenMount],
 ) -> Result<Download, EngineError> {
     let object = file.object.clone();
-    let origin = Box::new(Origin::find(shared, dataset, of, file, mounts).await?);
+    let origin = Box::new(Origin::find(&shared.fetch, dataset, of, file, mounts).await?);
     let shared = shared.clone();
     blocking("load", move || {
         let mut origin = Some(origin);
@@ -228,7 +229,9 @@ pub(super) async fn begin(
                 }
             };
             Ok(match made {
-                Some((reservation, file, resumed)) => Some(Partial::new(&shared, *found, reservation, file, resumed)),
+                Some((reservation, file, resumed)) => {
+                    Some(Partial::new(&shared.fetch, &shared.partials, *found, reservation, file, resumed))
+                }
                 None => {
                     origin = Some(found);
                     None

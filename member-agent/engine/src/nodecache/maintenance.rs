@@ -6,8 +6,9 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use super::blocking::blocking;
 use super::index::Unfinished;
-use super::state::{Shared, blocking};
+use super::state::Shared;
 use crate::engine::EngineError;
 
 /// The maintenance interval. A crash loses the parts fetched since the last run.

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_transfer::listing::OpenMount;
 
+use super::blocking::blocking;
 use super::fill::{Download, begin};
 use super::index::{Missing, Object};
 use super::origin::DatasetVersion;
 use super::partial::Filler;
 use super::pattern_prefetch;
-use super::state::{Shared, blocking};
+use super::state::Shared;
 use super::uncached::Direct;
 use crate::engine::{Contents, EngineError, OpenFile};
 
@@ -52,7 +53,7 @@ async fn open_as(
         Lookup::Missing(dataset, file) => (dataset, file),
     };
     let size = file.bytes;
-    let mounts: Arc<Vec<OpenMount>> = shared.mounts_of(uid)?;
+    let mounts: Arc<Vec<OpenMount>> = shared.fetch.mounts_of(uid)?;
     let object = file.object.clone();
     if reads {
         pattern_prefetch::opened(shared, uid, path.as_str(), !shared.partials.has(&object));
@@ -73,7 +74,7 @@ async fn open_as(
                 partial.fill_all().await?;
             }
             tag = partial.tag();
-            let filler = Filler { partial: partial.clone(), uid: uid.to_owned() };
+            let filler = Filler { partial: partial.clone(), uid: uid.to_owned(), orders: shared.orders.clone() };
             OpenFile { size, contents: Contents::Filling(partial.file(), Arc::new(filler)), lease: None }
         }
         Download::NoSpace(origin) => {
@@ -106,7 +107,7 @@ pub(super) async fn prefetch_file(
     path: &RelativePath,
 ) -> Result<(), EngineError> {
     let Lookup::Missing(dataset, file) = lookup(shared, uid, root, path).await? else { return Ok(()) };
-    let mounts = shared.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid)?;
     let of = DatasetVersion { uid: uid.to_owned(), root };
     match begin(shared, &dataset, of, *file, &mounts).await? {
         Download::Partial(partial) => partial.fill_all().await,

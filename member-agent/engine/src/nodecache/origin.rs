@@ -8,10 +8,11 @@ use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Found, StorageBackend, Tag};
 use fluvial_transfer::listing::OpenMount;
 
+use super::blocking::blocking;
 use super::config::PART_BYTES;
+use super::context::FetchContext;
 use super::index::{ListedFile, Missing};
 use super::share::SharedRange;
-use super::state::{Shared, with_index};
 use crate::engine::EngineError;
 
 /// The dataset version that a file belongs to.
@@ -26,7 +27,7 @@ pub(super) struct Origin {
     pub dataset: String,
     of: DatasetVersion,
     pub file: Missing,
-    shared: Weak<Shared>,
+    context: Weak<FetchContext>,
     /// Replaced when it fails and the dataset has a newer one, such as with rotated keys.
     backend: Mutex<Arc<dyn StorageBackend>>,
     path: RelativePath,
@@ -39,7 +40,7 @@ pub(super) struct Origin {
 impl Origin {
     /// Finds a file's source and, if it has no digest, its version there.
     pub(super) async fn find(
-        shared: &Arc<Shared>,
+        context: &Arc<FetchContext>,
         dataset: &str,
         of: DatasetVersion,
         file: Missing,
@@ -49,9 +50,9 @@ impl Origin {
         let path = RelativePath::parse(&file.path).map_err(|_| missing())?;
         let (mount, below) =
             mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?))).ok_or_else(missing)?;
-        let (shared, backend) = (Arc::downgrade(shared), Mutex::new(mount.backend.clone()));
+        let (context, backend) = (Arc::downgrade(context), Mutex::new(mount.backend.clone()));
         let mut origin =
-            Self { dataset: dataset.to_owned(), of, file, shared, backend, path: below, tag: None, unseen: false };
+            Self { dataset: dataset.to_owned(), of, file, context, backend, path: below, tag: None, unseen: false };
         if origin.file.digest.is_some() {
             return Ok(origin);
         }
@@ -109,10 +110,10 @@ impl Origin {
 
     /// Where the file would be read if it were opened now; nothing if the dataset has moved on to another version.
     async fn current_backend(&self) -> Option<Arc<dyn StorageBackend>> {
-        let shared = self.shared.upgrade()?;
-        let mounts = shared.mounts_of(&self.of.uid).ok()?;
+        let context = self.context.upgrade()?;
+        let mounts = context.mounts_of(&self.of.uid).ok()?;
         let (uid, file) = (self.of.uid.clone(), self.file.path.clone());
-        let current = with_index(&shared, "read", move |inner| inner.index.openable(&uid, &file)).await.ok()??;
+        let current = blocking("read", move || context.store.lock().index.openable(&uid, &file)).await.ok()??;
         let path = RelativePath::parse(&self.file.path).ok()?;
         let (mount, below) = mounts.iter().find_map(|mount| Some((mount, path.strip_prefix(&mount.path)?)))?;
         (current.root == self.of.root.to_string() && below == self.path).then(|| mount.backend.clone())

@@ -23,12 +23,14 @@ use bytes::Bytes;
 use fluvial_model::manifest::Digest;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
+use super::blocking::blocking;
 use super::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
+use super::context::FetchContext;
 use super::index::Unfinished;
+use super::orders::AccessOrders;
 use super::origin::Origin;
 use super::provenance::{Provenance, digest_of};
 use super::share::{FromPeer, hashes_of};
-use super::state::{Shared, blocking};
 use super::store::reservation::Reservation;
 use super::store::{Lease, PartialBytes};
 use crate::engine::{EngineError, Filling};
@@ -38,7 +40,9 @@ const RANGE_PARTS: usize = (RANGE_BYTES / PART_BYTES) as usize;
 
 /// A file being downloaded.
 pub(super) struct Partial {
-    shared: Weak<Shared>,
+    context: Weak<FetchContext>,
+    /// The active downloads, which list this one until it completes or is suspended.
+    partials: Arc<Partials>,
     origin: Origin,
     file: Arc<File>,
     reservation: Mutex<Option<Reservation>>,
@@ -96,7 +100,8 @@ enum Step {
 impl Partial {
     /// Wraps the sparse file in the reservation `reservation`, with the parts it already has.
     pub(super) fn new(
-        shared: &Arc<Shared>,
+        context: &Arc<FetchContext>,
+        partials: &Arc<Partials>,
         origin: Origin,
         reservation: Reservation,
         file: File,
@@ -113,8 +118,9 @@ impl Partial {
         let left = parts.iter().filter(|part| **part != Part::There).count();
         let parts = Parts { parts, left, unnoted: left < count, complete: false, refused: 0, from, broken: None };
         Self {
-            shared: Arc::downgrade(shared),
-            _lease: shared.store.lease(&origin.file.object),
+            context: Arc::downgrade(context),
+            partials: partials.clone(),
+            _lease: context.store.lease(&origin.file.object),
             origin,
             file: Arc::new(file),
             place: reservation.place(),
@@ -293,27 +299,27 @@ impl Partial {
         wanted: &Range<usize>,
         source_only: bool,
     ) -> Result<(), EngineError> {
-        let Some(shared) = self.shared.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
+        let Some(context) = self.context.upgrade() else { return Err(EngineError::Stopped { op: "load" }) };
         let start = claim.parts.start as u64 * PART_BYTES;
         let end = (claim.parts.end as u64 * PART_BYTES).min(self.origin.file.bytes);
         // Held until the bytes are written and, for a file hashed from memory, until it is hashed.
         let (mut whole, mut permit) = (None, None);
         if end > start {
-            let given = if source_only { None } else { self.ask(&shared, start, end - start).await };
+            let given = if source_only { None } else { self.ask(&context, start, end - start).await };
             let (data, supplier) = match given {
                 Some((FromPeer { node, data }, asked)) => {
                     permit = Some(asked);
                     (data, Some(node))
                 }
                 None => {
-                    permit = Some(shared.acquire(end - start).await?);
+                    permit = Some(context.acquire(end - start).await?);
                     (self.origin.read(start, end - start).await?, None)
                 }
             };
             if data.len() as u64 != end - start {
                 return Err(self.origin.differs("it is shorter than expected"));
             }
-            let counter = if supplier.is_some() { &shared.peer_bytes } else { &shared.source_bytes };
+            let counter = if supplier.is_some() { &context.peer_bytes } else { &context.source_bytes };
             counter.fetch_add(end - start, Ordering::Relaxed);
             let written = data.clone();
             let write = move || match claim.partial.file.write_all_at(&written, start) {
@@ -322,9 +328,9 @@ impl Partial {
             };
             (claim, permit) = match blocking("write", write).await {
                 Ok(written) => written,
-                Err(error) => return Err(self.give_up(&shared, error)),
+                Err(error) => return Err(self.give_up(error)),
             };
-            self.note(start, &data, supplier, source_only || shared.is_shared());
+            self.note(start, &data, supplier, source_only || context.is_shared());
             whole = (data.len() as u64 == self.origin.file.bytes).then_some(data);
         }
         if !claim.mark_present() {
@@ -334,7 +340,7 @@ impl Partial {
         let partial = self.clone();
         let finishing = blocking("keep file", move || {
             let _permit = permit;
-            partial.finish(&shared, whole)
+            partial.finish(&context, whole)
         });
         let finishing = tokio::spawn(finishing);
         if wanted.len() < self.parts().parts.len() {
@@ -348,13 +354,13 @@ impl Partial {
     }
 
     /// Fetches a range from its owner, if that is a trusted peer.
-    async fn ask(&self, shared: &Shared, start: u64, length: u64) -> Option<(FromPeer, OwnedSemaphorePermit)> {
-        let peers = shared.peers.as_ref()?;
+    async fn ask(&self, context: &FetchContext, start: u64, length: u64) -> Option<(FromPeer, OwnedSemaphorePermit)> {
+        let peers = context.peers.as_ref()?;
         if self.parts().from.source_only {
             return None;
         }
         let range = self.origin.shared(start, length)?;
-        let permit = shared.asked.clone().acquire_owned().await.ok()?;
+        let permit = context.asked.clone().acquire_owned().await.ok()?;
         let given = peers.read(&range).await?;
         if given.data.len() as u64 == length {
             return Some((given, permit));
@@ -379,7 +385,7 @@ impl Partial {
     }
 
     /// Verifies the file and turns it into an object. `whole` has its contents if they are in memory.
-    fn finish(&self, shared: &Shared, whole: Option<Bytes>) -> Result<(), EngineError> {
+    fn finish(&self, context: &FetchContext, whole: Option<Bytes>) -> Result<(), EngineError> {
         let taken = {
             let parts = self.parts();
             // Another task may have verified it meanwhile and restarted the download.
@@ -406,9 +412,9 @@ impl Partial {
                 parts.complete = true;
                 let hashes: Option<Vec<_>> = parts.from.hashes.iter().copied().collect();
                 if let Some(hashes) = hashes.filter(|hashes| hashes.len() == parts.parts.len()) {
-                    shared.proofs.put(self.object(), Arc::new(hashes));
+                    context.proofs.put(self.object(), Arc::new(hashes));
                 }
-                shared.partials.remove_download(self);
+                self.partials.remove_download(self);
             }
             Ok(None) => {
                 // Retry from the source before reporting an error.
@@ -420,7 +426,7 @@ impl Partial {
                         path = self.origin.file.path,
                         "bytes from other nodes did not match the version"
                     );
-                    shared.peers.iter().for_each(|peers| peers.distrust(&node));
+                    context.peers.iter().for_each(|peers| peers.distrust(&node));
                 }
                 parts.from.source_only |= retried;
                 parts.refused += u32::from(!retried);
@@ -432,7 +438,7 @@ impl Partial {
             Err(_) => *self.reservation() = Some(reservation),
         }
         drop(parts);
-        let finished = finished.map_err(|error| self.give_up(shared, error));
+        let finished = finished.map_err(|error| self.give_up(error));
         self.changed.notify_waiters();
         if finished?.is_some() || retried { Ok(()) } else { Err(self.origin.mismatch()) }
     }
@@ -447,10 +453,10 @@ impl Partial {
     }
 
     /// After a tier failure, makes the next open start again in another tier.
-    fn give_up(&self, shared: &Shared, error: EngineError) -> EngineError {
+    fn give_up(&self, error: EngineError) -> EngineError {
         if let EngineError::TierFailed { tier, why, .. } = &error {
             self.parts().broken = Some((tier.clone(), why.clone()));
-            shared.partials.remove_download(self);
+            self.partials.remove_download(self);
             self.changed.notify_waiters();
         }
         error
@@ -511,9 +517,7 @@ impl Drop for Partial {
             drop(parts);
             reservation.suspend(file, from);
         }
-        if let Some(shared) = self.shared.upgrade() {
-            shared.partials.remove_download(self);
-        }
+        self.partials.remove_download(self);
     }
 }
 
@@ -542,15 +546,15 @@ pub(super) struct Filler {
     pub(super) partial: Arc<Partial>,
     /// The dataset that it was opened in.
     pub(super) uid: String,
+    /// Where its reads are recorded.
+    pub(super) orders: Arc<AccessOrders>,
 }
 
 #[async_trait]
 impl Filling for Filler {
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
-        if let Some(shared) = self.partial.shared.upgrade() {
-            let file = &self.partial.origin.file;
-            shared.orders.note(&self.uid, &file.path, (offset, length), file.bytes);
-        }
+        let file = &self.partial.origin.file;
+        self.orders.note(&self.uid, &file.path, (offset, length), file.bytes);
         self.partial.fill_parallel(offset, length).await
     }
 

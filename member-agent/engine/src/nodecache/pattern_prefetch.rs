@@ -94,7 +94,7 @@ async fn one(shared: &Arc<Shared>, uid: &str, access: &Access) -> Result<(), Eng
     if !shared.store.has_space(size) {
         return Ok(());
     }
-    let mounts = shared.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid)?;
     let Download::Partial(partial) =
         begin(shared, &dataset, DatasetVersion { uid: uid.to_owned(), root }, file, &mounts).await?
     else {

@@ -12,6 +12,7 @@ use fluvial_transfer::listing::OpenMount;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
+use super::blocking::blocking;
 use super::config::PARALLEL_FILES;
 use super::fill::{Download, begin};
 use super::index::{Missing, Object};
@@ -19,7 +20,7 @@ use super::origin::DatasetVersion;
 use super::pagecache::{self, Budget};
 use super::partial::Partial;
 use super::pattern_prefetch;
-use super::state::{Shared, blocking, with_index};
+use super::state::{Shared, with_index};
 use crate::engine::{EngineError, PrefetchProgress, PrefetchRequest};
 
 /// Files that are looked up at a time.
@@ -71,7 +72,7 @@ pub(super) async fn prefetch(
         }
     })
     .await?;
-    let mounts = shared.mounts_of(uid)?;
+    let mounts = shared.fetch.mounts_of(uid)?;
     let budget =
         if *page_cache { Some(blocking("read memory usage", || Ok(Budget::of_this_machine())).await?) } else { None };
     let _guard = {

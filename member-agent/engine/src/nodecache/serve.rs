@@ -8,10 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use fluvial_model::manifest::RelativePath;
 
+use super::blocking::blocking;
 use super::config::{PART_BYTES, RANGE_BYTES};
 use super::open::open_for_peer;
 use super::share::{SharedRange, hashes_of};
-use super::state::{Shared, blocking};
+use super::state::Shared;
 use crate::engine::{Contents, EngineError, OpenFile};
 
 /// The error for corrupt cached data, which makes the peer fall back to the source.
@@ -47,7 +48,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
             let shared = shared.clone();
             blocking("share", move || {
                 let _lease = lease;
-                let hashes = match shared.proofs.get(&object) {
+                let hashes = match shared.fetch.proofs.get(&object) {
                     Some(hashes) => hashes,
                     None => prove(&shared, &object, &file, size)?.ok_or_else(|| damaged(&path))?,
                 };
@@ -93,7 +94,7 @@ fn prove(shared: &Shared, object: &str, file: &File, size: u64) -> Result<Option
         return Ok(None);
     }
     let hashes = Arc::new(hashes);
-    shared.proofs.put(object, hashes.clone());
+    shared.fetch.proofs.put(object, hashes.clone());
     Ok(Some(hashes))
 }
 

@@ -12,7 +12,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-use super::config::PART_BYTES;
 use super::origin::Origin;
 use super::state::Shared;
 use crate::engine::{EngineError, UncachedFile};
@@ -60,9 +59,9 @@ struct Piece {
 
 impl Inner {
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let _permit = self.shared.acquire(length).await?;
+        let _permit = self.shared.fetch.acquire(length).await?;
         let data = self.origin.read(offset, length).await?;
-        self.shared.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+        self.shared.fetch.source_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
         if data.len() as u64 == length { Ok(data) } else { Err(self.origin.differs("it is shorter than expected")) }
     }
 
@@ -172,15 +171,6 @@ impl UncachedFile for Direct {
             return Ok(contents.slice(from..from + usize::try_from(length).unwrap_or(usize::MAX)));
         }
         self.inner.read(offset, length).await
-    }
-}
-
-impl Shared {
-    /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large
-    /// ranges at once.
-    pub(super) async fn acquire(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
-        let parts = u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX).clamp(1, self.parts);
-        self.ranges.clone().acquire_many_owned(parts).await.map_err(|_| EngineError::Stopped { op: "read" })
     }
 }
 

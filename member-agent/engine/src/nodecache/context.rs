@@ -1,0 +1,53 @@
+//! The part of the cache's state that fetches use: sources, peers, memory permits and byte counters.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use fluvial_transfer::listing::OpenMount;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::config::PART_BYTES;
+use super::share::{Peers, Proofs};
+use super::store::Store;
+use crate::engine::EngineError;
+
+/// Downloads refer to it weakly, so an open file cannot start a fetch after the cache is dropped.
+pub(super) struct FetchContext {
+    pub(super) store: Arc<Store>,
+    /// Permits for parts in memory, and their total.
+    pub(super) ranges: Arc<Semaphore>,
+    pub(super) parts: u32,
+    pub(super) peers: Option<Arc<dyn Peers>>,
+    /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
+    pub(super) asked: Arc<Semaphore>,
+    pub(super) proofs: Proofs,
+    /// The sources of what was prepared since the start, by uid.
+    pub(super) mounts: Mutex<HashMap<String, Arc<Vec<OpenMount>>>>,
+    /// Bytes fetched from sources and from peers.
+    pub(super) source_bytes: AtomicU64,
+    pub(super) peer_bytes: AtomicU64,
+}
+
+impl FetchContext {
+    pub(super) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Arc<Vec<OpenMount>>>> {
+        self.mounts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether other nodes may ask for what is fetched.
+    pub(super) fn is_shared(&self) -> bool {
+        self.peers.as_ref().is_some_and(|peers| peers.any())
+    }
+
+    /// The sources of a dataset.
+    pub(super) fn mounts_of(&self, uid: &str) -> Result<Arc<Vec<OpenMount>>, EngineError> {
+        self.mounts().get(uid).cloned().ok_or_else(|| EngineError::NotPrepared { dataset: uid.to_owned() })
+    }
+
+    /// Acquires memory permits for `bytes`. They are counted in parts, which allows many small files or a few large
+    /// ranges at once.
+    pub(super) async fn acquire(&self, bytes: u64) -> Result<OwnedSemaphorePermit, EngineError> {
+        let parts = u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX).clamp(1, self.parts);
+        self.ranges.clone().acquire_many_owned(parts).await.map_err(|_| EngineError::Stopped { op: "read" })
+    }
+}
