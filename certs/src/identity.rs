@@ -85,7 +85,7 @@ pub enum Error {
     UriCount { found: usize },
     #[error("read leaf: subject does not match the identity {uri:?}")]
     Subject { uri: String },
-    #[error("read leaf: serial {serial} was not made by a fluvial authority")]
+    #[error("read leaf: serial {serial} was not issued by a Fluvial CA")]
     Serial { serial: String },
     #[error("read leaf: validity is outside the range of representable times")]
     Validity,

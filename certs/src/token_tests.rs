@@ -30,7 +30,7 @@ fn token_round_trips_through_its_string() {
         (read.id(), read.secret_hash(), read.pin()),
         ("ta7a7a7a7a7a7a7a7", minted.secret_hash(), SpkiPin::of_spki(b"authority"))
     );
-    assert!(format!(" {text}\n").parse::<JoinToken>().is_ok(), "space around a pasted token is forgiven");
+    assert!(format!(" {text}\n").parse::<JoinToken>().is_ok(), "whitespace around a pasted token is ignored");
 }
 
 #[test]

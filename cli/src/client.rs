@@ -108,7 +108,7 @@ fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
             "there is no kubeconfig at {}: give --kubeconfig, or start a local fleet with `fluvial up --detach`",
             path.display()
         ),
-        None => bail!("home folder is unknown: pass --kubeconfig"),
+        None => bail!("the home directory is unknown: pass --kubeconfig"),
     }
 }
 

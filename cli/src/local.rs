@@ -110,7 +110,7 @@ impl Federation {
             let record = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?;
             ensure!(
                 record.listen == listen,
-                "--listen {listen}: the hub in {} was made for {}: use that address",
+                "--listen {listen}: the hub in {} was created for {}: use that address",
                 data_dir.display(),
                 record.listen
             );
@@ -162,7 +162,7 @@ impl Federation {
                 advertise: None,
                 etcd: None,
             };
-            run::join(options).await.with_context(|| format!("letting hub {number} join"))?;
+            run::join(options).await.with_context(|| format!("joining hub {number}"))?;
             let mut config = HubConfig::new(hub_dir(data_dir, number));
             config.listener = Some(listener.into());
             hubs.push(Hub::start(config).await.with_context(|| format!("starting hub {number}"))?);
@@ -419,6 +419,6 @@ mod tests {
             run::init(options).unwrap();
         }
         assert!(start(Some(1), None).await.contains("holds 2 hubs"));
-        assert!(start(None, Some(listen(7002))).await.contains("was made for 127.0.0.1:7001"));
+        assert!(start(None, Some(listen(7002))).await.contains("was created for 127.0.0.1:7001"));
     }
 }

@@ -130,7 +130,7 @@ impl Link {
             Some((name, password)) => options.clone().with_user(name, password.expose_secret()),
             None => options.clone(),
         };
-        let late = |_| Fault::NotDone("etcd did not check the user in time".to_owned());
+        let late = |_| Fault::NotDone("etcd did not authenticate the user in time".to_owned());
         let client = match timeout_at(deadline.min(Instant::now() + READ), connect(as_user)).await.map_err(late)? {
             // An etcd without authentication issues no tokens.
             Err(Error::GRpcStatus(status)) if status.message().contains("authentication is not enabled") => {

@@ -75,7 +75,7 @@ async fn keep(
         // An unknown outcome is learned from the watch.
         match campaign(inner, leader, lease, *good_until).await {
             Ok(()) | Err(StoreError::UnknownOutcome { .. }) => {}
-            Err(error) => tracing::debug!(%error, "leadership could not be taken"),
+            Err(error) => tracing::debug!(%error, "cannot acquire leadership"),
         }
         tokio::select! {
             () = cancel.cancelled() => return Ok(()),
@@ -85,7 +85,7 @@ async fn keep(
                 // Do not wait past the lease's expiry, or this hub would stay leader without one.
                 match keep_alive(inner, lease, (asked_at + KEEP_ALIVE_TIMEOUT).min(*good_until)).await {
                     Ok(true) => *good_until = asked_at + LEASE - MARGIN,
-                    Ok(false) => return Err(StoreError::unavailable("etcd has ended the lease")),
+                    Ok(false) => return Err(StoreError::unavailable("the etcd lease has expired")),
                     Err(error) if Instant::now() >= *good_until => return Err(error),
                     Err(error) => tracing::debug!(%error, "lease keep-alive was not confirmed"),
                 }

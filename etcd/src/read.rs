@@ -41,7 +41,7 @@ pub(crate) async fn barrier(inner: &Inner) -> Result<(), StoreError> {
         Ok(Ok(Ok(newest))) => newest,
         Ok(Ok(Err(reason))) => return Err(StoreError::unavailable(reason)),
         Ok(Err(_)) => return Err(closed()),
-        Err(_) => return Err(StoreError::unavailable("etcd did not report in time which revision it is at")),
+        Err(_) => return Err(StoreError::unavailable("etcd did not report its revision in time")),
     };
     applied(inner, newest, deadline).await
 }

@@ -238,8 +238,7 @@ pub(crate) fn signed(revision: Revision) -> i64 {
 
 /// Returns a response's header, or an error if it has none.
 pub(crate) fn header(header: Option<&ResponseHeader>) -> Result<&ResponseHeader, StoreError> {
-    header
-        .ok_or_else(|| StoreError::unavailable("the etcd response does not include the revision at which it was made"))
+    header.ok_or_else(|| StoreError::unavailable("the etcd response has no revision"))
 }
 
 #[cfg(test)]

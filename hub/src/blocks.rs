@@ -29,7 +29,7 @@ pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
 pub enum BlockError {
     #[error("block {hash} is {size} bytes long; at most {MAX_BLOCK_BYTES} are allowed")]
     TooLarge { hash: BlockHash, size: usize },
-    #[error("the content of block {hash} has a hash other than its name")]
+    #[error("the content of block {hash} does not match its hash")]
     Mismatch { hash: BlockHash },
     #[error("a block's name must be 32 bytes, not {found}")]
     Name { found: usize },
@@ -51,9 +51,9 @@ pub enum BlockError {
         #[source]
         source: io::Error,
     },
-    #[error("the work on block {hash} was stopped")]
+    #[error("the operation on block {hash} was cancelled")]
     Stopped { hash: BlockHash },
-    #[error("looking through the blocks in {path}")]
+    #[error("listing the blocks in {path}")]
     Look {
         path: PathBuf,
         #[source]
@@ -159,7 +159,7 @@ impl Blocks {
             }
             // The block is valid; failing to store it only costs the next reader a fetch.
             Err(error) => {
-                tracing::warn!(%error, "a fetched block could not be kept locally");
+                tracing::warn!(%error, "cannot store a fetched block");
                 Ok(Some(data))
             }
         }
@@ -251,7 +251,7 @@ impl Inner {
         match fs::File::open(path) {
             Ok(file) => {
                 if let Err(error) = file.set_modified(SystemTime::now()) {
-                    tracing::warn!(%error, "failed to note that a block was asked for");
+                    tracing::warn!(%error, "failed to record a block access");
                 }
                 true
             }

@@ -41,7 +41,7 @@ pub enum DataDirError {
     NoHub { path: PathBuf },
     #[error("{path} holds a hub already")]
     Taken { path: PathBuf },
-    #[error("making the directory {path}")]
+    #[error("creating the directory {path}")]
     Create {
         path: PathBuf,
         #[source]
@@ -53,7 +53,7 @@ pub enum DataDirError {
         #[source]
         source: io::Error,
     },
-    #[error("reading or writing a file of the hub")]
+    #[error("reading or writing the hub's files")]
     File(#[from] files::Error),
     #[error("{path} is not a valid hub identity record")]
     Record {

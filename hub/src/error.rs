@@ -31,12 +31,12 @@ pub enum RunError {
     #[error("opening the store over etcd")]
     Etcd(#[source] Box<fluvial_etcd::OpenError>),
     #[error(
-        "this hub was made to use etcd and needs etcd support, but this build has none: rebuild with the feature \
+        "this hub uses etcd, but this build has no etcd support: rebuild with the feature \
          `etcd`"
     )]
     NoEtcd,
     #[error(
-        "this hub was made with the built-in store: recreate it with `hub init --store etcd`, or omit the etcd \
+        "this hub was created with the built-in store: recreate it with `hub init --store etcd`, or omit the etcd \
          options"
     )]
     NotOfEtcd,

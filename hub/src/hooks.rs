@@ -174,7 +174,8 @@ async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>) -> Resul
             None => return Ok(()),
         }
     }
-    let source =
-        StoreError::unavailable(format!("the dataset changed {MAX_ATTEMPTS} times while a change was counted"));
+    let source = StoreError::unavailable(format!(
+        "the dataset changed {MAX_ATTEMPTS} times while a source change was being recorded"
+    ));
     Err(ObjectError::Store { key: dataset.object.key(), source })
 }

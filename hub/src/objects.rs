@@ -28,7 +28,7 @@ pub enum ObjectError {
         #[source]
         source: DecodeError,
     },
-    #[error("opening the secret at {key}")]
+    #[error("decrypting the secret at {key}")]
     Vault {
         key: String,
         #[source]

@@ -56,7 +56,7 @@ const ALGORITHMS: &[Algorithm] = &[
 pub enum Problem {
     #[error("the bearer token is not a token of this hub or of a known identity provider")]
     Unknown,
-    #[error("the bearer token is signed with {0:?}, which does not count as a valid algorithm")]
+    #[error("the bearer token is signed with {0:?}, which is not an accepted algorithm")]
     Algorithm(Algorithm),
     #[error("the bearer token is signed with a key that its identity provider does not publish")]
     Key,
@@ -64,7 +64,7 @@ pub enum Problem {
     Signature,
     #[error(transparent)]
     Claims(#[from] fluvial_model::kinds::ClaimProblem),
-    #[error("the identity provider \"{name}\" cannot be asked for its keys: {why}")]
+    #[error("cannot fetch the keys of identity provider \"{name}\": {why}")]
     Away { name: String, why: String },
 }
 

@@ -194,7 +194,7 @@ async fn housekeeping(context: &PlannerContext) -> Infallible {
             warn!(error = %chain(&error), "collecting dependents without owners");
         }
         if let Err(error) = crate::quota::refresh(&context.objects).await {
-            warn!(error = %chain(&error), "failed to recount what is used under quotas");
+            warn!(error = %chain(&error), "failed to refresh quota usage");
         }
         // Spend at most 1% of the time scanning.
         pause = GC_INTERVAL.max(started.elapsed() * 100);

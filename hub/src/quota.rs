@@ -58,7 +58,7 @@ async fn admit_by(
         if existing >= max {
             let subject = Subject::new(info, name);
             let message = format!(
-                "{}forbidden: quota \"{}\" of namespace \"{namespace}\" allows {max} {}, and {existing} are there",
+                "{}forbidden: quota \"{}\" of namespace \"{namespace}\" allows {max} {}, and {existing} exist",
                 subject.described(),
                 quota.metadata.name,
                 info.plural

@@ -96,7 +96,7 @@ pub async fn follow(objects: Objects, clock: SharedClock, recovering: watch::Sen
                 recovering.send_replace(false);
                 return;
             }
-            Err(error) => tracing::debug!(%error, "failed to look up whether the recovery is over"),
+            Err(error) => tracing::debug!(%error, "failed to read the recovery state"),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -114,11 +114,11 @@ async fn once(objects: &Objects, clock: &SharedClock) -> Result<bool, StoreError
             let value =
                 serde_json::to_vec(&started).map_err(|error| StoreError::Malformed { reason: error.to_string() })?;
             objects.store.txn(Txn::replace(RECOVERY_KEY, revision, value)).await?;
-            tracing::warn!(until = ?started.until, "restored from a snapshot: agents keep what they hold");
+            tracing::warn!(until = ?started.until, "restored from a snapshot: agents keep their caches and mounts");
         }
         Step::End => {
             objects.store.txn(Txn::delete(RECOVERY_KEY, revision)).await?;
-            tracing::warn!("the recovery is over: agents drop what is not known here");
+            tracing::warn!("the recovery is over: agents drop work that is no longer assigned");
         }
     }
     Ok(true)

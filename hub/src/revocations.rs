@@ -173,7 +173,7 @@ fn deny_list(stored: &[KeyValue]) -> Denied {
         }
         match (identity_of(&kv.key), Revocation::read(&kv.key, &kv.value)) {
             (Ok(identity), Ok(revocation)) => denied.deny_identity(&identity, revocation.before),
-            (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "a revocation is not in force"),
+            (Err(error), _) | (_, Err(error)) => tracing::error!(%error, "a revocation cannot be enforced"),
         }
     }
     denied

@@ -66,7 +66,7 @@ const NEXT_BLOCK: Duration = Duration::from_secs(30);
 /// The stream of messages to an agent.
 type Messages = tokio_stream::adapters::Map<ReceiverStream<Outgoing>, fn(Outgoing) -> Result<v1::HubMessage, Status>>;
 
-#[allow(clippy::boxed_local, reason = "it is in a box because it was in a channel")]
+#[allow(clippy::boxed_local, reason = "the value arrives boxed from a channel")]
 fn unboxed(outgoing: Outgoing) -> Result<v1::HubMessage, Status> {
     *outgoing
 }
@@ -151,7 +151,7 @@ fn block_status(error: &BlockError) -> Status {
             Status::invalid_argument(error.to_string())
         }
         _ => {
-            tracing::error!(error = error as &dyn std::error::Error, "a block could not be kept or found");
+            tracing::error!(error = error as &dyn std::error::Error, "cannot store or read a block");
             Status::internal(error.to_string())
         }
     }

@@ -26,15 +26,15 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Why blocks could not be moved.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{op}: the hub does not answer or refuses")]
+    #[error("{op}: the hub does not answer or refused the request")]
     Hub {
         op: &'static str,
         #[source]
         source: Box<tonic::Status>,
     },
-    #[error("pull block {block}: the hub sent bytes other than those requested")]
+    #[error("pull block {block}: the data from the hub does not match the hash")]
     OtherBytes { block: BlockHash },
-    #[error("push version {root}: block {block} is not here")]
+    #[error("push version {root}: block {block} is missing locally")]
     Missing { root: Root, block: BlockHash },
     #[error("read block {block}")]
     Decode {

@@ -83,7 +83,7 @@ impl Denials {
         if new == *self.list.current() {
             return;
         }
-        let text = serde_json::to_string(&new.identities).expect("texts and times can be written as JSON");
+        let text = serde_json::to_string(&new.identities).expect("strings and times serialize to JSON");
         self.list.replace(new);
         self.changed.send_modify(|changes| *changes += 1);
         if let Err(error) = files::write_public(&self.file, &text) {

@@ -332,7 +332,7 @@ impl Ledger {
             id,
             generation: *generation,
             sequence: *sequence,
-            report: serde_json::to_vec(report).expect("what was written as JSON can be"),
+            report: serde_json::to_vec(report).expect("reports serialize to JSON"),
         });
         unsent.take(limit).collect()
     }

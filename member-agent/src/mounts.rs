@@ -355,7 +355,7 @@ pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
 /// If the parent is missing or inaccessible.
 pub fn named(directory: &Path) -> io::Result<PathBuf> {
     let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the directory has no name of its own"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the directory path has no final component"));
     };
     let resolved = parent.canonicalize()?.join(name);
     // Check the mount table first: a mount point is not a symlink, and `stat` on one blocks on its process.
@@ -513,7 +513,7 @@ fn prepare(slot: &Slot) -> io::Result<()> {
     std::fs::create_dir_all(directory)
         .map_err(|error| io::Error::new(error.kind(), format!("make directory {shown}: {error}")))?;
     if std::fs::read_dir(directory)?.next().is_some() {
-        let message = format!("{shown} is not empty: what is in it would be hidden");
+        let message = format!("{shown} is not empty: its contents would be hidden");
         return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, message));
     }
     Ok(())

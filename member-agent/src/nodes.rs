@@ -249,7 +249,7 @@ impl Nodes {
             let before = std::mem::replace(&mut self.table().written, now.clone());
             let changes = now.into_iter().filter(|(id, text)| before.get(id) != Some(text)).map(|(id, _)| id).collect();
             if let Err(error) = self.remerge_reports(changes).await {
-                tracing::error!(error = &error as &dyn std::error::Error, "failed to note writes by pods");
+                tracing::error!(error = &error as &dyn std::error::Error, "failed to record writes by pods");
             }
         }
     }
@@ -373,7 +373,7 @@ mod tests {
         };
         assert_eq!(phase(&idle, &[&a], 2), LoadPhase::Done, "the others have nothing to do");
         assert_eq!(phase(&idle, &[&a], 3), LoadPhase::Loading, "that was another load");
-        assert_eq!(phase(&idle, &[&b], 2), LoadPhase::Loading, "it has taken the place of one that is gone");
+        assert_eq!(phase(&idle, &[&b], 2), LoadPhase::Loading, "it replaced a node that is gone");
         assert_eq!(phase(&done, &[&own, &a], 2), LoadPhase::Done);
         assert_eq!(phase(&idle, &[&own, &a], 2), LoadPhase::Loading);
         assert_eq!(phase(&idle, &[], 2), LoadPhase::Loading, "nobody is there");

@@ -104,7 +104,11 @@ mod tests {
         assert_eq!(capped.now(), Some(2 << 20));
         drop(capped);
         rates.receive(lease_message(30_000, &[]));
-        assert_eq!(rates.senders.lock().unwrap().keys().collect::<Vec<_>>(), ["free"], "who ended is forgotten");
+        assert_eq!(
+            rates.senders.lock().unwrap().keys().collect::<Vec<_>>(),
+            ["free"],
+            "finished transfers are removed"
+        );
     }
 
     #[tokio::test(start_paused = true)]

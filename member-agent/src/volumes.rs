@@ -57,7 +57,7 @@ pub enum Error {
     Taken { directory: String, dataset: String },
     #[error("mount dataset {dataset}: {problem}")]
     NotMounted { dataset: String, problem: String },
-    #[error("dataset {dataset} is being loaded before its pods start: {done} of {total} are here")]
+    #[error("dataset {dataset} is being loaded before its pods start: {done} of {total} are cached")]
     Loading { dataset: String, done: String, total: String },
     #[error(transparent)]
     Mounts(#[from] mounts::Error),
@@ -269,7 +269,7 @@ impl Volumes {
             Err(_) => {}
         }
         let problem = Some(state.borrow().problem.clone()).filter(|problem| !problem.is_empty());
-        let problem = problem.unwrap_or_else(|| format!("it is not there after {} s", WAIT_TIMEOUT.as_secs()));
+        let problem = problem.unwrap_or_else(|| format!("it is not ready after {} s", WAIT_TIMEOUT.as_secs()));
         Err(Error::NotMounted { dataset: shown, problem })
     }
 

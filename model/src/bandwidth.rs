@@ -237,7 +237,7 @@ mod tests {
         let why = closed("2026-12-21T20:00:00Z").unwrap();
         assert!(why.contains("link-0") && why.contains("2026-12-21T22:00:00Z"), "{why}");
         let known = forecast(&links, &clusters(), "a1", "b1", 8 << 20);
-        assert_eq!(known.seconds, Some(1.0), "in the best of its hours");
+        assert_eq!(known.seconds, Some(1.0), "in its fastest window");
     }
 
     #[test]

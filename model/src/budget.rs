@@ -51,6 +51,6 @@ mod tests {
         assert!(refused.contains("2.50 left of 10.00 for 2026-12"), "{refused}");
         assert_eq!(charge(&quota, 2.5, at("2026-12-31T23:59:59Z")).unwrap().unwrap().cost, 10.0);
         assert_eq!(charge(&quota, 9.0, at("2027-01-01T00:00:00Z")).unwrap().unwrap().cost, 9.0);
-        assert_eq!(charge(&quota, 0.0, at("2026-12-31T00:00:00Z")), Ok(None), "what costs nothing is not counted");
+        assert_eq!(charge(&quota, 0.0, at("2026-12-31T00:00:00Z")), Ok(None), "free migrations are not counted");
     }
 }

@@ -62,7 +62,7 @@ pub fn queue_reason<'a>(
         if waiting.uid == uid {
             return full.map(|host| {
                 let max = max(host).unwrap_or_default();
-                format!("waiting for a slot to run: {host} takes {max} at once, and others are running or go first")
+                format!("waiting for a slot to run: {host} takes {max} at once, and others are running or queued first")
             });
         }
         if full.is_none() {
@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(
             queue_reason(low, [SlotPool::Cluster("b")], vec![stuck], max),
             None,
-            "it waits for b, and keeps no place at a"
+            "it waits for b, and holds no slot at a"
         );
     }
 

@@ -360,7 +360,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "the fraction is only displayed")]
+#[allow(clippy::cast_precision_loss, reason = "the fraction is for display only")]
 fn fraction(part: u64, whole: u64, complete: bool) -> f64 {
     match whole {
         // A dataset of empty files is cached whole once its cache says so.
@@ -413,7 +413,7 @@ pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> 
 
 /// Formats bytes in binary units, as Fluid does: `1.50GiB`.
 #[must_use]
-#[allow(clippy::cast_precision_loss, reason = "the number is only displayed")]
+#[allow(clippy::cast_precision_loss, reason = "the number is for display only")]
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let mut value = bytes as f64;

@@ -59,7 +59,7 @@ pub struct ObjectMeta {
     pub self_link: String,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 fn is_zero(n: &i64) -> bool {
     *n == 0
 }

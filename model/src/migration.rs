@@ -178,7 +178,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataMigrateStatus) -> Plan {
     let inside = route::server_side(&route.source, &route::storage_endpoint(target, target_uri.clone()));
     match inside.filter(|_| known.digested) {
         Some(true) => {
-            plan.reasons.insert(0, format!("the store copies by itself, directed by {}", plan.executor));
+            plan.reasons.insert(0, format!("server-side copy, directed by {}", plan.executor));
             "server-side".clone_into(&mut plan.route);
         }
         Some(false) => {
@@ -259,7 +259,7 @@ fn plan_without_copy(inputs: &Inputs<'_>, mut status: DataMigrateStatus, homes: 
         digested: known.digested,
     });
     let mut next =
-        finish(inputs, status, OperationPhase::Complete, "AlreadyThere", "the version is at the target already");
+        finish(inputs, status, OperationPhase::Complete, "AlreadyThere", "the target already has this version");
     if inputs.operation.spec.mode == MigrateMode::Move {
         next.cut_over = version.map(|version| CutOver { homes: retire_others(homes, home), version });
     }
@@ -334,9 +334,13 @@ fn running(inputs: &Inputs<'_>, mut status: DataMigrateStatus, cluster: &str, wo
                 keep(status, true)
             }
         },
-        MigratePhase::Discarded if stop => {
-            finish(inputs, status, OperationPhase::Cancelled, "Cancelled", "stopped, and what was written was removed")
-        }
+        MigratePhase::Discarded if stop => finish(
+            inputs,
+            status,
+            OperationPhase::Cancelled,
+            "Cancelled",
+            "stopped, and its partial output was removed",
+        ),
         MigratePhase::Discarded => {
             let (reason, message) = (status.operation.reason.clone(), status.operation.message.clone());
             finish(inputs, status, OperationPhase::Failed, &reason, &message)
@@ -376,7 +380,7 @@ fn cut_over(
     work: &MigrateWork,
     report: &MigrateReport,
 ) -> Result<Plan, (&'static str, String)> {
-    let version = report.version.clone().ok_or_else(|| ("Internal", "the agent named no version".to_owned()))?;
+    let version = report.version.clone().ok_or_else(|| ("Internal", "the agent reported no version".to_owned()))?;
     let dataset = inputs
         .dataset
         .filter(|d| d.metadata.uid == work.dataset.uid)

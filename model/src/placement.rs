@@ -95,7 +95,7 @@ pub fn place<'a>(
             let is_lost =
                 cluster.state() == ClusterState::Unreachable && failover.grace_period_end(cluster) <= failover.now;
             if is_lost {
-                let reason = "keeps what it holds, but has been Unreachable too long: another cluster takes its place";
+                let reason = "keeps its cache, but has been Unreachable too long: another cluster takes its place";
                 decision.keep(cluster, reason.to_owned());
             } else if cluster.state() == ClusterState::Unreachable {
                 decision.ask_again(failover.grace_period_end(cluster));
@@ -115,7 +115,7 @@ pub fn place<'a>(
             Some(failover) if holds && failover.grace_period_end(cluster) > failover.now => {
                 decision.ask_again(failover.grace_period_end(cluster));
                 let reason = format!(
-                    "keeps what it holds until it has been {} for {:#}, although {desired} others are enough",
+                    "keeps its cache until it has been {} for {:#}, although {desired} others are enough",
                     cluster.state().as_str(),
                     failover.after
                 );
@@ -198,7 +198,7 @@ fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str, holds: bo
 fn refusal(choice: &ClusterChoice, cluster: &Cluster, previous: &BTreeSet<&str>) -> Option<String> {
     let name = &cluster.metadata.name;
     if !choice.names.is_empty() && !choice.names.contains(name) {
-        return Some("it is not among the clusters named".to_owned());
+        return Some("it is not among the named clusters".to_owned());
     }
     if choice.selector.as_ref().is_some_and(|s| !s.matches(cluster.labels())) {
         return Some("its labels do not match the selector".to_owned());

@@ -63,7 +63,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             status,
             OperationPhase::Cancelled,
             "Cancelled",
-            "stopped; what was loaded by then stays",
+            "stopped; data already loaded stays cached",
         );
     }
     if status.operation.phase == OperationPhase::Executing { running(inputs, status) } else { begin(inputs, status) }

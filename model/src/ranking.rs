@@ -184,7 +184,7 @@ mod tests {
         let names: Vec<&str> = all.iter().map(|of| of.cluster.as_str()).collect();
         assert_eq!(names, ["warm", "cheap", "stale", "dear", "full", "away"]);
         assert_eq!((all[0].missing_bytes, all[0].cost, all[0].seconds), (GB, Some(0.02), Some(1.0)));
-        assert_eq!(all[2].cached_bytes, 0, "another version is none");
+        assert_eq!(all[2].cached_bytes, 0, "a different version does not count");
         assert!(all[4].fits && all[4].reasons.iter().any(|why| why.contains("no room")), "{:?}", all[4]);
         assert!(!all[5].fits && all[5].reasons[0].contains("Unreachable"), "{:?}", all[5]);
     }

@@ -197,7 +197,7 @@ fn handle_grace_period(
 ) -> Step {
     let needed_for = match key {
         SharedKey::Secrets if !resealed => {
-            return Step::Wait(vec!["not every Secret is sealed with the next key yet".into()]);
+            return Step::Wait(vec!["not every Secret is encrypted with the next key yet".into()]);
         }
         SharedKey::Secrets => SECRETS_GRACE_PERIOD,
         SharedKey::Authority => {
@@ -217,7 +217,7 @@ fn handle_grace_period(
         Some(Finish::Now) => Step::Finish,
         Some(Finish::WhenSettled) if settles_at <= now => Step::Finish,
         Some(Finish::WhenSettled) => Step::Wait(vec![match key {
-            SharedKey::Secrets => format!("what was sealed with the former key may be read until {settles_at}"),
+            SharedKey::Secrets => format!("data encrypted with the former key may be read until {settles_at}"),
             SharedKey::Authority => format!("agents may have certificates of the former authority until {settles_at}"),
         }]),
         None => Step::Wait(vec![

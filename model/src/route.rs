@@ -355,7 +355,7 @@ mod tests {
         let endpoint = |uri: &str| source("b", uri).endpoints.remove(0);
         let target = endpoint("s3://two/y");
         assert_eq!(server_side(&home, &target), Some(true), "buckets may differ");
-        assert_eq!(server_side(&source("a", "s3://one/x"), &target), None, "what was never read has no digests");
+        assert_eq!(server_side(&source("a", "s3://one/x"), &target), None, "unread files have no digests");
         assert_eq!(server_side(&home, &endpoint("file:///y")), None);
         for key in ["endpoint", "region"] {
             let mut other = target.clone();
@@ -394,11 +394,15 @@ mod tests {
         let mut behind = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Ready)]);
         listens("b", "10.0.0.2:7500", &mut behind);
         let route = choose(std::slice::from_ref(&local), &storage("b", "file:///dst"), &behind).unwrap();
-        assert_eq!((route.name, route.executor.as_str()), ("relay", "b"), "who reads is the same, whoever dials");
+        assert_eq!(
+            (route.name, route.executor.as_str()),
+            ("relay", "b"),
+            "the reader is the same, whichever side dials"
+        );
         assert_eq!(route.relay, Some(Relay { cluster: "a".to_owned(), address: String::new() }));
         assert_eq!(route.reasons[0], "chosen: relay from mounts by b through a, which dials it");
         let direct = choose(&[source("a", "file:///src")], &storage("b", "s3://bucket/x"), &ready).unwrap();
-        assert_eq!((direct.name, direct.relay), ("push", None), "who reaches both ends needs nobody");
+        assert_eq!((direct.name, direct.relay), ("push", None), "an agent that reaches both ends needs no relay");
 
         // For possibly shared files, a relay is preferred unless both agents are known to see the same mounts.
         let shared = Source { maybe_shared: true, ..local };
@@ -417,7 +421,7 @@ mod tests {
         assert_eq!((route.name, route.executor.as_str(), route.reasons.len()), ("pull", "b", 4));
         assert_eq!(nearest(std::slice::from_ref(&shared), "b"), Some(&shared));
         let object = choose(std::slice::from_ref(&shared), &storage("b", "s3://bucket/x"), &clusters(&states)).unwrap();
-        assert_eq!((object.name, object.executor.as_str()), ("push", "a"), "what is sure comes first");
+        assert_eq!((object.name, object.executor.as_str()), ("push", "a"), "routes known to work come first");
 
         let away = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Unreachable)]);
         assert!(choose(&[shared], &storage("b", "file:///dst"), &away).is_err());

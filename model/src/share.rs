@@ -159,7 +159,7 @@ fn compare_scores((one, a): &(f64, &Node), (other, b): &(f64, &Node)) -> Orderin
     one.total_cmp(other).then_with(|| a.name.cmp(&b.name))
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a weight and a hash as fractions")]
+#[allow(clippy::cast_precision_loss, reason = "the weight and the hash are used as fractions")]
 fn draw(name: &str, weight: u64, file: &[u8; 32], range: u64) -> f64 {
     let mut hasher = blake3::Hasher::new_keyed(file);
     hasher.update(&range.to_le_bytes());
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(at(0), at(RANGE_BYTES - 1));
         assert!((0..32).any(|range| at(range * RANGE_BYTES) != at(0)));
         assert_eq!(owner(&[], &key, 0), None);
-        assert_eq!(owner(&[node("a", 0)], &key, 0), None, "a node without room owns nothing");
+        assert_eq!(owner(&[node("a", 0)], &key, 0), None, "a node without capacity owns nothing");
         let reversed: Vec<_> = nodes.iter().rev().cloned().collect();
         assert_eq!(owner(&reversed, &key, 0), owner(&nodes, &key, 0));
     }
@@ -229,14 +229,14 @@ mod tests {
             by_dataset.map(|(uid, requirements)| (uid.to_owned(), requirements)).into();
         assign_exclusive_nodes(&mut nodes, &[], &by_dataset);
         let [one, two] = ["one", "two"].map(|uid| kept(&nodes, uid, &alone));
-        assert_eq!((one.len(), two.len()), (2, 1), "the first has what it wishes, the second what is left");
+        assert_eq!((one.len(), two.len()), (2, 1), "the first gets its request, the second the remainder");
         assert!(one.is_disjoint(&two));
         assert_eq!(kept(&nodes, "set", &WorkerRequirements::default()), names(&["d"]), "others keep off");
 
         by_dataset.insert("a newcomer".into(), alone.clone());
         let mut next = nodes.clone().map(|node| Node { only: None, ..node });
         assign_exclusive_nodes(&mut next, &nodes, &by_dataset);
-        assert_eq!(next, nodes, "who has some keeps them");
+        assert_eq!(next, nodes, "existing assignments are kept");
     }
 
     proptest! {

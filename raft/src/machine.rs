@@ -107,7 +107,7 @@ impl Catalog {
         let left = self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, i64>(0));
         let sealed = match left {
             Ok(0) => shutdown_checksum::write_checksum(&self.path).map_err(|error| error.to_string()),
-            Ok(_) => Err("someone still reads from it".into()),
+            Ok(_) => Err("it still has readers".into()),
             Err(error) => Err(error.to_string()),
         };
         if let Err(reason) = sealed {

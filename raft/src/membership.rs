@@ -50,7 +50,7 @@ pub enum MembershipError {
     LastVoter { id: u64 },
     #[error("node {id} did not catch up in time: it is now a learner; add it again to continue")]
     TooSlow { id: u64 },
-    #[error("there is no leader to change the members")]
+    #[error("there is no leader to change the membership")]
     NoLeader,
     #[error("the membership change did not complete: {reason}")]
     Failed { reason: String },
@@ -140,7 +140,7 @@ pub(crate) async fn change_here(inner: &Inner, change: Change) -> Result<(), Mem
         Change::Remove { id } => remove(inner, id).await,
     }?;
     if is_joint(&inner.membership()) {
-        return Err(MembershipError::Failed { reason: "the change is only half done: run it again".into() });
+        return Err(MembershipError::Failed { reason: "the change is incomplete: run it again".into() });
     }
     Ok(())
 }

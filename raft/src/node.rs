@@ -63,7 +63,7 @@ pub enum OpenError {
     Timings { reason: String },
     #[error("the node cannot start: {reason}")]
     Start { reason: String },
-    #[error("the first members cannot be set: {reason}")]
+    #[error("cannot set the initial membership: {reason}")]
     Initialize { reason: String },
 }
 
@@ -487,7 +487,7 @@ impl Store for RaftStore {
         match self.command(v1::command::Kind::Txn(txn.into())).await? {
             Applied::Txn(outcome) => Ok(outcome),
             Applied::Malformed { reason } => Err(StoreError::Malformed { reason }),
-            other => Err(StoreError::UnknownOutcome { reason: format!("an answer of an unexpected type: {other:?}") }),
+            other => Err(StoreError::UnknownOutcome { reason: format!("unexpected response type: {other:?}") }),
         }
     }
 
@@ -508,7 +508,7 @@ impl Store for RaftStore {
             Applied::Compacted { .. } => Ok(()),
             Applied::Future { newest } => Err(StoreError::FutureRevision { asked: up_to, newest }),
             Applied::Malformed { reason } => Err(StoreError::Malformed { reason }),
-            other => Err(StoreError::UnknownOutcome { reason: format!("an answer of an unexpected type: {other:?}") }),
+            other => Err(StoreError::UnknownOutcome { reason: format!("unexpected response type: {other:?}") }),
         }
     }
 

@@ -52,5 +52,5 @@ impl Position {
 
 /// The state row cannot be decoded.
 #[derive(Debug, thiserror::Error)]
-#[error("the catalog's record of what is applied is damaged")]
+#[error("the catalog's record of the applied index is damaged")]
 pub struct DamagedPosition;

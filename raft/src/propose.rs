@@ -114,7 +114,7 @@ async fn forward(inner: &Inner, command: Command, deadline: Instant) -> Result<A
     match tokio::time::timeout_at(deadline, inner.proposals.send(Proposal { command, deadline, answer })).await {
         Ok(Ok(())) => {}
         Ok(Err(_)) => return Err(closed()),
-        Err(_) => return Err(StoreError::unavailable("too many writes wait for the leader")),
+        Err(_) => return Err(StoreError::unavailable("too many writes are waiting for the leader")),
     }
     wait.await.unwrap_or_else(|_| Err(StoreError::UnknownOutcome { reason: "the store was closed".into() }))
 }

@@ -52,7 +52,7 @@ pub async fn barrier(inner: &Inner) -> Result<(), StoreError> {
     match tokio::time::timeout_at(deadline, inner.reads.send(Waiting { deadline, answer })).await {
         Ok(Ok(())) => {}
         Ok(Err(_)) => return Err(closed()),
-        Err(_) => return Err(StoreError::unavailable("too many reads wait for the leader")),
+        Err(_) => return Err(StoreError::unavailable("too many reads are waiting for the leader")),
     }
     let index = wait.await.unwrap_or_else(|_| Err(closed()))?;
     if known_bug!(ReadWithoutWaiting) {
@@ -103,7 +103,7 @@ async fn attempt(inner: &Inner, waiting: &[Waiting]) -> Result<u64, String> {
     let Some(earliest) = waiting.iter().map(|read| read.deadline).min() else { return Err(String::new()) };
     // A leader that hangs is replaced within two election times: by then another one can be asked.
     let deadline = earliest.min(Instant::now() + inner.timings.election_max * 2);
-    let late = || "the leader did not confirm itself as leader in time".to_owned();
+    let late = || "the leader did not confirm its leadership in time".to_owned();
     let leader = leader(inner, deadline).await.map_err(|error| error.to_string())?;
     let index = if leader == inner.peers.self_id {
         tokio::time::timeout_at(deadline, confirm_here(&inner.raft)).await.map_err(|_| late())??

@@ -72,7 +72,7 @@ pub enum SeedError {
     Key(#[source] StoreError),
     #[error("cannot write the log")]
     Log(#[from] LogError),
-    #[error("the first members are invalid: {reason}")]
+    #[error("the initial membership is invalid: {reason}")]
     Membership { reason: String },
     #[error("cannot write the marker in the data directory")]
     Marker(#[from] MarkerError),

@@ -66,7 +66,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let catalog = dir.path().join("catalog-1.db");
         std::fs::write(&catalog, b"some bytes").unwrap();
-        assert!(!open(&catalog).unwrap(), "it was never sealed");
+        assert!(!open(&catalog).unwrap(), "no checksum was ever written");
         write_checksum(&catalog).unwrap();
         assert!(open(&catalog).unwrap());
         assert!(!open(&catalog).unwrap(), "it was opened since");

@@ -288,6 +288,6 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             source.ok_or_else(|| io::Error::other("the snapshot was already built"))?.map_err(io::Error::other)?;
         let snapshots = Arc::clone(&self.snapshots);
         let built = blocking(move || build(&source, &snapshots)).await.flatten();
-        built.inspect_err(|error| self.health.fail_with("a snapshot cannot be made", error))
+        built.inspect_err(|error| self.health.fail_with("cannot build a snapshot", error))
     }
 }

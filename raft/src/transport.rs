@@ -460,7 +460,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         };
         let request = self.peers.request(self.id, message);
         let call = |mut client: PeerServiceClient<Channel>| async move { client.transfer_leader(request).await };
-        let response = self.call("a transfer of the leadership", option.soft_ttl(), call).await?;
+        let response = self.call("a leadership transfer", option.soft_ttl(), call).await?;
         Ok(match response.refused {
             None => Ok(()),
             Some(Refused::VoteChanged(changed)) => Err(TransferLeaderError::VoteChanged {

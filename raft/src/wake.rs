@@ -151,7 +151,7 @@ mod tests {
         let [all, folder, sibling, name, longer] =
             ["/", "/a/b/", "/a/bc/", "/a/b", "/a/b/c/d/"].map(|prefix| watchers.enter(prefix));
         let marked = watchers.mark(&[event("/a/b/c", 7), event("/a/b/d", 7)]);
-        assert_eq!(marked.len(), 3, "each once for a revision");
+        assert_eq!(marked.len(), 3, "each is woken once per revision");
         assert_eq!([&all, &folder, &name].map(|subscription| subscription.due()), [Revision(7); 3]);
         assert_eq!([&sibling, &longer].map(|subscription| subscription.due()), [Revision(0); 2]);
         watchers.mark(&[event("/a/b/c", 5)]);

@@ -127,7 +127,7 @@ impl Acceptor {
 
     fn spawn(&self, socket: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
         let Some(unauthenticated_slot) = self.unauthenticated.enter(address.ip()) else {
-            return debug!(%address, "too many connections from this address have not shown credentials");
+            return debug!(%address, "too many unauthenticated connections from this address");
         };
         let (guard, handler) = (self.guard.clone(), self.handler.clone());
         let (handshakes, ending, tasks) = (self.handshakes.clone(), self.ending.clone(), self.tasks.clone());
@@ -135,7 +135,7 @@ impl Acceptor {
             let _permit = permit;
             let stream = tokio::select! {
                 () = ending.soon.cancelled() => return,
-                () = unauthenticated_slot.displaced() => return debug!(%address, "handshake dropped: made room for another connection"),
+                () = unauthenticated_slot.displaced() => return debug!(%address, "handshake dropped to admit another connection"),
                 done = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(handshake(socket, &guard, &handshakes, &unauthenticated_slot))) => match done {
                     Ok(Ok(stream)) => stream,
                     Ok(Err(error)) => return debug!(%address, %error, "handshake failed"),

@@ -134,7 +134,7 @@ pub(super) async fn until_rejected(peer: &Peer, guard: &Guard) -> &'static str {
     };
     if guard.denied.check(verified).is_err() {
         tokio::time::sleep(REVOKED_LIFETIME).await;
-        return "its certificate was revoked before";
+        return "its certificate was revoked earlier";
     }
     let mut changed = guard.denied_changed.clone();
     let expiry = async {

@@ -129,7 +129,7 @@ pub(crate) async fn remove(
     if !caches.is_empty() {
         let bytes = caches.iter().filter_map(|cache| cache.status.as_ref()).map(|status| status.cached_bytes).sum();
         let many = output::count(caches.len() as u64, "cache", "caches");
-        on_progress(&format!("taking away {many} in \"{name}\" ({})", output::bytes(bytes)));
+        on_progress(&format!("removing {many} in \"{name}\" ({})", output::bytes(bytes)));
     }
     if !storages.is_empty() {
         on_progress(&format!(

@@ -154,7 +154,7 @@ async fn main_job(show: &mut Show, federation: &mut Federation, endpoint: &Endpo
     let result = move_to_cloud(&client).await?;
     show.done(&result)?;
 
-    show.step("source and target are compared byte by byte, without Fluvial's help")?;
+    show.step("source and target are compared byte by byte, independently of Fluvial")?;
     let home = home(&client).await?;
     let (folder, from) = (endpoint.folder(&home.uri)?, source.to_owned());
     let same = tokio::task::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;

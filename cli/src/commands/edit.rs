@@ -116,7 +116,7 @@ async fn save(client: &Client, path: &str, original: &Value, file: &Path) -> Res
         patch["metadata"]["resourceVersion"] = live["metadata"]["resourceVersion"].clone();
         let live = editable(live);
         if let Some(section) = changes.keys().find(|key| live[key] != original[key]) {
-            bail!("somebody else changed its {section} in the meantime");
+            bail!("its {section} was changed concurrently");
         }
         match client::write(client, Method::PATCH, path, Some((MERGE_PATCH, &patch))).await {
             Ok(_) => return Ok("edited"),

@@ -96,7 +96,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let path = operation::path(&DataFlow::INFO, namespace, &name)?;
             client::write(&client, Method::PATCH, &path, Some((MERGE_PATCH, &patch))).await?;
             if !wait {
-                return output::print(&format!("running what failed in flow \"{name}\" again"));
+                return output::print(&format!("retrying the failed steps of flow \"{name}\""));
             }
             let attempt = flow.spec.attempt + 1;
             let limit = timeout.unwrap_or(operation::DAY);

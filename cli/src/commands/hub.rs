@@ -125,7 +125,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let url = format!("https://{}", report.record.advertise);
             write_private(&kubeconfig, &run::admin_kubeconfig(&data_dir, &url)?)?;
             eprintln!(
-                "hub {} is made for {url}; start it: fluvial hub run --data-dir {}",
+                "hub {} was created for {url}; start it: fluvial hub run --data-dir {}",
                 report.record.node_id,
                 data_dir.display()
             );

@@ -53,7 +53,7 @@ fn named(text: &str) -> Result<(String, String), String> {
         Some((namespace, name)) if !namespace.is_empty() && !name.is_empty() && !name.contains('/') => {
             Ok((namespace.to_owned(), name.to_owned()))
         }
-        _ => Err(format!("\"{text}\" is no ConfigMap: write NAMESPACE/NAME")),
+        _ => Err(format!("\"{text}\" is not a ConfigMap reference: write NAMESPACE/NAME")),
     }
 }
 

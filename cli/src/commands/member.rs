@@ -153,7 +153,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     match command {
         Command::Join { platform: kubernetes::Kind::Kubernetes, manifest, data_dir, cluster, timeout } => {
             if data_dir.is_some() {
-                bail!("--data-dir applies only to a machine: a Kubernetes cluster keeps what its agent needs");
+                bail!(
+                    "--data-dir applies only to a machine: on Kubernetes, the agent's state is stored in the cluster"
+                );
             }
             // `FLUVIAL_KUBECONFIG` points at a hub, not at the cluster that joins.
             let kubeconfig = kubeconfig

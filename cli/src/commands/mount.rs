@@ -310,7 +310,7 @@ async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Dura
             phase => {
                 let lasted = waiting.update(&last);
                 if phase == DatasetMountPhase::Mounting && !last.is_empty() && lasted > GIVE_UP_AFTER {
-                    bail!("it has failed like this for {GIVE_UP_AFTER:?}");
+                    bail!("it has been failing for {GIVE_UP_AFTER:?}");
                 }
                 Ok(None)
             }

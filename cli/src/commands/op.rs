@@ -134,9 +134,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let namespace = namespace.of(&client);
             let info = change(&client, namespace, &name, "cancel", true).await?;
             let what = match info.kind {
-                kind if kind == DataLoad::INFO.kind => "what was already loaded stays cached",
+                kind if kind == DataLoad::INFO.kind => "data already loaded stays cached",
                 kind if kind == DataProcess::INFO.kind => "its process is stopped",
-                _ => "what it has written is removed",
+                _ => "its partial output is removed",
             };
             output::print(&format!("operation \"{name}\" is being cancelled: {what}"))
         }

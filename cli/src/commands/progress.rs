@@ -102,7 +102,7 @@ fn rest(status: &CommonStatus) -> String {
     let mut parts = vec![step.to_owned()];
     let rate = status.progress.bytes_per_second;
     if rate >= 1.0 {
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is only displayed")]
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is for display only")]
         parts.push(format!("{}/s", output::bytes(rate as u64)));
     }
     if let Some(eta) = status.progress.eta_seconds.filter(|eta| eta.is_finite() && *eta >= 0.0) {

@@ -238,7 +238,7 @@ pub(crate) async fn down(kubeconfig: Option<PathBuf>, Down { data_dir, timeout }
     kill(pid, Signal::SIGTERM).with_context(|| format!("stopping process {pid}"))?;
     let deadline = Instant::now() + timeout;
     while running(&data_dir)? == Some(pid) {
-        ensure!(Instant::now() < deadline, "process {pid} was told to stop but still runs after {timeout:?}");
+        ensure!(Instant::now() < deadline, "process {pid} was asked to stop but is still running after {timeout:?}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     output::print(&format!("stopped; the fleet's data stays in {}", data_dir.display()))

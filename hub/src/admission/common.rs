@@ -18,7 +18,7 @@ pub enum AdmissionError {
     Objects(#[from] ObjectError),
     #[error("reading the referenced objects")]
     Store(#[from] StoreError),
-    #[error("the object cannot be read as its kind")]
+    #[error("the object does not match its kind's schema")]
     Decode(#[from] DecodeError),
 }
 

@@ -33,7 +33,7 @@ impl Continuation {
     /// # Errors
     /// If encryption fails.
     pub fn seal(&self, vault: &Vault, prefix: &str) -> Result<String, ApiError> {
-        let failed = |why: String| ApiError::Internal { message: format!("sealing a continue token: {why}") };
+        let failed = |why: String| ApiError::Internal { message: format!("encrypting a continue token: {why}") };
         let plain = serde_json::to_vec(self).map_err(|error| failed(error.to_string()))?;
         let sealed = vault.seal(&context(prefix), &plain).map_err(|error| failed(error.to_string()))?;
         Ok(URL_SAFE_NO_PAD.encode(sealed))

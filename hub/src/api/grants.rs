@@ -122,15 +122,19 @@ fn refused(target: &Target, name: &str, caller: &Caller, missing: &Ungranted) ->
     let subject = Subject::new(&target.kind.info, name);
     let user = caller.who().map(|who| printable(who.user)).unwrap_or_default();
     let what = match missing {
-        Ungranted::TooLarge { parts } => format!("it is too large to be compared with what they have ({parts} parts)"),
+        Ungranted::TooLarge { parts } => {
+            format!("the rules are too large to compare with the user's permissions ({parts} parts)")
+        }
         Ungranted::Parts(parts) => {
             let named: Vec<String> = parts.iter().take(MAX_NAMED).map(|part| json!(part).to_string()).collect();
             let more = if parts.len() > MAX_NAMED { ", and more" } else { "" };
             format!("they do not hold these permissions themselves: {}{more}", named.join(", "))
         }
     };
-    let message =
-        format!("{}forbidden: user \"{user}\" is attempting to grant what they may not: {what}", subject.described());
+    let message = format!(
+        "{}forbidden: user \"{user}\" is attempting to grant permissions not currently held: {what}",
+        subject.described()
+    );
     ApiError::Forbidden { subject: Some(subject), message }
 }
 

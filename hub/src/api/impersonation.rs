@@ -35,7 +35,7 @@ pub(crate) fn acts_as(headers: &HeaderMap, rights: &AuthorizationCache, caller: 
         return Err(ApiError::BadRequest(format!("header {other} is not supported: impersonate a user and groups")));
     }
     let Some(user) = headers.get(USER) else {
-        return Err(ApiError::BadRequest(format!("header {first} needs {USER} beside it")));
+        return Err(ApiError::BadRequest(format!("header {first} requires {USER}")));
     };
     let user = text(user, USER)?;
     let groups = headers.get_all(GROUP).iter().map(|group| text(group, GROUP)).collect::<Result<Vec<_>, _>>()?;

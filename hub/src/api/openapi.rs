@@ -144,7 +144,11 @@ fn parameters(verb: &str) -> Vec<Value> {
     );
     let labels = parameter("labelSelector", "string", "Only objects with these labels.");
     let fields = parameter("fieldSelector", "string", "Only objects with these fields.");
-    let version = parameter("resourceVersion", "string", "How fresh the answer must be, or where a watch begins.");
+    let version = parameter(
+        "resourceVersion",
+        "string",
+        "The required freshness of the response, or the version at which a watch starts.",
+    );
     match verb {
         "create" | "update" | "patch" => vec![dry_run, field_manager, validation],
         "delete" => vec![dry_run, parameter("propagationPolicy", "string", "Background, Foreground or Orphan.")],

@@ -76,7 +76,7 @@ impl From<QueryError> for ApiError {
                 Self::invalid(subject, "sql", error.to_string())
             }
             QueryError::Refused { .. } => Self::BadRequest(error.to_string()),
-            QueryError::Sql { message } => Self::BadRequest(format!("the statement is wrong: {}", printable(&message))),
+            QueryError::Sql { message } => Self::BadRequest(format!("invalid statement: {}", printable(&message))),
             QueryError::Open { .. } => Self::Unavailable { message: chain(&error), retry_after_seconds: 1 },
             QueryError::Encode { .. } | QueryError::Ended => Self::Internal { message: chain(&error) },
         }

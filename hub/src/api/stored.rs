@@ -36,7 +36,9 @@ pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision)
         let plain = objects.vault.open(&kv.key, &kv.value).map_err(|error| match error {
             // Current values are re-encrypted before a key is retired, so this one comes from history.
             VaultError::WrongKey { .. } => ApiError::Expired {
-                message: format!("{error}: if it was read from history, its key was replaced since; list again"),
+                message: format!(
+                    "{error}: if it was read from history, its encryption key has since been rotated; list again"
+                ),
             },
             error => broken(&error),
         })?;

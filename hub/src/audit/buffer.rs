@@ -119,7 +119,7 @@ impl AuditBuffer {
         }
         let txn = Txn { audit: entries.clone(), ..Txn::default() };
         if let Err(error) = self.store.txn(txn).await {
-            tracing::debug!(error = &error as &dyn std::error::Error, "cannot write audit log notes; waiting to retry");
+            tracing::debug!(error = &error as &dyn std::error::Error, "cannot write audit entries; waiting to retry");
             // Retrying after an unknown outcome may duplicate entries, which is better than losing them.
             let mut state = self.state();
             entries.into_iter().for_each(|entry| state.waiting.put(entry));

@@ -53,7 +53,7 @@ pub async fn run_maintenance(blocks: Blocks, objects: Objects) {
     loop {
         let followed = tokio::time::timeout_at(next_sweep, follow(&blocks, &objects)).await;
         if let Ok(Err(error)) = followed {
-            tracing::debug!(error = &error as &dyn std::error::Error, "watch on the versions of datasets failed");
+            tracing::debug!(error = &error as &dyn std::error::Error, "the dataset version watch failed");
             tokio::time::sleep(RETRY).await;
             continue;
         }

@@ -257,7 +257,7 @@ impl GuardedConnection {
             Some(ErrorCode::OperationInterrupted) => limit(format!("it ran for {:?}", limits.time)),
             Some(ErrorCode::TooBig) => limit(format!("a value or row has more than {} bytes", limits.value_bytes)),
             Some(ErrorCode::OutOfMemory) => limit("it needs too much memory".into()),
-            Some(ErrorCode::DiskFull) => limit("it needs more temporary space than there is".into()),
+            Some(ErrorCode::DiskFull) => limit("it needs too much temporary space".into()),
             Some(ErrorCode::ReadOnly | ErrorCode::AuthorizationForStatementDenied) => {
                 QueryError::Refused { what: message }
             }

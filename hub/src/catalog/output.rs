@@ -271,7 +271,7 @@ fn array(declared: Option<&DataType>, cells: Vec<Cell>) -> ArrayRef {
         (false, false, false) => declared.cloned().unwrap_or(DataType::Utf8),
     };
     let integer = |cell: &Cell| if let Cell::Integer(number) = cell { Some(*number) } else { None };
-    #[allow(clippy::cast_precision_loss, reason = "a column of mixed numbers is one of reals, as in SQL")]
+    #[allow(clippy::cast_precision_loss, reason = "a column of integers and reals has type real, as in SQL")]
     let real = |cell: &Cell| match cell {
         Cell::Integer(number) => Some(*number as f64),
         Cell::Real(number) => Some(*number),

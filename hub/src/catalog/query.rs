@@ -60,7 +60,7 @@ pub enum QueryError {
     #[error("the statement exceeds a limit: {limit}")]
     Limit { limit: String },
     /// A syntax error or an unknown name.
-    #[error("the statement is wrong: {message}")]
+    #[error("invalid statement: {message}")]
     Sql { message: String },
     #[error("{running} statements are running already; waited {waited:?} for one to end")]
     Busy { running: usize, waited: Duration },

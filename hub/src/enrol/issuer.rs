@@ -30,13 +30,13 @@ pub enum IssueError {
         #[source]
         source: authority::Error,
     },
-    #[error("reading whether {identity} was revoked")]
+    #[error("checking whether {identity} was revoked")]
     Revocation {
         identity: String,
         #[source]
         source: RevocationError,
     },
-    #[error("reading whether {identity} was revoked, or recording its certificate")]
+    #[error("checking whether {identity} was revoked, or recording its certificate")]
     Store {
         identity: String,
         #[source]

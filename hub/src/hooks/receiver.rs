@@ -72,7 +72,7 @@ impl Hooks {
             tracing::warn!(
                 namespace,
                 hook = name,
-                "the hook's token is shorter than {MIN_TOKEN_BYTES} bytes: nobody may use it"
+                "the hook's token is shorter than {MIN_TOKEN_BYTES} bytes: all calls are rejected"
             );
             return Err(unknown());
         }
@@ -111,7 +111,7 @@ impl Hooks {
             Err(error) => Err(error),
         };
         if let Err(error) = written {
-            tracing::debug!(error = %chain(&error), "failed to note a call of a hook");
+            tracing::debug!(error = %chain(&error), "failed to record a hook call");
         }
     }
 }

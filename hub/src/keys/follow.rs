@@ -43,7 +43,7 @@ impl Follower {
     pub async fn run(self) {
         loop {
             if let Err(error) = self.follow().await {
-                tracing::debug!(error = &error as &dyn std::error::Error, "watch on the rotation of keys failed");
+                tracing::debug!(error = &error as &dyn std::error::Error, "the key rotation watch failed");
             }
             tokio::time::sleep(RETRY).await;
         }
@@ -88,7 +88,7 @@ impl Follower {
                 if own != certificates {
                     home.write_authority(&issuing, &own)?;
                     self.keys.trust.send_replace(Trust { issuing, certificates: own });
-                    tracing::info!("the former authority is not trusted any more");
+                    tracing::info!("the previous CA is no longer trusted");
                 }
             }
             SharedKey::Secrets => self.keys.vault.replace(&home.data_key()?, []),

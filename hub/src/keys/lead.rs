@@ -167,7 +167,7 @@ async fn finish(
     entry.add(&format!("{} in place of {}", rotation.next, rotation.former));
     txn.audit.push(entry);
     if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
-        tracing::info!(%key, former = rotation.former, next = rotation.next, "a key was replaced");
+        tracing::info!(%key, former = rotation.former, next = rotation.next, "a key was rotated");
     }
     Ok(())
 }

@@ -138,7 +138,7 @@ impl InformerCache {
         Ok((informer, watch))
     }
 
-    #[allow(clippy::unused_async, reason = "it takes turns with a reading")]
+    #[allow(clippy::unused_async, reason = "callers await it between reads")]
     async fn ingest(&mut self, objects: &Objects, items: &[KeyValue]) {
         for kv in items {
             self.put(objects, kv);

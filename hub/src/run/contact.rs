@@ -136,7 +136,7 @@ fn checked(
         return Err(wrong("its certificate is not for this hub"));
     }
     let data_key =
-        <[u8; KEY_BYTES]>::try_from(&grant.data_key[..]).map_err(|_| wrong("its data key is too short or long"))?;
+        <[u8; KEY_BYTES]>::try_from(&grant.data_key[..]).map_err(|_| wrong("its data key has the wrong length"))?;
     let record = HubRecord {
         node_id: grant.node_id,
         cluster_id: grant.cluster_id.clone(),

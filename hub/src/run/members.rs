@@ -41,7 +41,7 @@ enum MemberError {
         #[source]
         source: DialError,
     },
-    #[error("completing a membership change that a former leader left half done")]
+    #[error("completing a membership change that a previous leader left incomplete")]
     Settle(#[source] MembershipError),
     #[error("changing the membership of hub {id}")]
     Change {
@@ -73,7 +73,7 @@ async fn once(
     clock: &SharedClock,
 ) -> Result<(), MemberError> {
     if store.settle_members().await.map_err(MemberError::Settle)? {
-        tracing::info!("completed a membership change that a former leader left half done");
+        tracing::info!("completed a membership change that a previous leader left incomplete");
     }
     let members: HashMap<_, _> = store.members().into_iter().map(|m| (m.id, m.role)).collect();
     let hubs = admitted_hubs(objects, Consistency::Stale).await?;

@@ -68,7 +68,7 @@ async fn write(context: &SessionContext, name: &str, report: &AgentReport, may_t
             Err(error) => return Err(object_status(&error)),
         }
     }
-    Err(Status::aborted(format!("cluster \"{name}\" is being changed by others: try again")))
+    Err(Status::aborted(format!("cluster \"{name}\" is being modified concurrently: try again")))
 }
 
 /// Rejects a second process of the same instance, for example on a copied data directory, while the first still

@@ -65,7 +65,7 @@ impl HubService for HubCalls {
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         let hash = block_hash(&request.get_ref().hash).map_err(|error| block_status(&error))?;
         let found = self.context.blocks.get_local(hash).await.map_err(|error| block_status(&error))?;
-        let data = found.ok_or_else(|| Status::not_found(format!("block {hash} is not here")))?;
+        let data = found.ok_or_else(|| Status::not_found(format!("block {hash} not found")))?;
         Ok(Response::new(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))
     }
 
@@ -122,7 +122,7 @@ impl HubService for HubCalls {
             tracing::error!(error = &error as &dyn std::error::Error, "a key cannot be read");
             Status::internal("the key cannot be read")
         })?;
-        let secret = secret.ok_or_else(|| Status::not_found("this key is not here"))?;
+        let secret = secret.ok_or_else(|| Status::not_found("key not found"))?;
         let mut entry = origin(&request).entry(&act("read", key), 200, self.context.issuer.clock.now());
         entry.add(id);
         let noted = objects.store.txn(Txn { audit: vec![entry], ..Txn::default() }).await;

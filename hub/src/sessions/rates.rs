@@ -257,7 +257,7 @@ mod tests {
         let mut sender = RateSender::default();
         let start = Instant::now();
         sender.note(&computed(&[("m", Some(7))], Some(start)), "b");
-        assert_eq!(sender.take(), None, "another cluster's shares are no news");
+        assert_eq!(sender.take(), None, "another cluster's allocations cause no update");
 
         tokio::time::advance(Duration::from_secs(4)).await;
         sender.note(&computed(&[("m", Some(7)), ("n", None)], Some(start)), "a");
@@ -273,10 +273,10 @@ mod tests {
         assert_eq!(sender.take().unwrap().lease_ms, 30_000);
         tokio::time::advance(LEASE * 2).await;
         sender.note(&computed(&[("m", Some(9))], Some(renewed)), "a");
-        assert_eq!(sender.take().unwrap().lease_ms, 0, "a hub that is cut off gives no leases");
+        assert_eq!(sender.take().unwrap().lease_ms, 0, "a partitioned hub grants no leases");
         sender.note(&computed(&[], Some(renewed)), "a");
         assert_eq!(sender.take().unwrap().rates, []);
         sender.note(&computed(&[], Some(Instant::now())), "a");
-        assert_eq!(sender.take(), None, "an agent without transfers is left in peace");
+        assert_eq!(sender.take(), None, "an agent without transfers gets no messages");
     }
 }

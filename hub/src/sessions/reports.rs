@@ -59,7 +59,9 @@ impl Inbox {
     pub(super) fn put(&self, id: String, report: StoredReport) -> Result<(), Status> {
         let mut waiting = self.waiting();
         if waiting.reports.len() >= MAX_WAITING && !waiting.reports.contains_key(&id) {
-            return Err(Status::resource_exhausted(format!("more than {MAX_WAITING} reports wait to be stored")));
+            return Err(Status::resource_exhausted(format!(
+                "more than {MAX_WAITING} reports are waiting to be stored"
+            )));
         }
         waiting.reports.insert(id, report);
         drop(waiting);
@@ -160,7 +162,7 @@ impl Writer<'_> {
             let ack = v1::Ack { id, generation: stored.generation, refused: String::new() };
             let message = v1::HubMessage { message: Some(Message::ReportStored(ack)) };
             if self.outbound.send(Box::new(Ok(message))).await.is_err() {
-                return Err(Status::cancelled("the agent is gone"));
+                return Err(Status::cancelled("the agent has disconnected"));
             }
         }
         Ok(again_at)

@@ -34,13 +34,13 @@ pub enum SnapshotError {
     Truncated,
     #[error("the snapshot is damaged: {what}")]
     Damaged { what: String },
-    #[error("the password is not the one that this snapshot was saved with")]
+    #[error("the password is not the one used to save this snapshot")]
     Password,
     #[error("the password is empty")]
     NoPassword,
     #[error("deriving a key from the password: {reason}")]
     Derive { reason: String },
-    #[error("there is already something in {path}: a hub must be restored into its own directory")]
+    #[error("{path} is not empty: a hub must be restored into its own directory")]
     Taken { path: PathBuf },
     #[error("making the store")]
     Seed(#[from] fluvial_raft::SeedError),

@@ -345,7 +345,7 @@ fn read_all(file: &mut HashingReader<impl Read>) -> io::Result<Contents> {
         return Err(damaged("checksum mismatch"));
     }
     if file.from.read(&mut [0])? != 0 {
-        return Err(damaged("some unexpected data follows after its end"));
+        return Err(damaged("it has unexpected trailing data"));
     }
     let footer = serde_json::from_slice(&footer_text).map_err(|error| damaged(format!("its footer: {error}")))?;
     Ok(Contents { format, header, footer, bytes: file.bytes + DIGEST as u64, digest, footer_text })
@@ -373,7 +373,7 @@ impl<R: Read> DecryptingReader<R> {
             if first {
                 SnapshotError::Password
             } else {
-                SnapshotError::damaged("it contains a chunk that is not its own")
+                SnapshotError::damaged("it contains a chunk that fails authentication")
             }
         };
         self.open = self.seal.open(&sealed, footer).ok_or_else(|| io::Error::other(wrong()))?;
@@ -438,7 +438,7 @@ impl Reader {
         self.from.read_exact(&mut bytes).map_err(failed(&self.path))?;
         let record = v1::SnapshotRecord::decode(bytes.as_slice());
         let record = record.map_err(|error| SnapshotError::damaged(format!("a record cannot be read: {error}")))?;
-        let unknown = || SnapshotError::damaged("it holds a record of a kind that this version does not know");
+        let unknown = || SnapshotError::damaged("it contains an unknown record type");
         record.record.map(Some).ok_or_else(unknown)
     }
 

@@ -180,7 +180,7 @@ impl Restoring {
                     let hash = hash.map_err(|_| SnapshotError::damaged("a block name has the wrong length"))?;
                     blocks.put_unsynced(hash, &block.data)?;
                 }
-                Record::Keys(_) => return Err(SnapshotError::damaged("it holds keys twice")),
+                Record::Keys(_) => return Err(SnapshotError::damaged("it contains a duplicate key record")),
             }
         }
         self.finish(&authority, &keys.ca, options)
@@ -205,7 +205,7 @@ impl Restoring {
         }
         if key == rotation_key(SharedKey::Authority) {
             let rotation: Rotation = serde_json::from_slice(&object.value)
-                .map_err(|_| SnapshotError::damaged("the rotation of its authority cannot be read"))?;
+                .map_err(|_| SnapshotError::damaged("its CA rotation record cannot be read"))?;
             // The snapshot has the next key only if it was active. The former CA then stays trusted until it is
             // retired.
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };

@@ -52,7 +52,7 @@ pub enum SaveError {
     Store(#[from] StoreError),
     #[error("reading the hub's keys")]
     Keys(#[source] Box<DataDirError>),
-    #[error("sealing a Secret for the snapshot")]
+    #[error("encrypting a Secret for the snapshot")]
     Vault(#[from] VaultError),
     #[error("writing the snapshot")]
     Write(#[from] io::Error),

@@ -48,7 +48,7 @@ pub(super) async fn remove(
         let objects = state.objects.recorded(&Origin::of(&extensions), act, 202, &state.issuer.clock);
         let txn = Txn::replace(dataset.key(), revision, objects.encode(&dataset)?);
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
-            let message = format!("dataset {name} was changed at the same time: try again");
+            let message = format!("dataset {name} was modified concurrently: try again");
             return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
         }
     }
@@ -95,7 +95,7 @@ pub(super) async fn transfer(
         txn.compares.extend(second.compares);
         txn.ops.extend(second.ops);
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
-            let message = format!("dataset {name} or {recipient} was changed at the same time: try again");
+            let message = format!("dataset {name} or {recipient} was modified concurrently: try again");
             return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
         }
     }

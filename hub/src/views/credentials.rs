@@ -142,7 +142,7 @@ async fn token(state: &ViewsState, user: &Stored<User>, life: Duration, origin: 
         }
         TxnOutcome::Conflict { .. } => Err(ApiError::Conflict {
             subject: Subject::new(&User::INFO, &owner.name),
-            message: "the user changed while the token was made: try again".into(),
+            message: "the user changed while the token was being created: try again".into(),
         }),
     }
 }

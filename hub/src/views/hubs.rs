@@ -61,10 +61,10 @@ pub(super) async fn leave(
             hubs.iter().filter(|hub| stays(hub.id)).map(|hub| format!("hub {}", hub.id)).collect();
         let others = match joined.as_slice() {
             [] => String::new(),
-            joined => format!("; joined, but without a vote until it runs: {}", joined.join(", ")),
+            joined => format!("; joined, but not voting until started: {}", joined.join(", ")),
         };
         return Err(ApiError::BadRequest(format!(
-            "hub {id} is the last one with a vote, and a fleet without hubs cannot be used any more{others}"
+            "hub {id} is the last one that votes, and a fleet without hubs cannot be used any more{others}"
         )));
     }
     let missing = || ApiError::NoSuchPath { path: format!("hub {id}") };
@@ -83,7 +83,7 @@ pub(super) async fn leave(
                 .into_response())
         }
         TxnOutcome::Conflict { .. } => Err(ApiError::Unavailable {
-            message: format!("hub {id} was changed at the same time: try again"),
+            message: format!("hub {id} was modified concurrently: try again"),
             retry_after_seconds: 1,
         }),
     }

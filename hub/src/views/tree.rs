@@ -74,7 +74,7 @@ pub(super) async fn reading<T: Send + 'static>(
         let _permit = permit;
         work()
     });
-    let stopped = |_| ApiError::Internal { message: "reading the tree was stopped".to_owned() };
+    let stopped = |_| ApiError::Internal { message: "reading the tree was cancelled".to_owned() };
     done.await.map_err(stopped)?.map_err(read_error)
 }
 

@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(fs::read(directory.path().join("data/ab/abcd")).unwrap(), b"onetwo");
         assert_eq!(files.list(Folder::Data).unwrap(), [("abcd".to_owned(), 6)]);
         assert_eq!(files.read_range(at, 3, 3).unwrap(), "two");
-        assert!(files.read_range(at, 3, 4).is_err(), "what is cut off is an error");
+        assert!(files.read_range(at, 3, 4).is_err(), "truncated data is an error");
         files.remove(at).unwrap();
         files.remove(at).unwrap();
         assert_eq!(files.list(Folder::Data).unwrap(), []);

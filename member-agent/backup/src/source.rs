@@ -423,7 +423,7 @@ impl Read for FileReader {
         while filled < buffer.len() {
             if self.part.is_empty() {
                 if self.file.shared.stop.stopped() {
-                    return Err(io::Error::other("the work has ended"));
+                    return Err(io::Error::other("the operation has stopped"));
                 }
                 self.part = self.next().map_err(|error| {
                     self.file.shared.stop.fail(error);

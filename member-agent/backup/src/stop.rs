@@ -48,6 +48,6 @@ impl Stop {
 
     /// A placeholder error of the type that the library requires.
     pub(crate) fn placeholder_error() -> Box<RusticError> {
-        RusticError::new(ErrorKind::Backend, "the work has ended; its reason is reported separately")
+        RusticError::new(ErrorKind::Backend, "the operation has stopped; the reason is reported separately")
     }
 }

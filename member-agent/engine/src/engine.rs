@@ -153,7 +153,7 @@ pub enum EngineError {
         source: Box<TransferError>,
     },
     /// No source is mounted above a path of the version.
-    #[error("load {dataset}: {path:?} is below none of the source paths")]
+    #[error("load {dataset}: {path:?} is not under any source path")]
     NoSource {
         /// The dataset.
         dataset: String,

@@ -270,7 +270,7 @@ pub fn raise_read_ahead(directory: &Path) {
         std::fs::write(format!("/sys/class/bdi/{}/read_ahead_kb", line.device), READ_AHEAD_KIB.to_string())
     };
     if let Err(error) = raise() {
-        tracing::info!(%error, "cannot raise kernel readahead; it stays as it is");
+        tracing::info!(%error, "cannot raise kernel readahead");
     }
 }
 

@@ -416,7 +416,7 @@ impl Process {
         match spec::place(specs, staging, &[]).await {
             Ok(homes) => probe.replace(homes),
             Err(error) => {
-                tracing::error!(error = %chain(&error), "cannot update homes; the mount keeps the ones it had before")
+                tracing::error!(error = %chain(&error), "cannot update homes; the mount keeps the previous ones")
             }
         }
     }

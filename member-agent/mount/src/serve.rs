@@ -486,7 +486,10 @@ impl Connection {
             Some(Contents::Filling(_, filling)) => match with_retries(|| filling.fill(offset, length)).await {
                 Ok(()) => filling.is_complete(),
                 Err(error @ EngineError::TierFailed { .. }) => {
-                    tracing::warn!(error = &error as &dyn std::error::Error, "a reader is served from elsewhere");
+                    tracing::warn!(
+                        error = &error as &dyn std::error::Error,
+                        "a cache tier failed; serving the reader from another location"
+                    );
                     return self.lost(request).await;
                 }
                 Err(error) => return Err(error),

@@ -90,7 +90,7 @@ impl Table {
         file.read_exact_at(&mut bytes, 0)?;
         let mut records = bytes.chunks_exact(RECORD).map(numbers);
         let Some([MAGIC, last, ..]) = records.next() else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the table of open files is of another version"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the open file table belongs to another version"));
         };
         let mut table = Self::of(file);
         let mut found = Found::default();

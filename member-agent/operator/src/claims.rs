@@ -124,12 +124,7 @@ impl Context {
         if folders.is_empty() {
             if had_pvc_sources(dataset) {
                 exporters().remove(&key);
-                delete(
-                    &deployments,
-                    &exporter_name(&meta.name),
-                    "delete the Deployment for claims that are not read any more",
-                )
-                .await?;
+                delete(&deployments, &exporter_name(&meta.name), "delete the Deployment for unused claims").await?;
             }
             return Ok(());
         }

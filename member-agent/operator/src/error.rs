@@ -14,7 +14,7 @@ pub enum Error {
     },
     #[error("the Dataset cannot be read")]
     Decode(#[from] DecodeError),
-    #[error("the object does not match what its definition specifies")]
+    #[error("the object does not match its definition")]
     Json(#[from] serde_json::Error),
 }
 

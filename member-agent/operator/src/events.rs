@@ -96,7 +96,7 @@ impl Context {
                 name = object.name_any(),
                 reason = summary.reason,
                 error = chain(&error),
-                "an event is lost"
+                "cannot record an event"
             );
         }
     }

@@ -200,10 +200,10 @@ mod tests {
         yield_now().await;
         answer.notify_one();
         let all = tokio::time::timeout(Duration::from_secs(10), waiting.join_all()).await;
-        assert_eq!(all.expect("one waits for ever"), [true; 3]);
+        assert_eq!(all.expect("the wait never ends"), [true; 3]);
         watch.abort();
         assert!(watch.await.unwrap_err().is_cancelled());
-        assert!(nodes.wait_for_sync().await, "what was listed stays so");
+        assert!(nodes.wait_for_sync().await, "it stays synced once listed");
     }
 
     #[tokio::test]

@@ -174,7 +174,7 @@ async fn send_inventory(context: &Context, reported: &mut Option<Inventory>) {
         }
         Err(refusal) => {
             *reported = None;
-            tracing::warn!(%refusal, "the hub does not know yet which Datasets are gone");
+            tracing::warn!(%refusal, "cannot report deleted Datasets to the hub yet");
         }
     }
 }

@@ -76,7 +76,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Why the operator cannot work.
 #[derive(Debug, Error)]
 pub enum Error {
-    #[error("ask the API server which kinds it has")]
+    #[error("discover the API server's kinds")]
     Discovery(#[source] Box<kube::Error>),
     #[error(
         "the API server does not know Datasets: apply the definitions, `fluvial member crds | kubectl apply --server-side -f -`"

@@ -203,7 +203,7 @@ impl Webhook {
             Ok(profile) => *self.profile.write().unwrap_or_else(PoisonError::into_inner) = profile,
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
-                tracing::error!(error, "cannot update the webhook profile; it stays what it was");
+                tracing::error!(error, "cannot update the webhook profile; keeping the previous one");
             }
         }
     }

@@ -24,7 +24,7 @@ pub enum Error {
         #[source]
         source: rusqlite::Error,
     },
-    #[error("{op}: cannot parse what the ledger holds for {id:?}")]
+    #[error("{op}: cannot parse the ledger entry for {id:?}")]
     Content {
         op: &'static str,
         id: String,

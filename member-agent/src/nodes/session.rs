@@ -277,7 +277,7 @@ impl Session {
             Caller::Node(name) => {
                 if table.nodes.get(name).is_some_and(|known| known.report.instance != report.instance) {
                     return Err(Status::already_exists(format!(
-                        "another machine is node \"{name}\" of this cluster: give each node a name of its own"
+                        "another machine is node \"{name}\" of this cluster: give each node a unique name"
                     )));
                 }
                 let known = NodeState { session: self.number, report, reports: HashMap::new() };
@@ -312,7 +312,7 @@ impl Session {
         self.nodes.share();
         let message = [message.unwrap_or_default(), self.nodes.loads()].concat();
         if let Err(error) = self.nodes.remerge_reports(message).await {
-            tracing::error!(error = &error as &dyn std::error::Error, "failed to note that a node is gone");
+            tracing::error!(error = &error as &dyn std::error::Error, "failed to record a node's disconnection");
         }
     }
 

@@ -487,7 +487,7 @@ impl Agent for Kubernetes {
         self.all_adopted().retain(|known_as, reported| is_there(known_as, reported));
         let let_go = kept.into_inner().let_go;
         if let_go > 0 {
-            tracing::info!(let_go, "the hub unregistered what the cluster does not have any more");
+            tracing::info!(let_go, "the hub unregistered objects that were deleted from the cluster");
         }
         Ok(())
     }

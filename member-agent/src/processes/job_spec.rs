@@ -110,7 +110,7 @@ impl JobSpec {
         let words = |name: &str| list(container, name).iter().filter_map(Value::as_str).map(str::to_owned).collect();
         let mut command: Vec<String> = words("command");
         if command.is_empty() {
-            return Err(unsupported(&at("command"), "must be set: a machine does not know what the image would run"));
+            return Err(unsupported(&at("command"), "must be set: a host process cannot use the image's entrypoint"));
         }
         command.extend::<Vec<String>>(words("args"));
         if !list(container, "envFrom").is_empty() {

@@ -134,7 +134,7 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
 fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> {
     let mut started = runs(folder);
     if started > orders.retries {
-        let message = "the machine or its agent ended while it ran: its outcome is unknown";
+        let message = "the machine or its agent stopped while it was running: its outcome is unknown";
         return Ok(Some(failed("Interrupted", message.to_owned())));
     }
     let until = orders.timeout_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
@@ -219,7 +219,7 @@ fn describe(status: ExitStatus, runs: u32) -> String {
         (Some(code), _) => format!("it ended{times} with exit code {code}"),
         (None, Some(signal)) => {
             let name = Signal::try_from(signal).map_or_else(|_| signal.to_string(), |signal| signal.to_string());
-            format!("it was ended{times} by {name}")
+            format!("it was terminated{times} by {name}")
         }
         (None, None) => format!("it ended{times}"),
     }

@@ -137,7 +137,7 @@ impl WorkContext {
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "the rate is only displayed")]
+#[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
 fn report(work: &LoadWork, prefetched: &PrefetchProgress, took: Duration) -> LoadReport {
     let rate = if took.is_zero() { 0.0 } else { prefetched.bytes_done as f64 / took.as_secs_f64() };
     let left = prefetched.bytes_total.saturating_sub(prefetched.bytes_done) as f64;

@@ -137,7 +137,7 @@ mod tests {
             ("withdrawn, runs", Some(assigned(2, true, true, false)), Some(running(2, Working, false)), Some(&stop)),
             ("withdrawn, with traces", Some(assigned(2, true, true, false)), None, Some(&clean)),
             (
-                "withdrawn, being cleaned up",
+                "unassigned, being cleaned up",
                 Some(assigned(2, true, true, false)),
                 Some(running(2, Cleaning, false)),
                 None,

@@ -76,7 +76,7 @@ impl WorkContext {
                 changed_attempts += 1;
                 if changed_attempts == CHANGED_ATTEMPTS {
                     problem.retrying = false;
-                    problem.message.push_str("; stop what writes to the source, or copy a snapshot of it");
+                    problem.message.push_str("; stop writing to the source, or copy a snapshot of it");
                 }
             }
             // A source may appear or become readable at any time, and nothing announces it. The hub gets the failure once, so that it

@@ -55,7 +55,7 @@ impl RelayBackend {
     }
 
     fn invalid_entry(&self, op: &'static str, path: &RelativePath) -> TransferError {
-        let code = "an entry that no dataset can hold".to_owned();
+        let code = "an entry that is invalid in a dataset".to_owned();
         TransferError::Server { op, backend: self.name.clone(), path: path.to_string(), status: 400, code }
     }
 

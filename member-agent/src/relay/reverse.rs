@@ -155,15 +155,15 @@ mod tests {
         assert!(awaited.take("a", "other").is_none(), "for another operation");
         assert!(awaited.take("a", "op").is_some());
         waiting.await.unwrap().unwrap();
-        assert!(awaited.take("a", "op").is_none(), "it was given away");
+        assert!(awaited.take("a", "op").is_none(), "it was handed over");
 
         let late = awaited.next("a", "op").await.unwrap_err();
         assert!(late.to_string().contains("the agent of a did not dial"), "{late}");
-        assert!(awaited.take("a", "op").is_none(), "who gave up takes none");
+        assert!(awaited.take("a", "op").is_none(), "a cancelled waiter takes no connection");
         let _ = awaited.next("a", "op").await;
-        assert!(awaited.all().is_empty(), "who gave up leaves nothing behind");
+        assert!(awaited.all().is_empty(), "a cancelled waiter leaves no entry");
         let dropped = tokio::time::timeout(Duration::from_secs(1), awaited.next("a", "op")).await;
-        assert!(dropped.is_err() && awaited.all().is_empty(), "nor who was dropped");
+        assert!(dropped.is_err() && awaited.all().is_empty(), "nor does a dropped waiter");
     }
 
     #[tokio::test(start_paused = true)]

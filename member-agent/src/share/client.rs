@@ -130,7 +130,7 @@ impl Sharing {
         let channel = self.channel(&node)?;
         let given = Self::ask(channel, range).await;
         if let Err(status) = &given {
-            tracing::debug!(node = node.name, why = status.message(), "a node failed to serve what it owns");
+            tracing::debug!(node = node.name, why = status.message(), "a node failed to serve a range that it owns");
             let silent = [Code::Unavailable, Code::Unknown, Code::DeadlineExceeded, Code::PermissionDenied];
             if silent.contains(&status.code()) {
                 self.exclude_node(&node.name, UNRESPONSIVE_BACKOFF);

@@ -59,7 +59,7 @@ fn reply(id: u64, answer: Result<Bytes, Problem>) -> AskReply {
     match answer {
         Ok(data) => AskReply { id, data, problem: Bytes::new() },
         Err(problem) => {
-            let problem = serde_json::to_vec(&problem).expect("two texts and a flag can be written as JSON");
+            let problem = serde_json::to_vec(&problem).expect("two strings and a flag serialize to JSON");
             AskReply { id, data: Bytes::new(), problem: problem.into() }
         }
     }

@@ -78,7 +78,7 @@ pub(super) async fn member(uplink: &mut Uplink) -> Result<String, SessionError> 
                 if let Err(error) = uplink.dir.set_agent(&uplink.agent) {
                     tracing::warn!(
                         error = &error as &dyn std::error::Error,
-                        "failed to note the agent's listen address"
+                        "failed to record the agent's listen address"
                     );
                 }
             }

@@ -42,7 +42,7 @@ pub(crate) enum Ended {
 pub(crate) enum RenewalError {
     #[error("renew certificate: use identity files")]
     Identity(#[source] identity::Error),
-    #[error("renew certificate: the hub does not answer or refuses")]
+    #[error("renew certificate: the hub does not answer or refused the request")]
     Hub(#[source] Box<tonic::Status>),
     #[error("renew certificate: activate the new certificate")]
     Tls(#[source] fluvial_certs::tls::Error),

@@ -123,7 +123,7 @@ fn envelope(message: Outbound) -> AgentMessage {
 }
 
 fn profile(report: &AgentReport) -> bytes::Bytes {
-    serde_json::to_vec(report).expect("texts and numbers can be written as JSON").into()
+    serde_json::to_vec(report).expect("strings and numbers serialize to JSON").into()
 }
 
 impl Session<'_> {
@@ -362,8 +362,12 @@ impl Session<'_> {
             Acceptance::Accept | Acceptance::Duplicate => String::new(),
             Acceptance::Stale => "a later generation is known".to_owned(),
             Acceptance::Contradiction => {
-                tracing::error!(id, generation, "the hub sent other content with a known generation; it is refused");
-                "this generation is already known with other content".to_owned()
+                tracing::error!(
+                    id,
+                    generation,
+                    "refusing an assignment that has a known generation but different content"
+                );
+                "this generation is already known with different content".to_owned()
             }
         };
         self.acknowledge(id, generation, refused).await

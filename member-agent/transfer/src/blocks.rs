@@ -59,7 +59,7 @@ impl BlockStore {
             Err(source) => return Err(failed("read block", &file, source)),
         };
         if BlockHash::of(&bytes) != *hash {
-            let source = io::Error::new(io::ErrorKind::InvalidData, "the hash of its bytes does not match its name");
+            let source = io::Error::new(io::ErrorKind::InvalidData, "its content does not match its hash");
             return Err(failed("read block", &file, source));
         }
         Ok(Some(bytes.into()))

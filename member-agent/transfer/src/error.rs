@@ -183,7 +183,7 @@ pub enum TransferError {
         paths: Vec<RelativePath>,
     },
     /// What was read back from the target is not what was read from the source.
-    #[error("verify {backend}: the contents of {path:?} are not those that were copied")]
+    #[error("verify {backend}: the contents of {path:?} differ from the copied data")]
     DigestMismatch {
         /// The target.
         backend: String,

@@ -101,7 +101,7 @@ impl Entry {
 
     /// Strips the details from an entry that is aggregated with different ones.
     pub(super) fn aggregated(&self) -> Self {
-        let message = "calls of more kinds or callers than are listed".to_owned();
+        let message = "further calls that are not listed individually".to_owned();
         Self { time: self.time, verb: "several".to_owned(), count: self.count, message, ..Self::default() }
     }
 }

@@ -7,7 +7,7 @@ use super::record::{CHECKPOINT, GENESIS, Head, Record};
 pub enum Fault {
     #[error("record {found} follows record {last}: {} missing, or the order was changed", missing(*last, *found))]
     Gap { last: u64, found: u64 },
-    #[error("record {sequence} was changed: its hash does not match what it contains")]
+    #[error("record {sequence} was changed: its hash does not match its contents")]
     Changed { sequence: u64 },
     #[error("record {sequence} does not follow the record before it: one of the two was changed, removed or inserted")]
     Broken { sequence: u64 },

@@ -58,7 +58,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     let Some(place) = place(repository) else { return Plan { status, assignment: None } };
     let Some(cluster) = chosen else {
         let message = match repository.spec.cluster.as_str() {
-            "" => "waits for a Ready cluster".to_owned(),
+            "" => "waiting for a Ready cluster".to_owned(),
             named => format!("there is no cluster {named}"),
         };
         ready(inputs, &mut status, ConditionStatus::Unknown, "NoCluster", &message);

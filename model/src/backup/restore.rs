@@ -185,9 +185,13 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
                 keep(status, true)
             }
         },
-        MigratePhase::Discarded if stop => {
-            finish(inputs, status, OperationPhase::Cancelled, "Cancelled", "stopped, and what was written was removed")
-        }
+        MigratePhase::Discarded if stop => finish(
+            inputs,
+            status,
+            OperationPhase::Cancelled,
+            "Cancelled",
+            "stopped, and its partial output was removed",
+        ),
         MigratePhase::Discarded => {
             let (reason, message) = (status.operation.reason.clone(), status.operation.message.clone());
             finish(inputs, status, OperationPhase::Failed, &reason, &message)
@@ -213,7 +217,8 @@ fn complete(
     report: &RestoreReport,
 ) -> Result<Plan, (&'static str, String)> {
     let spec = &inputs.operation.spec;
-    let version = report.copy.version.clone().ok_or_else(|| ("Internal", "the agent named no version".to_owned()))?;
+    let version =
+        report.copy.version.clone().ok_or_else(|| ("Internal", "the agent reported no version".to_owned()))?;
     status.snapshot.clone_from(&report.snapshot);
     status.root = Some(version.root.clone());
     status.operation.record_progress("CuttingOver", &report.copy.progress, None);

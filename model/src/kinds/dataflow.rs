@@ -67,7 +67,7 @@ pub struct DataFlowSpec {
     pub trigger: Option<Trigger>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 fn is_first(attempt: &u32) -> bool {
     *attempt == 0
 }

@@ -96,7 +96,7 @@ pub struct DataLoadSpec {
     pub resources: Option<ResourceRequirements>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes fields by reference")]
 fn is_disk(tier: &LoadTier) -> bool {
     *tier == LoadTier::Disk
 }

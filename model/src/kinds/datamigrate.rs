@@ -262,7 +262,7 @@ impl DataMigrate {
         outside.check(&spec.key("from").key("externalStorage"), errors);
         let to = spec.key("to");
         if self.spec.to.storage.is_some() || self.spec.to.external_storage.is_some() {
-            errors.push(&to, "must be a dataset: what comes from a location belongs to none");
+            errors.push(&to, "must be a dataset: data from an external location belongs to no dataset");
         }
         match &self.spec.to.dataset {
             Some(dataset) if !dataset.name.is_empty() => {
@@ -275,12 +275,12 @@ impl DataMigrate {
             _ => errors.required(&to.key("dataset").key("name"), "the dataset to copy into"),
         }
         if self.spec.mode == MigrateMode::Move {
-            errors.push(&spec.key("mode"), "must be copy: what is at the location stays in place");
+            errors.push(&spec.key("mode"), "must be copy: data at an external location is never removed");
         }
         if self.spec.max_cost.is_some() {
             errors.push(
                 &spec.key("maxCost"),
-                "cannot be kept to: how much data is at the location is not known beforehand",
+                "cannot be enforced: the size of an external location is not known in advance",
             );
         }
     }
@@ -369,7 +369,7 @@ impl Resource for DataMigrate {
                 }
                 self.check_namespace(dataset, &spec.key("from"), errors);
                 if self.spec.to.dataset.is_some() {
-                    let why = "can only receive what comes from a location: specify a Storage or externalStorage";
+                    let why = "can only receive data from an external location: specify a Storage or externalStorage";
                     errors.push(&spec.key("to").key("dataset"), why);
                 }
                 self.check_target(&spec.key("to"), errors);
@@ -383,7 +383,7 @@ impl Resource for DataMigrate {
             errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
         if self.spec.max_cost.is_some_and(|max| !max.is_finite() || max < 0.0) {
-            errors.push(&spec.key("maxCost"), "must not be less than nothing");
+            errors.push(&spec.key("maxCost"), "must not be negative");
         }
         operation::check_run_after(OperationKind::DataMigrate, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when = (self.spec.policy.as_str(), self.spec.schedule.as_str(), self.spec.trigger.as_ref());

@@ -122,7 +122,8 @@ impl DataRestore {
         trigger::check(&self.metadata, when, false, errors);
         let Some(repetition) = self.repetition() else { return };
         if self.spec.directory.is_some() {
-            errors.push(&spec.key("directory"), "is made by the restore, so it can be used only once: name a Storage");
+            errors
+                .push(&spec.key("directory"), "is created by the restore, so it can be used only once: name a Storage");
         }
         if repetition.trigger.events.iter().any(|rule| rule.event == EventKind::SourceChanged) {
             let why = "every restore triggers SourceChanged: use the backup's OperationEnded event";
@@ -195,7 +196,7 @@ impl Resource for DataRestore {
             (Some(directory), true) => {
                 let at = spec.key("directory");
                 if directory.cluster.is_empty() {
-                    errors.required(&at.key("cluster"), "the member on whose machine it is");
+                    errors.required(&at.key("cluster"), "the member whose machine has the directory");
                 }
                 let path = directory.path.as_str();
                 let odd = |part: &str| part == "." || part == "..";
@@ -230,7 +231,7 @@ impl Resource for DataRestore {
                 errors.push(&spec, "cannot be changed: create another operation");
             }
             if old.spec.cancel && !self.spec.cancel {
-                errors.push(&spec.key("cancel"), "cannot be taken back: create another operation");
+                errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
             }
         }
     }

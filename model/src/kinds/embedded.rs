@@ -89,7 +89,7 @@ impl Quantity {
         self.whole(1000.0)
     }
 
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the limits are looked at")]
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked")]
     fn whole(&self, times: f64) -> Option<u64> {
         let text = match self {
             Self::Number(number) => &number.to_string(),

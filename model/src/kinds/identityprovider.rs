@@ -151,7 +151,7 @@ fn or<'a>(text: &'a str, otherwise: &'a str) -> &'a str {
 
 /// Truncates a fractional timestamp, which some providers send.
 fn whole(value: &Value) -> Option<i64> {
-    #[allow(clippy::cast_possible_truncation, reason = "seconds far outside of the range are refused as times")]
+    #[allow(clippy::cast_possible_truncation, reason = "out-of-range values are rejected when converted to times")]
     value.as_f64().map(|seconds| seconds as i64)
 }
 
@@ -199,7 +199,7 @@ impl Resource for IdentityProvider {
             errors.invalid(&at.key("issuer"), &spec.issuer, problem);
         }
         if spec.audiences.iter().all(String::is_empty) {
-            errors.required(&at.key("audiences"), "the client id that the provider's tokens for this hub are made for");
+            errors.required(&at.key("audiences"), "the client id for which the provider issues this hub's tokens");
         }
         for (field, prefix) in [("usernamePrefix", &spec.username_prefix), ("groupsPrefix", &spec.groups_prefix)] {
             if let Some(prefix) = prefix.as_deref().filter(|prefix| prefix.starts_with(RESERVED)) {

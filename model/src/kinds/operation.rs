@@ -156,7 +156,7 @@ pub(super) fn check_change(fixed: &[(&str, bool)], before: bool, after: bool, er
         errors.immutable(&spec.key(field));
     }
     if before && !after {
-        errors.push(&spec.key("cancel"), "cannot be taken back: create another operation");
+        errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
     }
 }
 
@@ -380,7 +380,7 @@ impl OperationStatus {
     }
 
     /// Bytes per second since it began, all waiting included.
-    #[allow(clippy::cast_precision_loss, reason = "the rate is only displayed")]
+    #[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
     pub(crate) fn average_rate(&self, now: Timestamp) -> f64 {
         let took = self.started_time.map_or(0.0, |start| now.duration_since(start).as_secs_f64());
         if took > 0.0 { self.progress.bytes_done as f64 / took } else { 0.0 }

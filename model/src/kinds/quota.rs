@@ -96,7 +96,7 @@ impl Resource for Quota {
             );
         }
         if self.spec.monthly_cost.is_some_and(|max| !max.is_finite() || max < 0.0) {
-            errors.push(&Path::root("spec").key("monthlyCost"), "must not be less than nothing");
+            errors.push(&Path::root("spec").key("monthlyCost"), "must not be negative");
         }
     }
 }

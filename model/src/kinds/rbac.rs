@@ -185,12 +185,12 @@ fn validate_rule(rule: &PolicyRule, at: &Path, scope: Scope, errors: &mut FieldE
         errors.push(&urls, "paths are not namespaced: put them in a ClusterRole");
     }
     if !(rule.api_groups.is_empty() && rule.resources.is_empty() && rule.resource_names.is_empty()) {
-        errors.push(&urls, "a rule is about resources or about paths, not about both");
+        errors.push(&urls, "a rule applies to resources or to paths, not both");
     }
     for (i, url) in rule.non_resource_urls.iter().enumerate() {
         let star_inside = url.find('*').is_some_and(|star| star + 1 != url.len());
         if !(url == "*" || url.starts_with('/')) || star_inside {
-            errors.invalid(&urls.index(i), url, "must begin with '/', and may hold '*' at its end alone");
+            errors.invalid(&urls.index(i), url, "must begin with '/', and may contain '*' only at the end");
         }
     }
 }

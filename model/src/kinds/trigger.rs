@@ -219,7 +219,7 @@ pub(super) fn check(
         errors.invalid(&Path::root("metadata").key("name"), &metadata.name, why);
     }
     if runs_after {
-        let why = "cannot be given to what is recurring: use policy OnEvent, with the event OperationEnded";
+        let why = "cannot be set on a recurring operation: use policy OnEvent, with the event OperationEnded";
         errors.push(&spec.key("runAfter"), why);
     }
     let (at, given) = (spec.key("trigger"), &repetition.trigger);
@@ -239,7 +239,7 @@ pub(super) fn check(
 
 fn check_events(at: &Path, events: &[EventRule], errors: &mut FieldErrors) {
     if events.is_empty() {
-        errors.required(at, "what events it runs on, such as {event: SourceChanged}");
+        errors.required(at, "the events that trigger it, such as {event: SourceChanged}");
     }
     if events.len() > MAX_EVENTS {
         errors.push(at, format!("too many items: {}, must have at most {MAX_EVENTS}", events.len()));

@@ -115,7 +115,7 @@ impl Cursor {
                     return Err(misplaced("expected an index, found a page"));
                 }
                 if !fits(entries.first().map(|entry| entry.name.as_str())) {
-                    return Err(misplaced("another first name was expected"));
+                    return Err(misplaced("unexpected first name"));
                 }
                 // The last name must be before the next sibling's first.
                 let last = entries.last().map(|entry| entry.name.as_bytes());
@@ -127,7 +127,7 @@ impl Cursor {
                     return Err(misplaced("expected an index of another level"));
                 }
                 if !fits(children.first().map(|child| child.first.as_str())) {
-                    return Err(misplaced("another first name was expected"));
+                    return Err(misplaced("unexpected first name"));
                 }
                 let last = children.last().map(|child| child.first.as_bytes());
                 self.check_before_next(last).map_err(misplaced)?;

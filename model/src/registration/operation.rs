@@ -140,7 +140,9 @@ impl HubOperation for DataBackup {
 
     fn writes_to(&self) -> Result<Option<Target<'_>>, &'static str> {
         if self.spec.repository.is_empty() {
-            return Err("spec.repository: name a BackupRepository of the hub; `backupPath` is not written to");
+            return Err(
+                "spec.repository: name a BackupRepository of the hub; `backupPath` is not supported as a destination",
+            );
         }
         Ok(Some(Target::Repository(&self.spec.repository)))
     }

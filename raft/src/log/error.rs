@@ -31,7 +31,7 @@ pub enum LogError {
     DamagedMeta { name: &'static str },
     #[error("the log's file is damaged: {report}; {REPLACE}")]
     DamagedFile { report: String },
-    #[error("the log has lost part of what was synced: it has {found} commits, and {synced} were made; {REPLACE}")]
+    #[error("the log has lost synced data: it has {found} of {synced} commits; {REPLACE}")]
     Lost { found: u64, synced: u64 },
     #[error("the log ends before record {found}, and it was written before record {written}; {REPLACE}")]
     End { found: u64, written: u64 },

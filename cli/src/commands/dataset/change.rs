@@ -155,7 +155,7 @@ async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
             moved.save(client).await?;
         }
         Err(error) if client::is_forbidden(&error) => {
-            eprintln!("warning: you may not read its shares, so any that exist end")
+            eprintln!("warning: you may not read its shares, so they are not carried over")
         }
         Err(error) => return Err(error),
     }

@@ -77,7 +77,7 @@ impl Endpoint {
 
     /// The folder that holds the objects under `s3://BUCKET/PREFIX`.
     pub(super) fn folder(&self, uri: &str) -> Result<PathBuf> {
-        let key = uri.strip_prefix("s3://").with_context(|| format!("{uri} is no S3 address"))?;
+        let key = uri.strip_prefix("s3://").with_context(|| format!("{uri} is not an S3 URI"))?;
         Ok(self.root.join(key))
     }
 

@@ -91,7 +91,7 @@ pub(super) async fn join(
         }
         let state = state(&client, &options.namespace).await?;
         if Instant::now() > deadline {
-            bail!("the agent did not join within {timeout:?}: {state}; what was applied will keep retrying");
+            bail!("the agent did not join within {timeout:?}: {state}; the installed agent keeps retrying");
         }
         if state != reported {
             eprintln!("{state}");
@@ -100,10 +100,7 @@ pub(super) async fn join(
         tokio::time::sleep(POLL_INTERVAL).await;
     };
     if let Some(asked) = cluster.filter(|asked| *asked != name) {
-        bail!(
-            "the token is for cluster \"{name}\", not \"{asked}\": the name in the token is now what this cluster \
-             is called"
-        );
+        bail!("the token is for cluster \"{name}\", not \"{asked}\": the cluster has joined under the token's name");
     }
     crate::output::print(&format!("cluster \"{name}\" has joined"))
 }

@@ -276,7 +276,7 @@ async fn quota_holds_under_concurrent_creates() {
     let refused: Vec<&Reply> = replies.iter().filter(|reply| reply.code == 403).collect();
     assert!(created <= 2 && !refused.is_empty(), "{created} made");
     assert!(replies.iter().all(|reply| [201, 403, 409].contains(&reply.code)), "{replies:?}");
-    let message = r#"is forbidden: quota "q" of namespace "default" allows 3 datasets, and 3 are there"#;
+    let message = r#"is forbidden: quota "q" of namespace "default" allows 3 datasets, and 3 exist"#;
     assert!(refused[0].message().contains(message), "{}", refused[0].message());
     let all = hub.get(DATASETS).await.ok(200);
     assert_eq!(all["items"].as_array().unwrap().len(), 1 + created);

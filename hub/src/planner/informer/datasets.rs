@@ -254,7 +254,7 @@ mod tests {
         assert!(!put(&mut datasets, dataset("b", "z", &[])).labels);
         datasets.remove(&DatasetName::new("ns", "c"));
         assert_eq!(chosen(&datasets, "ns"), ["ns/a", "ns/d"]);
-        assert_eq!(datasets.alike["ns"].len(), 2, "nothing is left of what nobody has any more");
+        assert_eq!(datasets.alike["ns"].len(), 2, "unreferenced entries are removed");
     }
 
     #[test]
@@ -286,7 +286,7 @@ mod tests {
             datasets.take_due(now, max).iter().map(|name| name.name().to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(due(0, 2), ["a", "b"]);
-        assert_eq!(due(0, 2), ["c"], "the others have just had their turn");
+        assert_eq!(due(0, 2), ["c"], "the others were just processed");
         assert_eq!(due(1, 4), ["a", "b", "c"]);
         let (a, listed) = dataset("a", "x", &[]);
         datasets.put(a, &listed);

@@ -101,7 +101,7 @@ async fn make(
         let is_leftover = owner["kind"] == DataFlow::INFO.kind
             && owner["name"] == flow.metadata.name
             && owner["uid"] != flow.metadata.uid;
-        let why = format!("there is another {} {}", kind.info.kind, begin.name);
+        let why = format!("{} {} already exists", kind.info.kind, begin.name);
         return Ok(Err(Refused { why, permanent: !is_leftover }));
     }
     let mut metadata = ObjectMeta {

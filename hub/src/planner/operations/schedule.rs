@@ -116,7 +116,7 @@ async fn add_run<O: Recurring>(
 ) -> Result<Result<(), String>, ObjectError> {
     let (mut run, owner) = (of.run(), of.meta());
     if context.objects.get::<O>(&owner.namespace, name, Consistency::Stale).await?.is_some() {
-        return Ok(Err(format!("there is another {} {name}", O::INFO.kind)));
+        return Ok(Err(format!("{} {name} already exists", O::INFO.kind)));
     }
     let (compares, ops) = match quota::admit(&context.objects, &O::INFO, &owner.namespace, name).await {
         Ok(admitted) => admitted,

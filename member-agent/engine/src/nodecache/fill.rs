@@ -114,7 +114,7 @@ impl Progress {
         let partial = self.without_space.first().map(|(path, _)| {
             let bytes: u64 = self.without_space.iter().map(|(_, bytes)| bytes).sum();
             let files = self.without_space.len();
-            format!("no room in the cache for {files} files of {bytes} bytes, the first of them being {path:?}")
+            format!("no room in the cache for {files} files of {bytes} bytes, starting with {path:?}")
         });
         if let Some(message) = partial.clone() {
             with_index(shared, "load", move |inner| {

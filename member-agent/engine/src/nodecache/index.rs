@@ -325,7 +325,7 @@ impl Index {
             )?;
             statement.query_map([uid], object_of)?.collect::<Result<Vec<_>, _>>()
         };
-        read().map_err(failed("look for what was read"))
+        read().map_err(failed("list files cached on demand"))
     }
 
     /// Stores the request as the dataset's desired state. Returns the now unreferenced objects, whose rows are already

@@ -154,7 +154,7 @@ pub(super) async fn prefetch(
     done.without_space = without_space.first().map(|(path, _)| {
         let bytes: u64 = without_space.iter().map(|(_, bytes)| bytes).sum();
         let files = without_space.len();
-        format!("no room in the cache for {files} files of {bytes} bytes, the first of them being {path:?}")
+        format!("no room in the cache for {files} files of {bytes} bytes, starting with {path:?}")
     });
     done.page_cache_budget = run.budget.as_ref().map_or(0, Budget::budget);
     progress.send_replace(done.clone());

@@ -17,8 +17,7 @@ use crate::engine::{Contents, EngineError, OpenFile};
 
 /// The error for corrupt cached data, which makes the peer fall back to the source.
 fn damaged(path: &RelativePath) -> EngineError {
-    let source =
-        std::io::Error::new(std::io::ErrorKind::InvalidData, "the cached bytes are not those that were fetched");
+    let source = std::io::Error::new(std::io::ErrorKind::InvalidData, "the cached data is corrupt");
     EngineError::Io { op: "share", file: path.to_string(), source }
 }
 
@@ -35,7 +34,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
         && asked != known
     {
         let (dataset, path) = (uid, path.to_string());
-        return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have two different versions of it" });
+        return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have different versions of it" });
     }
     let length = length.min(size.saturating_sub(offset));
     if offset + length < size && !length.is_multiple_of(PART_BYTES) {

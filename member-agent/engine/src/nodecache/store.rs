@@ -282,7 +282,7 @@ impl Store {
         let mut inner = self.lock();
         inner.index.forget(&lost)?;
         if let Err(error) = self.remove(&mut inner, &lost) {
-            tracing::warn!(error = &error as &dyn std::error::Error, "files that could not be synced stay behind");
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot remove files that failed to sync");
         }
         inner.index.synced(&synced)
     }

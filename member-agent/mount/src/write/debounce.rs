@@ -48,7 +48,7 @@ mod tests {
         news.wrote();
         news.next().await;
         assert_eq!(started.elapsed(), QUIET);
-        assert!(timeout(LATEST * 2, news.next()).await.is_err(), "nothing more to tell");
+        assert!(timeout(LATEST * 2, news.next()).await.is_err(), "nothing more to report");
 
         let writer = tokio::spawn({
             let news = news.clone();

@@ -231,7 +231,7 @@ impl Shared {
         let Some(file) = self.nodes().closed(ino.0, fh.0) else { return };
         if wrote {
             if let Err(error) = file.flush() {
-                tracing::error!(%error, "what was written after the last close did not reach the home");
+                tracing::error!(%error, "data written after the last close was not saved to the source");
             }
             self.news.wrote();
         }

@@ -62,7 +62,7 @@ pub(super) fn shown(error: &TransferError) -> io::Error {
         TransferError::Changed { .. } => libc::ESTALE,
         _ => libc::EIO,
     };
-    tracing::warn!(error = error as &dyn std::error::Error, "the home refused a call");
+    tracing::warn!(error = error as &dyn std::error::Error, "the source rejected a request");
     errno(number)
 }
 

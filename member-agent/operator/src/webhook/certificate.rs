@@ -19,7 +19,7 @@ const SKEW: Duration = Duration::from_secs(3600);
 pub(super) enum Error {
     #[error("create a certificate for the webhook")]
     Make(#[from] rcgen::Error),
-    #[error("show the webhook's certificate")]
+    #[error("configure TLS with the webhook's certificate")]
     Show(#[from] rustls::Error),
 }
 

@@ -29,7 +29,7 @@ impl Kubernetes {
     /// The problem that blocks the load.
     pub async fn reconcile_load(&self, work: &LoadWork) -> Result<LoadReport, Problem> {
         let Some(dataset) = self.adopted(&work.dataset) else {
-            let message = "it is not known yet what Fluid serves in the cluster".to_owned();
+            let message = "the cluster's Fluid datasets are not listed yet".to_owned();
             return Err(problem("NotReady", message, true));
         };
         let (loads, kind) = self.loads(work);

@@ -176,7 +176,7 @@ impl Installation {
                     Ok(()) => owned = true,
                     Err(error) => {
                         let error = &error as &dyn std::error::Error;
-                        tracing::warn!(error, "what was installed is not yet owned by its namespace");
+                        tracing::warn!(error, "the installed objects are not yet owned by their namespace");
                     }
                 }
             }

@@ -238,7 +238,7 @@ fn snapshot_info(snapshot: Snapshot) -> SnapshotInfo {
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "the rate is only displayed")]
+#[allow(clippy::cast_precision_loss, reason = "the rate is for display only")]
 fn progress(meter: &Meter, started: Instant) -> kinds::Progress {
     let [files_done, bytes_done, files_total, bytes_total] = meter.now();
     let seconds = started.elapsed().as_secs_f64();

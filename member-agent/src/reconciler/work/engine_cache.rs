@@ -89,7 +89,7 @@ impl WorkContext {
         let Some(definition) = engines::definition(&external.engine).filter(|engine| engine.access != Access::Socket)
         else {
             let message =
-                format!("{} holds objects that programs put there, so there is nothing to load", external.engine);
+                format!("{} stores objects written by applications, so there is nothing to load", external.engine);
             return Err(WorkError::Problem(Problem { reason: "Unsupported".to_owned(), message, retrying: false }));
         };
         let mut attachment = self.env.engines.attach(uid);

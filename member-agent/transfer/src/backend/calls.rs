@@ -66,7 +66,7 @@ impl Calls {
         tokio::time::timeout(LIMIT, self.0.wait()).await.map_err(|_| TransferError::Unreachable {
             op: "stat",
             backend: backend.to_owned(),
-            why: "it is still busy with what an earlier copy sent".to_owned(),
+            why: "it is still busy with requests from an earlier copy".to_owned(),
         })
     }
 }

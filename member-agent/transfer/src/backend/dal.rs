@@ -15,7 +15,7 @@ use crate::TransferError;
 /// Maximum length of a server message quoted in an error.
 const MAX_WORD: usize = 200;
 /// The error message for names with leading or trailing whitespace.
-const WHITE_SPACE: &str = "a name that begins or ends with white space cannot be in this kind of store";
+const WHITE_SPACE: &str = "a name that begins or ends with white space is not allowed in this kind of store";
 /// Error codes for rejected credentials, from Azure, OSS and both GCS APIs.
 const REFUSED: [&str; 11] = [
     "AuthenticationFailed",

@@ -435,7 +435,7 @@ impl StorageBackend for Objects {
         let mut entry = entry.lock().await;
         let taken = entry.taken.ok_or_else(|| self.not_there("complete", path))?;
         if taken != file.size {
-            let what = format!("{path} has {} bytes, of which {taken} came", file.size);
+            let what = format!("{path} has {} bytes, of which {taken} were received", file.size);
             return Err(TransferError::BadJob { what });
         }
         entry.taken = None;

@@ -136,7 +136,7 @@ impl S3Backend {
                 self.without_sums.store(true, Ordering::Relaxed);
                 tracing::info!(
                     backend = self.name,
-                    "the store does not accept checksums: reading back what is written"
+                    "the store does not accept checksums: verifying writes by reading them back"
                 );
                 Ok(done)
             }

@@ -27,7 +27,7 @@ const CAPABILITIES: StoreCapabilities = StoreCapabilities {
 /// Azure treats `\` as `/` and strips trailing dots from names.
 fn refuses(key: &str) -> Option<&'static str> {
     let other = key.split('/').any(|part| part.contains('\\') || part.ends_with('.'));
-    other.then_some("Azure does not allow a name that has a backslash in it or a dot at its end")
+    other.then_some("Azure does not allow a name that contains a backslash or ends with a dot")
 }
 
 impl Objects {

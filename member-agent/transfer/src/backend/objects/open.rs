@@ -66,7 +66,7 @@ pub(super) fn refuses(key: &str) -> Option<&'static str> {
         return Some("with its prefix it is longer than the 1,022 bytes that this kind of store allows for a name");
     }
     if key.contains(char::is_control) {
-        return Some("this kind of store does not allow a name that has a control character in it");
+        return Some("this kind of store does not allow a name that contains a control character");
     }
     key.starts_with('\\').then_some("this kind of store does not allow a name that begins with a backslash")
 }

@@ -154,7 +154,7 @@ mod tests {
             }
             let read = from_receipts(&receipts, 10_000);
             assert_eq!((read.whole, read.confirmed, read.parts.len()), (Some(Sum::of(&data)), true, receipts.len()));
-            assert_eq!(from_receipts(&receipts, 9_999).whole, None, "another size is another file");
+            assert_eq!(from_receipts(&receipts, 9_999).whole, None, "a different size means a different file");
         }
     }
 

@@ -554,7 +554,7 @@ impl Client {
     /// Whether the store refuses bytes that do not have the declared checksum: some only echo the header
     /// unread. Written to `key` by one that does. A store that forbids the probe is not known to compare.
     pub(super) async fn refuses_wrong_sums(&self, key: &str) -> Result<bool, TransferError> {
-        let body = Bytes::from_static(b"these bytes have another checksum");
+        let body = Bytes::from_static(b"checksum mismatch");
         let headers = [(checksum::HEADER, Sum::of(b"other bytes").to_string())];
         let request = Request::new("probe", "", Method::PUT).sending(&self.creating(&headers), body);
         let sign = |signer: &Signer<'_>| self.signed_put(signer, key);

@@ -38,7 +38,7 @@ const IGNORED: [&str; 12] = [
 pub(super) fn check(location: &Location) -> Result<(), String> {
     let known: Vec<_> = KNOWN.into_iter().chain(OBJECT_HEADERS.map(|(option, _)| option)).collect();
     match location.option_keys().find(|key| !known.contains(key) && !IGNORED.contains(key) && !key.contains('.')) {
-        Some(unknown) => Err(format!("option `{unknown}` is not known; known are {}", known.join(", "))),
+        Some(unknown) => Err(format!("option `{unknown}` is not known; valid options are {}", known.join(", "))),
         None => Ok(()),
     }
 }
