@@ -20,7 +20,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     if !output.status.success() {
         return Err(format!("cargo tree: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
-    // `NAME vVERSION (FOLDER)`, a tab, the licence, and a star where a package comes again.
+    // `NAME vVERSION (FOLDER)`, a tab, the licence, and a star for a repeated package.
     let line = |line: &str| {
         let (package, licence) = line.split_once('\t')?;
         let mut words = package.split(' ');

@@ -369,7 +369,7 @@ fn backdated(now: Timestamp) -> Result<Timestamp, Error> {
     now.checked_sub(BACKDATE).ok().and_then(whole_second).ok_or(Error::Time { now })
 }
 
-/// Certificates count whole seconds; the fraction is cut, so that what is recorded equals what is in the certificate.
+/// Certificates count whole seconds; the fraction is truncated, so that the record matches the certificate.
 fn whole_second(time: Timestamp) -> Option<Timestamp> {
     Timestamp::from_second(time.as_second()).ok()
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a reader sees the old file or the new one, whole, also after a power cut: the text goes to a temporary
 //! file in the same directory, is synced, renamed over the target, and the directory is synced. Secret files are
-//! readable by their owner alone from the moment they exist.
+//! readable only by their owner from the moment they exist.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use secrecy::{ExposeSecret, SecretString};
 
-/// Owner may read and write, nobody else anything.
+/// Readable and writable only by the owner.
 const SECRET_MODE: u32 = 0o600;
-/// Everybody may read.
+/// World-readable.
 const PUBLIC_MODE: u32 = 0o644;
 
 /// Why a file could not be written or read.

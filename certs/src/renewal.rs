@@ -22,8 +22,8 @@ pub enum Due {
 
 /// When a leaf issued at `issued_at` and valid until `not_after` is due, seen at `now`.
 ///
-/// Not from its `not_before`, which lies a little earlier for clocks that are behind: a short-lived leaf would be due at
-/// once, for ever.
+/// Not from its `not_before`, which is backdated for clocks that are behind: a short-lived leaf would be due at
+/// once, every time.
 ///
 /// `jitter` is a random number from 0 to 1, drawn once per certificate; 0.5 is exactly half life. Values outside (and
 /// not-a-number) count as the nearest bound (or 0.5). A leaf whose life is empty or reversed is due now.

@@ -45,7 +45,7 @@ pub struct Denied {
 }
 
 impl Denied {
-    /// Denies what `identity` was issued at or before `until`. An earlier time never undoes a later one.
+    /// Denies the certificates issued to `identity` at or before `until`. An earlier time never undoes a later one.
     pub fn deny_identity(&mut self, identity: &Identity, until: Timestamp) {
         let entry = self.identities.entry(identity.path()).or_insert(until);
         *entry = until.max(*entry);

@@ -55,7 +55,7 @@ pub enum Error {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("no certificate authority in the presented chain has the pinned key {pin}; was the token issued by this hub?")]
 pub struct PinMismatch {
-    /// The pin that was looked for.
+    /// The expected pin.
     pub pin: SpkiPin,
 }
 

@@ -129,7 +129,7 @@ impl fmt::Debug for JoinToken {
     }
 }
 
-/// What a token lets its bearer become.
+/// The identity that a token grants.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Purpose {
     /// The member of the named cluster.
@@ -156,7 +156,7 @@ pub struct Use {
     pub at: Timestamp,
 }
 
-/// What the hub knows about a token.
+/// The hub's record of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRecord {
     /// [`JoinToken::secret_hash`] at creation.

@@ -1,7 +1,7 @@
 //! Bearer tokens of users: `fluvialu.<id>.<secret>`, a public id by which the hub finds its record and 32 secret bytes in
 //! base64url. The hub stores [`UserSecret::secret_hash`] alone; 256 random bits need no slow hash.
 //!
-//! Deliberately absent: whose it is and how long it is good for, which the hub's record says.
+//! Deliberately absent: the owner and the expiry, which are in the hub's record.
 
 use std::fmt;
 use std::str::FromStr;

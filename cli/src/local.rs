@@ -1,13 +1,14 @@
-//! A whole federation in this process, from one folder: hubs and host members, the same code as when each runs alone.
+//! A whole federation in this process, from one directory: hubs and host members, with the same code as when they run
+//! separately.
 //!
 //! ```text
 //! DATA_DIR/hub-1 … hub-N      one data directory per hub; the first listens on the given address, the others on free ports
-//! DATA_DIR/members/NAME       one data directory an agent
+//! DATA_DIR/members/NAME       one data directory per agent
 //! DATA_DIR/kubeconfig         the administrator's, for `fluvial` and `kubectl`
 //! ```
 //! Each start reuses what exists and creates what is missing, so an interrupted start can be repeated.
-//! Newcomers join as they would over a network: by a token from the API.
-//! Invariant: a folder never shrinks by itself; asking for fewer hubs than it holds is refused.
+//! New hubs and members join as they would over a network, with a token from the API.
+//! Invariant: hubs are never removed implicitly; asking for fewer than the directory holds is refused.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -200,7 +201,7 @@ impl Federation {
         let config = AgentConfig {
             data_dir: data_dir.clone(),
             node_name: Some(name.to_owned()),
-            // Members of one process reach each other, and nobody else reaches them.
+            // Members in one process need to be reachable only by each other.
             listen: Some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))),
             reads: Some(fluvial_member_agent::reads::Config { listen: (Ipv4Addr::LOCALHOST, 0).into(), url: None }),
             mounts_end: true,

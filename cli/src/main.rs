@@ -1,4 +1,4 @@
-//! The binary `fluvial`: arguments in, one clear line of error out. Exit code 1 is a failure, 2 a wrong usage.
+//! The `fluvial` binary: parses arguments and prints errors as one line. Exit code 1 is a failure, 2 a usage error.
 //!
 //! Deliberately absent: decisions and I/O of their own; every command calls the hub's crate or its API.
 

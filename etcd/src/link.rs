@@ -25,7 +25,7 @@ use tonic::{Code, Status};
 
 use crate::settings::{Settings, SettingsError, Target};
 
-/// How long a connection may take to be made, TLS included.
+/// The connect timeout, including the TLS handshake.
 const CONNECT: Duration = Duration::from_secs(2);
 /// The read timeout before trying the next member: somewhat longer than an etcd election.
 const READ: Duration = Duration::from_secs(3);
@@ -97,7 +97,7 @@ impl Link {
         Ok(Self { settings, targets, state: Mutex::new(State { at, number: 0, current: None }) })
     }
 
-    /// The connection to use now; made if there is none.
+    /// The current connection; connects if there is none.
     async fn current(&self, deadline: Instant) -> Result<Arc<Current>, Fault> {
         let late = |_| Fault::NotDone("another call has not reached etcd yet".to_owned());
         let mut state = timeout_at(deadline, self.state.lock()).await.map_err(late)?;

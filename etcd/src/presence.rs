@@ -127,7 +127,7 @@ async fn register(inner: &Inner, lease: i64, deadline: Instant) -> Result<(), St
     Err(StoreError::unavailable("this hub was removed from the fleet"))
 }
 
-/// Takes the lead if nobody has it, or if a former process of this hub has it.
+/// Acquires leadership if it is vacant or held by a previous process of this hub.
 async fn campaign(inner: &Inner, leader: Option<Leader>, lease: i64, deadline: Instant) -> Result<(), StoreError> {
     let key = inner.keys.meta("leader");
     let (compare, success) = match leader {
@@ -152,7 +152,7 @@ fn publish(inner: &Inner, lease: Option<i64>) {
         term: leader.map_or(Revision(0), |leader| leader.created).0,
     };
     inner.leadership.send_if_modified(|current| {
-        // Without a leader the term stays what it was.
+        // Without a leader the term is unchanged.
         let now = Leadership { term: now.term.max(current.term), ..now };
         std::mem::replace(current, now) != now
     });

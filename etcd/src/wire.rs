@@ -217,7 +217,7 @@ pub(crate) fn decode_audit(bytes: &[u8]) -> Result<Vec<audit::Entry>, StoreError
     fluvial_proto::v1::Txn::decode(bytes).map(|txn| Txn::from(txn).audit).map_err(damaged)
 }
 
-/// A value as the model knows it, under `key`.
+/// Converts a value to the model's type, under `key`.
 pub(crate) fn key_value(key: &str, kv: &etcd::KeyValue) -> KeyValue {
     KeyValue {
         key: key.to_owned(),

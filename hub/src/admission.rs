@@ -125,7 +125,8 @@ pub fn only_missing(errors: &FieldErrors) -> bool {
     errors.0.iter().all(|error| error.cause == Cause::NotFound)
 }
 
-/// Like [`check_create`], but an operation may come before what it names: `kubectl apply` and Helm choose their own order.
+/// Like [`check_create`], but an operation may precede the objects it refers to: `kubectl apply` and Helm choose their
+/// own order.
 ///
 /// # Errors
 /// As [`check_create`].

@@ -21,7 +21,7 @@ use thiserror::Error;
 
 use crate::peers::Peers;
 
-/// The largest block: four times what `model::manifest` makes, so that its limit may grow without a new hub.
+/// The largest block: four times the size that `model::manifest` builds, so that its limit may grow without a new hub.
 pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
 
 /// Why a block could not be stored or read.

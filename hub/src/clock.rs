@@ -5,7 +5,7 @@ use std::sync::Arc;
 use fluvial_model::meta::ObjectMeta;
 use jiff::Timestamp;
 
-/// Tells the time.
+/// A source of the current time.
 pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 }

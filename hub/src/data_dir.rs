@@ -210,10 +210,10 @@ impl DataDirectory {
         self.file("hub.json").exists()
     }
 
-    /// Makes the directory for a new hub.
+    /// Creates the directory for a new hub.
     ///
     /// # Errors
-    /// If it holds one already or cannot be made.
+    /// If it already holds one or cannot be created.
     pub fn prepare(&self) -> Result<(), DataDirError> {
         if self.exists() {
             return Err(DataDirError::Taken { path: self.directory.clone() });

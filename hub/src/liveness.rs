@@ -44,7 +44,7 @@ impl Liveness {
         ages.filter(|(_, silence)| *silence <= age).collect()
     }
 
-    /// Drops what is known of a cluster that is gone.
+    /// Removes the entry of a deleted cluster.
     pub fn forget(&self, cluster: &str) {
         self.table().remove(cluster);
     }

@@ -28,7 +28,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-/// How long a connection may take to be made, TLS included.
+/// The connect timeout, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Keepalive interval and timeout; a missed ping causes a reconnect.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ pub struct Hub {
 
 /// A view of hub membership.
 pub trait Membership: Send + Sync + 'static {
-    /// Every hub, this one too, as far as this one knows.
+    /// All known hubs, including this one.
     fn hubs(&self) -> Vec<Hub>;
     /// Whether a change of voters is in progress.
     fn is_changing(&self) -> bool {
@@ -84,7 +84,7 @@ pub enum DialError {
     },
 }
 
-/// Splits `host:port`; an IPv6 host may stand in brackets.
+/// Splits `host:port`; an IPv6 host may be in brackets.
 #[must_use]
 pub fn split_address(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;

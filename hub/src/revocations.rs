@@ -1,10 +1,11 @@
-//! What is denied: kept in the store, in force on every hub.
+//! Revocations: kept in the store and enforced by every hub.
 //!
 //! `/revocations/cluster/NAME` (or `…/user/NAME`, `…/hub/ID`) holds `{"before": TIME}`: every certificate issued to that
 //! identity up to then is refused. The planner writes it in the transaction that finally removes a Cluster.
-//! `/revocations/hubs` holds `{"below": NUMBER}`: hubs with a smaller number belong to what a restore replaced; they hold
-//! the authority's key and could make certificates of any date, so that no time would keep them out.
-//! `/revocations/authority/PIN` holds `{"before": TIME}` too, and denies whatever that authority issued: it was replaced then.
+//! `/revocations/hubs` holds `{"below": NUMBER}`: hubs with a smaller number were replaced by a restore; they hold
+//! the authority's key and could issue certificates of any date, so a cutoff time would not exclude them.
+//! `/revocations/authority/PIN` holds `{"before": TIME}` too, and denies every certificate of that CA, which was
+//! replaced at that time.
 //!
 //! Invariant: a revocation is never deleted, so it outlives any grace period in which an expired certificate is renewed.
 

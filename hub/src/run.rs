@@ -375,7 +375,7 @@ impl RunningHub {
         &self.liveness
     }
 
-    /// How many hubs have a vote, as far as this one knows.
+    /// The number of voters known to this hub.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.store.members().into_iter().filter(|member| member.role == fluvial_raft::Role::Voter).count()

@@ -1,4 +1,4 @@
-//! ① What users ask beside objects: join tokens, the fleet of hubs, and what is in a dataset.
+//! ① Endpoints other than objects: join tokens, hub membership and dataset contents.
 //!
 //! | call | answer |
 //! |---|---|
@@ -7,10 +7,10 @@
 //! | `GET /apis/fluvial.io/v1alpha1/hubs` | the hubs ([`hubs`]) |
 //! | `DELETE /apis/fluvial.io/v1alpha1/hubs/ID` | the hub leaves the fleet ([`hubs`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/users/NAME/credentials` | a certificate or a token ([`credentials`]) |
-//! | `DELETE /apis/fluvial.io/v1alpha1/users/NAME/credentials` | what the user has is good for nothing any more |
+//! | `DELETE /apis/fluvial.io/v1alpha1/users/NAME/credentials` | revokes the user's credentials |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/snapshot` | a snapshot of the hub ([`snapshot`]) |
 //! | `GET`, `DELETE /apis/fluvial.io/v1alpha1/hubs/recovery` | the recovery after a restore, and its end ([`snapshot`]) |
-//! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and how far their rotations are ([`keys`]) |
+//! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and the progress of their rotations ([`keys`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/keys/KEY` | a rotation begins, ends or is undone ([`keys`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
@@ -22,10 +22,10 @@
 //! | `POST /apis/fluvial.io/v1alpha1/storages/NAME/check` | whether its cluster can write to it ([`storage`]) |
 //! | `GET …/namespaces/NS/dataprocesses/NAME/log?follow=` | what a process has written ([`log`]) |
 //!
-//! Invariants: each call needs the right that [`rights`] says; a file's bytes are those of the version that was asked for,
-//! or the answer breaks off.
+//! Invariants: each call needs the permission listed in [`rights`]; a file's bytes belong to the requested version, or
+//! the response is aborted.
 //!
-//! Deliberately absent: objects (the API's), and bytes kept on the hub: files pass through.
+//! Deliberately absent: objects (served by the API), and storing file contents: the hub only proxies them.
 
 mod agents;
 mod copies;

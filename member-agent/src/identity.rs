@@ -127,10 +127,10 @@ impl DataDir {
         files::write_public(&file, &(text + "\n")).map_err(Error::File)
     }
 
-    /// The agent's key; made and written when there is none.
+    /// The agent's key; generated and saved if there is none.
     ///
     /// # Errors
-    /// When it cannot be read, made or written.
+    /// When it cannot be read, generated or written.
     pub fn key(&self) -> Result<KeyPair, Error> {
         let file = self.file("key.pem");
         if file.exists() {

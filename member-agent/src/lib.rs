@@ -27,16 +27,15 @@
 //! | `control_group` | cgroups that limit child processes and let them outlive the agent | |
 //! | [`volumes`] | datasets that pods of this machine read | 1 for each |
 //! | [`csi`] | the CSI driver | 1 |
-//! | [`reconciler`] | compares the ledger with what runs and starts, stops, cleans up | 1 and one for each work |
+//! | [`reconciler`] | starts, stops and cleans up tasks to match the ledger | 1 and one for each work |
 //! | [`reads`] | serves files without a mount: to the hub, over S3 and over a local socket | 1 and one for each connection |
-//! | [`metrics`] | answers Prometheus | 1 and one for each scrape |
+//! | [`metrics`] | serves Prometheus metrics | 1 and one for each scrape |
 //! | [`platform`] | the machine: node name, cache tiers, free space | |
-//! | [`run`] | puts all of it together, for `up` and for `member run` | 1 (the agent's own report) |
+//! | [`run`] | wires everything together, for `up` and for `member run` | 1 (the agent's own report) |
 //!
-//! Invariants: nothing is acted on before it is in the ledger, nothing is reported that is not; the hub's absence stops
-//! nothing that was already asked for; all state is in the data directory, so that several agents in one process do not
-//! know of each other.
-//! Deliberately absent: deciding what should be where (the hub).
+//! Invariants: assignments and reports are in the ledger before they are acted on or sent; assigned work continues
+//! while the hub is unreachable; all state is in the data directory, so several agents in one process are independent.
+//! Deliberately absent: placement decisions (the hub).
 
 pub mod blocks;
 mod boot;

@@ -192,7 +192,7 @@ impl RequestHandler for AgentHandler {
     }
 }
 
-/// Dials the agent of `cluster` at `address` for one operation and answers what it asks, for ever.
+/// Dials the agent of `cluster` at `address` for one operation and serves its requests indefinitely.
 pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
     let identity = Identity::Cluster { name: cluster.to_owned() };
     let guard = Arc::new(handler.guard.clone());

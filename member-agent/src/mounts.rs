@@ -143,10 +143,10 @@ pub fn socket_in(data_dir: &Path) -> io::Result<(std::fs::File, PathBuf)> {
 }
 
 impl Mounts {
-    /// Listens for mount processes, which `starter` says how to start. A writable mount stages at most `staging_bytes`.
+    /// Listens for mount processes, which are started with `starter`. A writable mount stages at most `staging_bytes`.
     ///
     /// # Errors
-    /// When the socket cannot be made.
+    /// When the socket cannot be created.
     pub fn open(
         data_dir: &Path,
         starter: MountLauncher,

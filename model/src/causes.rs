@@ -1,4 +1,4 @@
-//! An error with everything that caused it, in one line.
+//! Formats an error and its chain of causes as one line.
 
 use std::error::Error;
 

@@ -9,7 +9,7 @@
 //! | `fluvial:fleet-admin` | a ClusterRoleBinding | clusters, storages, links, repositories, and tokens for clusters |
 //! | `fluvial:fleet-view` | a ClusterRoleBinding | reading these, and the list of hubs |
 //! | `fluvial:metrics` | a ClusterRoleBinding | scraping `/metrics` |
-//! | `system:discovery`, `system:basic-user`, `system:query` | everybody | what there is, what one may do, questions to the catalog |
+//! | `system:discovery`, `system:basic-user`, `system:query` | everybody | discovery, access reviews, catalog queries |
 //!
 //! Invariant: by default, users have only the permissions bound to `system:authenticated` here.
 

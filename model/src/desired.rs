@@ -460,7 +460,7 @@ pub enum Acceptance {
     Accept,
     /// Known already.
     Duplicate,
-    /// Older than what is known: a late message.
+    /// Older than the known generation: a late message.
     Stale,
     /// The known generation with other content: the sender is broken, nothing is changed.
     Contradiction,

@@ -1,4 +1,4 @@
-//! Metrics in the Prometheus text format: the [`families`] there are, and how one scrape is written.
+//! Metrics in the Prometheus text format: the metric [`families`], and the encoding of a scrape.
 //!
 //! Invariant: no label names a dataset, an operation, a namespace or a user, so the number of series does not grow with them.
 //! Deliberately absent: a global registry. Several hubs and agents may share a process, and most values are read at the scrape.

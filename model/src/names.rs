@@ -1,4 +1,4 @@
-//! ① The rules for names, each with an error that says what would be right.
+//! ① The rules for names, each with an error that states what is expected.
 //!
 //! Sources: RFC 1035 and RFC 1123 as Kubernetes applies them.
 

@@ -16,7 +16,7 @@ use crate::kinds::Dataset;
 use crate::names::printable;
 use crate::uri::Uri;
 
-/// An object that was made, changed or removed.
+/// An object that was created, changed or removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangedObject {
     pub bucket: String,

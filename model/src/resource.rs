@@ -29,7 +29,7 @@ pub enum Scope {
 pub enum Writers {
     /// Users, through the API.
     Users,
-    /// The hub alone: users read it.
+    /// Only the hub; users can read it.
     Hub,
     /// Only the hub writes it; users can read it, and revoke it by deleting it.
     HubUntilDeleted,
@@ -69,7 +69,7 @@ pub struct KindInfo {
     pub categories: &'static [&'static str],
     pub scope: Scope,
     pub writers: Writers,
-    /// Whether `/status` exists; if so, status is written there alone.
+    /// Whether `/status` exists; if so, status is written only there.
     pub status: bool,
     pub name_rule: NameRule,
     pub columns: &'static [PrinterColumn],

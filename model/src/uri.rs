@@ -105,7 +105,7 @@ impl Uri {
     /// Parses and checks a location.
     ///
     /// # Errors
-    /// Says which part is wrong and what would be right.
+    /// Names the invalid part and what is expected.
     pub fn parse(text: &str) -> Result<Self, UriError> {
         if text.len() > MAX_URI {
             return Err(UriError::TooLong(text.len()));
@@ -206,7 +206,7 @@ impl Uri {
         Self::parse(&format!("{}/{part}", self.to_string().trim_end_matches('/')))
     }
 
-    /// Whether `other` is this location or lies below it.
+    /// Whether `other` is this location or is below it.
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         self.scheme == other.scheme

@@ -1,4 +1,4 @@
-//! Three nodes in this process, over loopback, every acknowledged write synced: how many writes and reads a second?
+//! Measures write and read throughput of three in-process nodes over loopback, with every acknowledged write synced.
 //!
 //! `cargo run --release -p fluvial-raft --example writes [DIR]`; DIR should be on a real disk.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]

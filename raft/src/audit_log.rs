@@ -13,7 +13,7 @@ use crate::database::{signed, unsigned};
 /// The table behind the view `audit`. Despite its name, it is not a projection.
 pub const TABLE: &str = "fv_row_audit";
 
-/// Makes the table, if it is missing.
+/// Creates the table if it is missing.
 pub fn create(db: &Connection) -> rusqlite::Result<()> {
     db.execute_batch(&format!(
         r#"CREATE TABLE IF NOT EXISTS {TABLE} (

@@ -155,7 +155,7 @@ fn decode(index: u64, checksum: u32, record: Vec<u8>) -> Result<Entry, LogError>
     Ok(entry)
 }
 
-/// Opens the database for writing and makes its tables if need be.
+/// Opens the database for writing and creates its tables if needed.
 fn prepare(path: &Path) -> Result<Connection, LogError> {
     let failed = |source| opening(path, source);
     let db = database::open(path, BUSY).map_err(failed)?;
@@ -451,7 +451,7 @@ impl Writer {
                     let _ = done.send(result);
                 }
                 Job::Truncate { done, .. } | Job::Purge { done, .. } => {
-                    // The write stands even if the caller has stopped waiting.
+                    // The write takes effect even if the caller has stopped waiting.
                     let _ = done.send(result);
                 }
             }

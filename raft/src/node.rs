@@ -222,7 +222,7 @@ impl RaftStore {
         async move { membership::settle(&self.inner).await }.boxed()
     }
 
-    /// The members as this node knows them.
+    /// This node's view of the membership.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         membership::list(&self.inner.membership(), self.inner.leadership.borrow().leader)
@@ -278,7 +278,7 @@ impl RaftStore {
         self.inner.shared.generation()
     }
 
-    /// Asks for a snapshot now; it is made in the background.
+    /// Asks for a snapshot now; it is built in the background.
     pub fn snapshot(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
             self.inner.snapshots.force();

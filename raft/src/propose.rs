@@ -205,7 +205,7 @@ async fn deliver(inner: &Inner, mut batch: Vec<Proposal>) {
                     continue;
                 }
             };
-            // The write stands even if the caller has stopped waiting.
+            // The write takes effect even if the caller has stopped waiting.
             let _ = proposal.answer.send(answer);
         }
         if again.is_empty() {

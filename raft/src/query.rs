@@ -260,7 +260,7 @@ fn read_events(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::R
 mod tests {
     use super::*;
 
-    /// Keys that were made, changed, deleted and made again, one change in each revision.
+    /// Keys that were created, changed, deleted and recreated, one change in each revision.
     fn history(db: &Connection) {
         let write = |revision: i64, key: &str, old: Option<i64>, new: bool| {
             let previous = old.map(|old| format!("{key}@{old}").into_bytes());

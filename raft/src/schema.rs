@@ -110,7 +110,7 @@ fn create_projection(db: &Connection) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// The statements that make a projected table and its indexes.
+/// The statements that create a projected table and its indexes.
 fn table_sql(table: &Table) -> String {
     let rows = row_table(table.name);
     let mut sql = format!("CREATE TABLE {rows} (fv_key BLOB NOT NULL");

@@ -51,7 +51,7 @@ pub struct Seed {
     pub revision: Revision,
 }
 
-/// The directory cannot be made.
+/// The directory cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SeedError {
     #[error("{dir:?} is not empty")]

@@ -57,7 +57,7 @@ pub enum Seen {
     Applied { at: At, revision: u64, digest: u32 },
     /// A snapshot has replaced the catalog.
     Installed { at: Option<At>, revision: u64 },
-    /// A snapshot was made.
+    /// A snapshot was built.
     Built { at: Option<At> },
 }
 

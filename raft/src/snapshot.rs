@@ -235,7 +235,7 @@ fn meta_of(db: &Connection) -> io::Result<SnapshotMeta> {
     Ok(SnapshotMeta { last_log_id, last_membership: at.membership })
 }
 
-/// Copies the catalog as it was when the builder was made.
+/// Copies the catalog as it was when the builder was created.
 pub struct SnapshotBuilder {
     /// A connection inside of a read transaction; Raft calls from one task at a time.
     source: Mutex<Option<rusqlite::Result<Connection>>>,

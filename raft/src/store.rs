@@ -20,7 +20,7 @@ pub const MAX_TXN_OPS: usize = 512;
 /// The transaction size that every store supports: etcd's default, minus one for the audit record. Larger changes are
 /// split where possible.
 pub const COMMON_TXN_OPS: usize = 127;
-/// Most bytes of keys and values in one transaction: etcd's 1.5 MiB request limit, with room for a large Secret beside.
+/// Most bytes of keys and values in one transaction: etcd's 1.5 MiB request limit, plus room for a large Secret.
 pub const MAX_TXN_BYTES: usize = 2 * 1024 * 1024;
 
 /// How fresh a read must be.
@@ -74,7 +74,7 @@ pub struct Leadership {
     pub term: u64,
 }
 
-/// Why a store could not do what was asked.
+/// Why a store operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The history before `oldest` is compacted: list again and watch from the listing's revision.

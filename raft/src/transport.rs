@@ -1,8 +1,7 @@
-//! ② Talking to the other hubs: the client side of `PeerService`.
+//! ② The client side of `PeerService`.
 //!
 //! Channels come from a [`PeerConnector`]; one per peer is kept and shared by all calls. Log entries flow over one long
-//! stream per follower, so that the next batch leaves before the last one is answered; heartbeats and votes are single
-//! calls beside it.
+//! stream per follower, so that batches are pipelined; heartbeats and votes are separate unary calls.
 //!
 //! Invariants: every call names the cluster, the caller and the node it is meant for; every wait has a deadline.
 
@@ -39,10 +38,10 @@ pub(crate) const PEER_METADATA_CLUSTER: &str = "fluvial-cluster";
 /// The metadata with the calling node's id: the hub checks it against the caller's certificate.
 pub const PEER_METADATA_FROM: &str = "fluvial-from";
 pub(crate) const PEER_METADATA_TO: &str = "fluvial-to";
-/// The metadata with the version of the protocol between hubs; who does not say speaks the first.
+/// The metadata key for the hub-to-hub protocol version; a peer that omits it uses the first version.
 pub(crate) const PEER_METADATA_PROTOCOL: &str = "fluvial-protocol";
-/// The version that this one speaks. It changes only when hubs could misunderstand each other: fields that are added do not
-/// change it, and a command that a hub does not know is refused by all alike.
+/// This build's protocol version. It changes only when hubs could misunderstand each other: fields that are added do
+/// not change it, and a command that a hub does not know is refused by every hub.
 pub(crate) const PROTOCOL: u32 = 1;
 
 /// The largest message between hubs: 1 MiB of log entries and one of 2 MiB on top, or a full batch of proposals, twice.
@@ -64,7 +63,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 type BoxStream<'a, T> = std::pin::Pin<Box<dyn Stream<Item = T> + Send + 'a>>;
 
-/// A channel to a peer could not be made.
+/// A channel to a peer could not be created.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot connect to node {id} at {address:?}")]
 pub struct ConnectError {
@@ -74,7 +73,7 @@ pub struct ConnectError {
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// Makes channels to other hubs; knows certificates and names, which this crate does not.
+/// Creates channels to other hubs. It handles certificates and names, which this crate does not.
 #[async_trait]
 pub trait PeerConnector: Send + Sync + 'static {
     /// A channel to node `id` at `address`, and to no other node.
@@ -131,7 +130,7 @@ impl Peers {
             .max_encoding_message_size(MAX_MESSAGE))
     }
 
-    /// Refuses a peer that speaks another protocol, and says so now and then: peers call many times a second.
+    /// Refuses a peer with another protocol version. Logging is rate-limited, since peers call many times a second.
     pub fn check_protocol(&self, from: &str, found: &str) -> Result<(), tonic::Status> {
         if found.parse() == Ok(PROTOCOL) {
             return Ok(());
@@ -175,7 +174,7 @@ impl Peers {
         self.channels().remove(&id);
     }
 
-    /// A request to node `to` with the metadata that says so.
+    /// A request whose metadata addresses it to node `to`.
     pub fn request<T>(&self, to: u64, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         let metadata = request.metadata_mut();
@@ -204,7 +203,7 @@ pub fn never_sent(status: &tonic::Status) -> bool {
     false
 }
 
-/// Makes the network to each peer.
+/// Creates the network client for each peer.
 pub struct Network {
     pub peers: Arc<Peers>,
 }

@@ -130,7 +130,7 @@ impl Shared {
         self.revision.subscribe()
     }
 
-    /// Announces what a commit of the catalog made visible.
+    /// Publishes the changes of a catalog commit.
     pub fn publish(&self, events: Vec<Arc<Event>>, revision: Revision, applied: u64) {
         let concerned = self.watchers.mark(&events);
         if !events.is_empty() {

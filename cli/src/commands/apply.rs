@@ -274,7 +274,7 @@ pub(super) fn differences(before: &Value, live: &Value, desired: &Value, patch: 
                     patch.insert(key.clone(), Value::Object(inner));
                 }
             }
-            // The hub leaves out what is empty.
+            // The hub omits empty fields.
             (None, Value::Object(map)) if map.is_empty() => {}
             (None, Value::Array(items)) if items.is_empty() => {}
             (Some(held), value) if held == value => {}

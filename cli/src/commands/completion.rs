@@ -14,7 +14,7 @@ use super::hub;
 use crate::kinds::Kinds;
 use crate::{client, nouns, objects, output};
 
-/// A hub that is away must not block the shell for longer.
+/// An unreachable hub must not block the shell for longer.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Names fetched of each kind.
 const MAX_NAMES: usize = 5000;

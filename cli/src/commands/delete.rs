@@ -57,10 +57,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
 }
 
-/// Deletes what is at a path and prints the hub's warnings. The object as it is now, if it stays until its finalizers are done.
+/// Deletes the object at a path and prints the hub's warnings. Returns the object if finalizers delay its deletion.
 ///
 /// # Errors
-/// With what the hub says.
+/// With the hub's error message.
 pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>> {
     let answer = client::write(client, Method::DELETE, path, None).await?;
     let done = answer.get("kind").and_then(Value::as_str) == Some("Status");

@@ -59,7 +59,7 @@ async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Option
     Ok(get::text(&table, kind, shown, false, false).map(|text| format!("Events:\n{}", indented(&text))))
 }
 
-/// Metadata, spec and status, each field where a reader looks for it.
+/// Metadata, spec and status, in the usual order.
 fn text(object: &Value) -> Result<String> {
     let empty = Map::new();
     let fields = object.as_object().unwrap_or(&empty);

@@ -20,7 +20,7 @@ use crate::{client, objects, output};
 
 /// Under this key the Secret holds the token.
 const KEY: &str = "token";
-/// 256 bits: nobody guesses them.
+/// 256 bits, which cannot be guessed.
 const TOKEN_BYTES: usize = 32;
 
 #[derive(Debug, Subcommand)]

@@ -98,7 +98,7 @@ pub(crate) enum Command {
     Remove {
         /// Its id or name, as `members` shows them.
         id: String,
-        /// How long to wait until it is out. A removal that has not begun by then is cancelled.
+        /// How long to wait for the removal. A removal that has not begun by then is cancelled.
         #[arg(long, default_value = "60s", value_parser = duration)]
         timeout: Duration,
     },

@@ -62,7 +62,7 @@ impl Options {
     }
 }
 
-/// Keys and values; none if one is malformed or comes twice.
+/// Keys and values; none if one is malformed or repeated.
 fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     for text in texts {
@@ -152,7 +152,7 @@ impl OptionsSecret {
         objects::path(&Secret::INFO, &self.namespace, Some(&self.name))
     }
 
-    /// The values that are stored for this owner; none if there is no such Secret, or if it is somebody else's.
+    /// The values that are stored for this owner; none if there is no such Secret, or if it has another owner.
     pub(crate) async fn stored(&self, client: &Client) -> Result<BTreeMap<String, SecretString>> {
         let secret = match client::get(client, &self.path(), JSON).await {
             Err(failure) if failure.is_not_found() => Value::Null,

@@ -1,4 +1,4 @@
-//! `fluvial query`: SQL over the catalog, in the form that is asked for.
+//! `fluvial query`: SQL over the catalog, in the requested output format.
 
 use std::io::{IsTerminal as _, stdout};
 use std::path::PathBuf;

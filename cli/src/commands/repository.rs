@@ -261,7 +261,7 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     }))
 }
 
-/// Sets an annotation, and waits until what it asks for was done.
+/// Sets an annotation, and waits until the request is handled.
 async fn ask(
     client: &Client,
     name: &str,

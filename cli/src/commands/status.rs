@@ -102,7 +102,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     let client = client::connect(kubeconfig.clone()).await?;
     let hubs = hubs(&client, &kubeconfig).await?;
-    // Sections are printed as they come: without a quorum the hubs are all there is to see.
+    // Print each section when it is ready: without a quorum, only the hubs can be shown.
     let mut report = json!({});
     let mut add = |key: &str, title: &str, rows: Vec<Value>| {
         let text = if arguments.output == output::Form::Table { section(title, &rows) } else { String::new() };
@@ -114,7 +114,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         let sql = format!("{sql} limit {}", MAX_ROWS + 1);
         let ask = || query::ask(&client, &sql, query::Form::Json, "linearizable");
         let answer = match ask().await {
-            // People look just after a hub has failed, when a query may time out during the election.
+            // Users often run this just after a hub has failed, when a query may time out during the election.
             Err(error) if error.downcast_ref().and_then(Failure::code) == Some(504) => ask().await?,
             answer => answer?,
         };

@@ -1,7 +1,7 @@
 //! `fluvial up` and `fluvial down`: hubs and host members in one process, in the foreground or the background.
 //!
-//! Invariants: `down` signals a process only while that process holds the lock on `up.pid`, so a stale file harms nobody;
-//! an existing default kubeconfig is never replaced.
+//! Invariants: `down` signals a process only while that process holds the lock on `up.pid`, so a stale file is
+//! harmless; an existing default kubeconfig is never replaced.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{IsTerminal as _, Seek as _, SeekFrom, Write as _};

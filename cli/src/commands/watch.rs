@@ -107,7 +107,7 @@ impl Watch<'_> {
                 pause = PAUSES.0;
             }
             match ended {
-                // A watch ends after half an hour: the next one goes on from there.
+                // A watch ends after half an hour: the next one resumes from there.
                 Ok(()) => {}
                 Err(error) => match error.downcast_ref::<Failure>() {
                     Some(failure) if failure.code() == Some(410) => self.version.clear(),

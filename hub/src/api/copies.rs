@@ -1,4 +1,4 @@
-//! ① Tells whoever deletes a dataset, a namespace, a Storage or a cluster which copies stay, and where.
+//! ① Warns of the copies left behind when a dataset, a namespace, a Storage or a cluster is deleted.
 //!
 //! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted, because the
 //! caller may have no right to list others.

@@ -1,4 +1,4 @@
-//! ① Discovery: which groups, versions and kinds there are, from the table of kinds alone.
+//! ① Discovery: the served groups, versions and kinds, derived from the table of kinds.
 
 use fluvial_model::kinds::KINDS;
 use fluvial_model::resource::{Kind, KindInfo, Scope, Writers};

@@ -1,7 +1,7 @@
 //! ① Shows the default values that a manifest spells out, such as `readOnly: false`.
 //!
-//! Objects are stored without them, so client-side apply would find a difference for ever. They are taken from the manifest that it
-//! keeps in an annotation, which survives the controllers' writes.
+//! Objects are stored without them, so client-side apply would always find a difference. They are taken from the
+//! manifest that it keeps in an annotation, which survives the controllers' writes.
 //!
 //! Invariant: the object that is shown decodes to the same value as the stored one.
 

@@ -1,5 +1,5 @@
-//! ① OpenAPI v3, one document for each group and version, from the table of kinds: what `kubectl explain` shows and
-//! what tells `kubectl` that the hub checks fields itself.
+//! ① OpenAPI v3, one document for each group and version, from the table of kinds: `kubectl explain` shows it, and it
+//! tells `kubectl` that the hub validates fields.
 
 use std::sync::LazyLock;
 

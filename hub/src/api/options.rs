@@ -46,7 +46,7 @@ impl Options {
         Ok(Self { values })
     }
 
-    /// A parameter's text, if it is there and not empty.
+    /// A parameter's text, if it is present and not empty.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
@@ -108,7 +108,7 @@ impl Options {
     /// Whether nothing is to be written.
     ///
     /// # Errors
-    /// If `dryRun` is there and not `All`.
+    /// If `dryRun` is present and not `All`.
     pub fn dry_run(&self) -> Result<bool, ApiError> {
         match self.text("dryRun") {
             None => Ok(false),

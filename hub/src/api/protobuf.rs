@@ -1,6 +1,6 @@
 //! ① Kubernetes' protobuf bodies, for the kinds that `kubectl create` and `kubectl auth` send in no other form.
 //!
-//! Only the fields that a client gives are read; the numbers are those of Kubernetes' published `generated.proto`
+//! Only the fields that clients set are read; the numbers are those of Kubernetes' published `generated.proto`
 //! files. Answers are JSON, which every client accepts.
 
 mod rights;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 /// The column that every table begins with.
 const NAME: PrinterColumn = PrinterColumn { name: "Name", kind: "string", pointer: "/metadata/name", priority: 0 };
 
-/// What a row carries beside its cells.
+/// The object data included in a row besides its cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Include {
     Nothing,
@@ -102,13 +102,13 @@ pub fn age(then: Timestamp, now: Timestamp) -> String {
     }
 }
 
-/// An object's metadata alone.
+/// Only an object's metadata.
 #[must_use]
 pub fn metadata(object: &Value) -> Value {
     json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object.get("metadata") })
 }
 
-/// A list of metadata alone.
+/// A list with only metadata.
 #[must_use]
 pub fn metadata_list(objects: &[Value], list_metadata: &Value) -> Value {
     let items: Vec<Value> = objects.iter().map(metadata).collect();

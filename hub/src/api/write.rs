@@ -427,7 +427,7 @@ async fn apply(
         body::decode(target.kind, name, patched(target, PatchKind::Strategic, &object, &configuration)?, validation)
     };
     let subject = Subject::new(info, name);
-    // A uid says that only an existing object is meant.
+    // A uid restricts the request to an existing object.
     let may_create = whole && stored::meta(&configuration, "uid").is_empty();
     for _ in 0..MAX_ATTEMPTS {
         match change(state, target, name, options, parts, &manager, &merge).await {

@@ -233,7 +233,7 @@ impl GuardedConnection {
     /// Compiles exactly one statement.
     ///
     /// # Errors
-    /// What SQLite says; see [`Self::explain`].
+    /// SQLite's error; see [`Self::explain`].
     pub fn prepare(&self, sql: &str) -> rusqlite::Result<Statement<'_>> {
         self.connection.prepare(sql)
     }

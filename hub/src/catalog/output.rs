@@ -21,7 +21,7 @@ pub struct Column {
     pub declared: Option<DataType>,
 }
 
-/// The columns of a statement. A name that comes twice gets a number.
+/// The columns of a statement. A repeated name gets a number.
 #[must_use]
 pub fn columns(statement: &Statement<'_>) -> Vec<Column> {
     let mut taken = BTreeSet::new();

@@ -16,7 +16,7 @@ use thiserror::Error;
 use crate::clock::{SharedClock, fresh_uid};
 use crate::objects::{ObjectError, Objects};
 
-/// Why no token was made.
+/// Why a token could not be created.
 #[derive(Debug, Error)]
 pub enum TokenError {
     #[error("specify either the cluster the token is for or that it is for a hub, but not both")]
@@ -70,7 +70,7 @@ fn checked(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
 /// Makes a token that pins `pin` and stores its record.
 ///
 /// # Errors
-/// If the request makes no sense or the record cannot be stored.
+/// If the request is invalid or the record cannot be stored.
 pub async fn mint(
     objects: &Objects,
     clock: &SharedClock,

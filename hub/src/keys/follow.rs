@@ -39,7 +39,7 @@ impl fmt::Debug for Follower {
 }
 
 impl Follower {
-    /// Follows the rotations for ever.
+    /// Follows key rotations. Never returns.
     pub async fn run(self) {
         loop {
             if let Err(error) = self.follow().await {

@@ -185,7 +185,7 @@ pub async fn ask_to_finish(objects: &Objects, key: SharedKey, when: Finish) -> R
     Ok(false)
 }
 
-/// Undoes a rotation. False if there is none any more.
+/// Undoes a rotation. Returns false if none is in progress.
 ///
 /// # Errors
 /// If the store does not answer.

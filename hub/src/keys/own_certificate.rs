@@ -107,7 +107,7 @@ impl OwnCertificate {
         Ok(())
     }
 
-    /// Renews the certificate when it is due, for ever.
+    /// Renews the certificate whenever it is due. Never returns.
     pub(crate) async fn run_renewal(self: Arc<Self>) {
         let mut changed = self.keys.changed();
         let mut jitter: f64 = rand::random();

@@ -66,7 +66,7 @@ macro_rules! assignments {
 }
 pub(super) use assignments;
 
-/// The owner of a repository's work. It goes by name, because the work must be found after the object was deleted.
+/// The owner of a repository's work. It is keyed by name, because the work must be found after the object was deleted.
 pub(super) fn repository_owner(name: &str) -> String {
     format!("repository/{name}")
 }
@@ -100,7 +100,7 @@ pub(super) struct InformerCache {
     pub(super) assignments: BTreeMap<NamespacedName, Revisioned<Work>>,
     /// … the keys of that work by [`owner_of`], …
     work_by_owner: BTreeSet<(String, NamespacedName)>,
-    /// … and what was reported of it.
+    /// … and its report.
     pub(super) reports: BTreeMap<NamespacedName, StoredReport>,
     /// What each Placement chose, as last decided here.
     pub(super) decisions: BTreeMap<NamespacedName, Decision>,

@@ -1,9 +1,9 @@
-//! The leader's care for the fleet of hubs: whoever was let in becomes a member, whoever leaves stops being one.
+//! Membership reconciliation on the leader: adds admitted hubs and removes departing ones.
 //!
-//! A hub that joined is only written down (`/system/hubs/ID`). The leader calls it until it answers, as itself, and
-//! then adds it: it learns first, then votes (over etcd a hub takes its place by itself). A hub that shall leave is
-//! removed, and then its certificates are revoked and it is forgotten, in one transaction; in this order, because a store of two hubs needs both to remove one. A leader
-//! that leaves hands over first: the next one sees it off.
+//! Joining only records a hub (`/system/hubs/ID`). The leader polls it until it answers with the right identity, and
+//! then adds it: first as a learner, then as a voter (over etcd a hub registers itself). A departing hub is removed,
+//! and then one transaction revokes its certificates and deletes its record. The order matters because a store of two
+//! hubs needs both to remove one. A departing leader first transfers leadership, and its successor removes it.
 //!
 //! Invariant: a removal begins before its deadline or is cancelled, and only while a majority of the remaining voters answers.
 

@@ -68,7 +68,7 @@ impl HubStore {
         }
     }
 
-    /// The hubs, as this one knows them.
+    /// This hub's view of the membership.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         match self {

@@ -27,7 +27,7 @@ enum Rule {
     Hubs,
     /// Hubs, each only with its own id as the sender.
     HubsAsThemselves,
-    /// Nobody: it is not served here.
+    /// No caller: it is not served here.
     Nobody,
 }
 

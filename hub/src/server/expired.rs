@@ -1,4 +1,4 @@
-//! What an expired certificate is good for: its own renewal, within the grace period, and nothing else.
+//! An expired certificate is valid only for its own renewal, within the grace period.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(super) enum Expired {
 impl Expired {
     pub(super) fn code(&self) -> StatusCode {
         match self {
-            // Agents retry this soon; they take 401 to mean that somebody has to act.
+            // Agents retry this soon; they take 401 to mean that an administrator must act.
             Self::RenewFirst { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::TooLate { .. } | Self::NotRenewable { .. } => StatusCode::UNAUTHORIZED,
         }

@@ -82,7 +82,7 @@ struct Written {
     stored: StoredReport,
 }
 
-/// Writes what comes into an [`Inbox`].
+/// Stores the reports that arrive in an [`Inbox`].
 pub(super) struct Writer<'a> {
     pub(super) context: &'a SessionContext,
     pub(super) cluster: &'a str,

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::version;
 use crate::error::RunError;
 
-/// Why a snapshot cannot be read, or a hub cannot be made from it.
+/// Why a snapshot cannot be read, or a hub cannot be restored from it.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
     #[error("reading the snapshot {path}")]

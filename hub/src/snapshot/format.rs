@@ -1,19 +1,19 @@
-//! What a snapshot's file looks like.
+//! The snapshot file format.
 //!
 //! ```text
-//! "fluvial-snapshot"  format: u16  length: u32  header: JSON     what may be known without the password
+//! "fluvial-snapshot"  format: u16  length: u32  header: JSON     readable without the password
 //! { length: u32  ciphertext }*     0: u32                        records, compressed (zstd), in pieces of at most 1 MiB
-//! length: u32  footer: JSON                                      how much it is
+//! length: u32  footer: JSON                                      the totals
 //! BLAKE3 of everything before                                    32 bytes, and then the file ends
 //! ```
-//! Numbers are little-endian. Each piece is sealed by XChaCha20-Poly1305 under the key of [`super::key`], in the manner of
-//! STREAM (Hoang, Reyhanitabar, Rogaway, Vizár 2015): its nonce is the file's 15 random bytes, the piece's number in 8
-//! and whether it is the last in one; what is authenticated beside it is the digest of all before the pieces and, for
-//! the last one, the footer. So pieces cannot be left out, moved, or taken from another file, and header and footer
-//! cannot be changed, by whoever lacks the password. The BLAKE3 at the end tells damage without it.
+//! Numbers are little-endian. Each piece is encrypted with XChaCha20-Poly1305 under the key of [`super::key`],
+//! following STREAM (Hoang, Reyhanitabar, Rogaway, Vizár 2015): its nonce is the file's 15 random bytes, an 8-byte
+//! piece number and a 1-byte last-piece flag. The associated data is the digest of everything before the pieces and,
+//! for the last one, the footer. So pieces cannot be dropped, reordered, or taken from another file, and header and
+//! footer cannot be changed without the password. The final BLAKE3 detects corruption without it.
 //!
-//! Invariants: a writer that is not [finished](Writer::finish) leaves a detectably incomplete file; a reader gives
-//! out nothing that was not authenticated; lengths are checked before memory is taken for them.
+//! Invariants: a writer that is not [finished](Writer::finish) leaves a detectably incomplete file; a reader returns
+//! only authenticated data; lengths are checked before memory is allocated.
 //!
 //! Deliberately absent: what the records mean.
 
@@ -43,7 +43,7 @@ const PIECE: usize = 1 << 20;
 const TAG: usize = 16;
 const NONCE_PREFIX: usize = 15;
 const DIGEST: usize = 32;
-/// The longest record: the store's largest transaction (2 MiB), a key, and what surrounds them.
+/// The longest record: the store's largest transaction (2 MiB), a key, and framing.
 const MAX_RECORD: u64 = 4 << 20;
 /// A fast level: catalogs shrink to a tenth by it.
 const LEVEL: i32 = 3;
@@ -74,7 +74,7 @@ pub struct Footer {
     pub objects: u64,
     /// Blocks of manifests.
     pub blocks: u64,
-    /// Blocks that no hub had any more.
+    /// Blocks that were not found on any hub.
     pub missing_blocks: u64,
     /// Bytes of the records, neither compressed nor encrypted.
     pub bytes: u64,

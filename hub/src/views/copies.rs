@@ -34,7 +34,7 @@ pub(super) async fn remove(
     let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
     let chosen = copies::remove(&mut dataset, filter).map_err(|refusal| refused(refusal.to_string()))?;
     for home in &chosen {
-        // Otherwise the files would go whenever the cluster came back, long after anybody expects it.
+        // Otherwise the files would be deleted unexpectedly, whenever the cluster reconnects.
         let cluster = state.objects.get::<Cluster>("", &home.cluster, Consistency::Stale).await?;
         if !matches!(cluster.map(|stored| stored.object.state()), Some(ClusterState::Ready | ClusterState::Suspect)) {
             return Err(refused(format!(

@@ -27,7 +27,7 @@ pub(super) async fn check(State(state): State<ViewsState>, Path(name): Path<Stri
     let cluster = &storage.spec.cluster;
     let (writable, message) = match ask(&state, cluster, Question::CheckStorage(question)).await {
         Ok(_) => (Some(true), String::new()),
-        // Older agents do not know the question.
+        // Older agents do not support the request.
         Err(AgentRequestError::Problem { problem, .. }) if problem.reason == "Unsupported" => (None, problem.message),
         Err(AgentRequestError::Problem { problem, .. }) => {
             (Some(false), format!("{}: {}", problem.reason, problem.message))

@@ -1,4 +1,4 @@
-//! Join tokens, and the one command that uses each.
+//! Creates join tokens, each with the command that uses it.
 
 use axum::body::Body;
 use axum::extract::State;

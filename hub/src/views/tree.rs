@@ -105,7 +105,7 @@ pub(super) async fn list(
     }
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
     let (get, place, after) = (state.blocks.getter(), directory.clone(), query.after.filter(|name| !name.is_empty()));
-    // One more than asked for tells whether more follow.
+    // One extra entry shows whether there is another page.
     let mut found = reading(&state, move || list_tree(root, &place, after.as_deref(), limit + 1, &get)).await?;
     let more = found.len() > limit;
     found.truncate(limit);

@@ -21,7 +21,7 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// A new file for the digests of `files` files, replacing what is there.
+    /// A new file for the digests of `files` files, replacing any existing one.
     pub(crate) fn create(path: &Path, files: u64) -> Result<Self, BackupError> {
         let failed = |error| BackupError::file("create the digest file", path, error);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path).map_err(failed)?;

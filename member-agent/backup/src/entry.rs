@@ -1,11 +1,11 @@
-//! What a snapshot says of the dataset that it holds, and where it lies in the snapshot.
+//! A snapshot's metadata about its dataset, and the dataset's location in the snapshot.
 //!
 //! ```text
 //! /NAMESPACE/NAME/…                       the files
 //! /NAMESPACE/NAME.fluvial/dataset.json    the entry
 //! /NAMESPACE/NAME.fluvial/digests         BLAKE3 of every file, 32 bytes each, in path order
 //! ```
-//! A dataset's name holds no dot, so that the two never collide, and the entry sorts behind the files: it is written when
+//! A dataset's name contains no dot, so the two never collide, and the entry sorts after the files: it is written when
 //! they have been read. Deliberately absent: values of secrets.
 
 use std::path::PathBuf;

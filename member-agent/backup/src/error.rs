@@ -31,7 +31,7 @@ pub enum BackupError {
         /// Its format.
         version: u32,
     },
-    /// Somebody else holds a lock that excludes this work.
+    /// Another process holds a conflicting lock.
     #[error("repository {backend} is locked by {holder}")]
     Locked {
         /// The repository.
@@ -84,7 +84,7 @@ pub enum BackupError {
     /// The repository cannot be used or decoded for another reason.
     #[error("{op}: repository {backend}: {message}")]
     Repository {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The repository.
         backend: String,
@@ -94,7 +94,7 @@ pub enum BackupError {
     /// Local file I/O failed.
     #[error("{op}: {file}")]
     File {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The file.
         file: String,

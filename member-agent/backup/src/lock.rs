@@ -101,7 +101,7 @@ impl Cipher {
     fn open(&self, sealed: &[u8]) -> Option<Content> {
         let (nonce, sealed) = sealed.split_at_checked(16)?;
         let plain = self.0.decrypt(GenericArray::from_slice(nonce), sealed).ok()?;
-        // Format 2 marks what is compressed by its first byte.
+        // In format 2, the first byte marks compressed data.
         let plain = match plain.split_first() {
             Some((2, compressed)) => zstd::decode_all(compressed).ok()?,
             _ => plain,

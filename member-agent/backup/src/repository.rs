@@ -67,7 +67,7 @@ pub struct Retention {
 pub struct Snapshot {
     /// Its id, 64 hexadecimal digits.
     pub id: String,
-    /// When it was begun.
+    /// The start time.
     pub time: Timestamp,
     /// The dataset, if Fluvial wrote the snapshot.
     pub dataset: Option<Dataset>,
@@ -88,7 +88,7 @@ pub struct Snapshot {
 /// What a check found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// What is wrong; empty if nothing is.
+    /// The problems found, if any.
     pub problems: Vec<String>,
 }
 
@@ -101,7 +101,7 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Makes a repository; one that is there already is left as it is, if the password opens it. True if it was made.
+    /// Creates a repository, unless one exists that the password opens. Returns true if it was created.
     ///
     /// # Errors
     /// As [`Repository::open`].
@@ -290,7 +290,7 @@ impl Repository {
         let wrong = results.0.iter().filter(|(level, _)| format!("{level:?}") == "Error");
         let mut problems: Vec<String> = wrong.map(|(_, problem)| problem.to_string()).collect();
         match self.stop.take() {
-            // What is missing is a finding, not a failure of the check.
+            // Missing data is a finding, not a failure of the check.
             Some(BackupError::Transfer(TransferError::NotFound { path, .. })) => {
                 problems.push(format!("{path} is missing"))
             }

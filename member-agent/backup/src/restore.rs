@@ -38,7 +38,7 @@ pub struct Restore {
     pub dataset: Dataset,
     /// Files and directories to restore; everything if there are none.
     pub paths: Vec<RelativePath>,
-    /// The directory or prefix that is made.
+    /// The directory or prefix to create.
     pub target: Location,
     /// Maximum in-flight parts.
     pub streams: usize,

@@ -81,7 +81,7 @@ pub(crate) fn entry_of(
 pub(crate) struct Selection(pub(crate) Vec<RelativePath>);
 
 impl Selection {
-    /// Whether a path is chosen, or lies below one that is.
+    /// Whether a path is selected, or is below one that is.
     pub(crate) fn has(&self, path: &RelativePath) -> bool {
         self.0.is_empty() || self.0.iter().any(|chosen| path.strip_prefix(chosen).is_some())
     }
@@ -97,7 +97,7 @@ impl Selection {
     }
 }
 
-/// Every chosen node below a tree, directories before what is in them. One directory of each level is in memory.
+/// Every chosen node below a tree, directories before their contents. One directory of each level is in memory.
 pub(crate) struct Walk {
     repository: Arc<Indexed>,
     selection: Selection,

@@ -103,7 +103,7 @@ pub trait Filling: Send + Sync {
     /// handle is unusable, and the reader must reopen the file.
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError>;
 
-    /// Whether the whole file is there and verified.
+    /// Whether the whole file is cached and verified.
     fn is_complete(&self) -> bool;
 
     /// Lets the engine downcast to its own type.
@@ -203,7 +203,7 @@ pub enum EngineError {
     /// A file of the cache cannot be written, read or removed.
     #[error("{op} {file}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The file.
         file: String,
@@ -215,7 +215,7 @@ pub enum EngineError {
     /// or the source.
     #[error("{op}: the cache in {tier} cannot be written ({why})")]
     TierFailed {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The tier's directory.
         tier: String,
@@ -225,7 +225,7 @@ pub enum EngineError {
     /// The index cannot be used.
     #[error("{op}: cache index")]
     Index {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The cause.
         #[source]
@@ -234,7 +234,7 @@ pub enum EngineError {
     /// The engine or the program is ending.
     #[error("{op}: the engine is stopped")]
     Stopped {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
     },
 }

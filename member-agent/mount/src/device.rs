@@ -27,7 +27,7 @@ pub const FS_TYPE: &str = "fuse.fluvial";
 const MAX_INIT: usize = 64 << 10;
 /// Threads that answer the kernel.
 const THREADS: usize = 4;
-/// Readahead of the mount: what the kernel fetches before it is asked for.
+/// The mount's kernel readahead.
 const READ_AHEAD_KIB: u32 = 8192;
 /// Timeout for the session's INIT reply, which is normally immediate.
 const EXCHANGE_SECONDS: i64 = 10;
@@ -263,7 +263,7 @@ fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Lets the kernel read ahead further than it does by itself. Best effort: without it reads are slower, not wrong.
+/// Lets the kernel read ahead further than its default. Best effort: without it reads are slower, not wrong.
 pub fn raise_read_ahead(directory: &Path) {
     let raise = || {
         let Some(line) = mounted_at(directory)? else { return Err(io::ErrorKind::NotFound.into()) };

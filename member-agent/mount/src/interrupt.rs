@@ -4,9 +4,9 @@
 //! sees it, and the kernel sends none for the flush of a process that is already exiting. So the callers of slow requests are looked
 //! up in `/proc`, and those that were killed get `EINTR`.
 //!
-//! A caller that handles the signal lives to see the error, and FUSE cannot ask the kernel to restart a call. So only requests that
-//! can be repeated are ended for it, and never a page fault, whose failure is SIGBUS. A buffered read takes two answers: when its
-//! readahead fails, the kernel asks for the page again.
+//! A caller that handles the signal sees the error, and FUSE cannot ask the kernel to restart a call. So only requests
+//! that can be repeated are ended for it, and never a page fault, whose failure is SIGBUS. A buffered read takes two
+//! answers: when its readahead fails, the kernel asks for the page again.
 //!
 //! Invariants: a request is answered once; the work behind an interrupted request runs to its end; while an interrupted change runs,
 //! later requests for its inodes wait, as they would for the kernel's locks that the answer released.
@@ -72,7 +72,7 @@ struct InFlight {
     since: Instant,
     /// The inodes that it changes.
     changes: Vec<INodeNo>,
-    /// Whether the caller can make it again after `EINTR`.
+    /// Whether the caller can retry it after `EINTR`.
     repeatable: bool,
     /// Answers `EINTR`; `None` once that was done.
     interrupt: Option<Box<dyn FnOnce() + Send>>,

@@ -1,30 +1,30 @@
-//! ⑥ The mount: a version of a dataset as a read-only file system, at the speed of the disk below, or its homes as a
-//! writable one.
+//! ⑥ The mount: a version of a dataset as a read-only file system, at the speed of the underlying disk, or its homes as
+//! a writable one.
 //!
-//! A mount is a process of its own, so that neither an upgrade nor a crash of the agent takes files away from readers.
+//! Each mount is a separate process, so that an upgrade or crash of the agent does not disrupt readers.
 //! It knows the tree (manifest blocks on disk) and asks the agent, over a socket, for the contents of files:
 //!
 //! | module | side | what it holds |
 //! |---|---|---|
 //! | [`tree`] | mount | the tree of a version, by rank, through a bounded cache of blocks |
-//! | [`fs`] | mount | what the kernel asks: look-ups, listings, opens, reads; passthrough |
-//! | [`files`] | mount | where contents come from: the seam |
+//! | [`fs`] | mount | kernel requests: lookups, listings, opens, reads; passthrough |
+//! | [`files`] | mount | the interface to file contents |
 //! | `opens` | mount | which inodes are open and how, and files that may be opened again |
 //! | `passthrough` | mount | whether the kernel reads complete files directly |
 //! | `interrupt` | mount | ends the requests of callers that were killed or interrupted |
 //! | `siblings` | mount | which small files will be opened next |
 //! | [`device`] | mount | mounting, the handshake with the kernel, handing the device over |
-//! | `raw` | mount | the two calls that are not safe by their types |
+//! | `raw` | mount | the two `unsafe` calls |
 //! | [`process`] | mount | the process as a whole |
-//! | [`claim`] | both | which mounts have a process that lives |
+//! | [`claim`] | both | lock files: which mounts have a live process |
 //! | [`client`] | mount | asks the agent for contents |
-//! | [`wire`] | both | the messages between the two, and open files beside them |
+//! | [`wire`] | both | the messages between the two, with attached file descriptors |
 //! | [`serve`] | agent | answers from the engine |
-//! | [`mod@write`] | mount | writable mounts: the homes of record instead of a version |
+//! | [`mod@write`] | mount | writable mounts: the live sources instead of a version |
 //!
 //! Invariants: a file that is open keeps its version; kernel passthrough is used for complete, verified files only; no
-//! inode is read in both ways at a time.
-//! Deliberately absent: other engines' own mounts, deciding what is mounted where (the hub).
+//! inode uses passthrough and daemon reads at the same time. Deliberately absent: other engines' own mounts, deciding
+//! what is mounted where (the hub).
 
 pub mod claim;
 pub mod client;

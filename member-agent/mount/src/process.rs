@@ -74,7 +74,7 @@ pub enum ProcessError {
     /// A home cannot be written.
     #[error("open homes")]
     WriteTargets(#[source] spec::OpenError),
-    /// The mount cannot be made.
+    /// The mount cannot be created.
     #[error("mount {directory}")]
     Mount {
         /// Where.

@@ -109,7 +109,7 @@ pub struct SlotState {
 }
 
 impl Slot {
-    /// A mount that nobody serves yet.
+    /// A mount that no process serves yet.
     #[must_use]
     pub fn new(
         id: String,

@@ -65,7 +65,7 @@ impl Nodes {
 pub struct Versions(RwLock<Vec<(u32, Arc<Tree>)>>);
 
 impl Versions {
-    /// Adds a version, current from now on. A number that is there already is left alone.
+    /// Adds a version, current from now on. An existing number is left unchanged.
     pub fn add(&self, number: u32, tree: Arc<Tree>) {
         let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if !all.iter().any(|(known, _)| *known == number) {

@@ -21,7 +21,7 @@ use crate::error::Error;
 /// Changed on a pending claim. After a write conflict Kubernetes' volume controller waits for a change, or for 15 s.
 const BIND_ATTEMPT: &str = "fluvial.io/bind-attempt";
 
-/// The dataset that a volume handle names. A view's handle goes on with `#` and its own name.
+/// The dataset that a volume handle names. A view's handle continues with `#` and its own name.
 fn dataset_of(handle: &str) -> &str {
     handle.split_once('#').map_or(handle, |(dataset, _)| dataset)
 }

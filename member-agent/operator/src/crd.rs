@@ -42,7 +42,7 @@ pub fn kinds() -> impl Iterator<Item = &'static Kind> {
     KINDS.iter().filter(|kind| kind.info.group == DATA_GROUP || kind.info.kind == NodeCacheRuntime::INFO.kind)
 }
 
-/// The kinds of the hub alone. Earlier releases defined most of them in clusters too.
+/// The hub-only kinds. Earlier releases defined most of them in clusters too.
 pub fn hub_kinds() -> impl Iterator<Item = &'static Kind> {
     KINDS.iter().filter(|kind| kind.info.group == FLUVIAL_GROUP && kind.info.kind != NodeCacheRuntime::INFO.kind)
 }

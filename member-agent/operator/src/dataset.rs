@@ -18,7 +18,7 @@ use crate::engine_choice::Choice;
 
 /// The operator's field manager and managed-by label value.
 pub const MANAGER: &str = "fluvial";
-/// The label of everything that the operator makes.
+/// The label of everything that the operator creates.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The label of a Dataset that the hub placed in the cluster.
 pub const FROM_HUB: &str = "fluvial.io/from-hub";

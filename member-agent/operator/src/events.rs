@@ -18,7 +18,7 @@ use crate::error::Error;
 /// Longer messages are cut; the status has all of it.
 const MESSAGE_CHARS: usize = 1000;
 
-/// What an event says of a status.
+/// The event that describes a status.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Summary<'a> {
     phase: &'a str,

@@ -1,4 +1,4 @@
-//! ⑤ The agent's part inside of a Kubernetes cluster.
+//! ⑤ The agent's Kubernetes controllers.
 //!
 //! [`crd`] generates the CRDs. [`run`] starts the controllers, which reach the agent through [`agent`] and the API server
 //! through a [`client()`] with timeouts; `follow` has their informers.

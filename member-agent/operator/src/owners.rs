@@ -1,7 +1,7 @@
 //! ⑤ Runtimes and operations belong to their Dataset, so that Kubernetes deletes them with it.
 //!
-//! Invariants: what belongs to an earlier Dataset of the same name never serves the present one; a runtime that serves nothing says
-//! why.
+//! Invariants: an object of an earlier Dataset with the same name never serves the current one; an unused runtime
+//! reports the reason.
 
 use std::sync::Arc;
 
@@ -38,12 +38,12 @@ pub(crate) async fn set_owner(
 impl Context {
     /// Makes the Dataset of this name own a user's object in its namespace. A failure is reported, and stops nothing.
     pub(crate) async fn adopt(&self, kind: &ApiResource, object: &DynamicObject, dataset: &str) {
-        // Somebody else manages the life of an object that has an owner or comes from the hub.
+        // An object that has an owner or comes from the hub has its lifecycle managed elsewhere.
         if !object.owner_references().is_empty() || object.labels().contains_key(FROM_HUB) {
             return;
         }
         let dataset = self.datasets.get(&reference(&self.kind, &object.namespace().unwrap_or_default(), dataset));
-        // A Dataset of the hub comes and goes with its Placement, which must not delete what users made.
+        // A hub Dataset is created and deleted with its Placement, which must not delete users' objects.
         let dataset =
             dataset.filter(|it| it.metadata.deletion_timestamp.is_none() && !it.labels().contains_key(FROM_HUB));
         let Some(dataset) = dataset else { return };

@@ -148,7 +148,7 @@ impl Context {
         Ok(POLL_INTERVAL)
     }
 
-    /// The claim by which pods read a dataset, once it is there.
+    /// The claim by which pods read a dataset, once it exists.
     fn claim_of(&self, process: &DataProcess, namespace: &str, dataset: &str) -> Option<String> {
         let named = (namespace.to_owned(), dataset.to_owned());
         // A process from the hub refers to the dataset by its hub name.
@@ -165,7 +165,7 @@ impl Context {
     }
 }
 
-/// Why a process cannot be run in a cluster, whatever happens.
+/// Why a process can never run in a cluster.
 fn refusal(process: &DataProcess) -> Option<(&'static str, String)> {
     let mut errors = FieldErrors::default();
     process.validate(None, &mut errors);

@@ -1,8 +1,8 @@
-//! ⑤ Datasets that are others of the cluster: `dataset://NAMESPACE/NAME` as the only mount shows what that one holds, from the
+//! ⑤ Dataset references: `dataset://NAMESPACE/NAME` as the only mount shows that Dataset's contents, from the
 //! same cache.
 //!
-//! Invariants: another namespace is shown nothing that the other Dataset does not share with it ([`SHARED_WITH`]); what is
-//! no longer shared is taken from new pods at once. The hub does not hear of such Datasets.
+//! Invariants: another namespace sees a Dataset only if it is shared with it ([`SHARED_WITH`]); unsharing takes effect
+//! for new pods at once. Such Datasets are not registered with the hub.
 
 use std::time::Duration;
 

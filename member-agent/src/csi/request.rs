@@ -9,7 +9,7 @@ pub(super) fn required<'a>(field: &str, value: &'a str) -> Result<&'a str, Statu
     if value.is_empty() { Err(Status::invalid_argument(format!("{field} is missing"))) } else { Ok(value) }
 }
 
-/// The dataset that a volume is; nothing if its id is none of ours. What follows a `#` tells volumes of one dataset apart.
+/// A volume's dataset; `None` if the id is not ours. A suffix after `#` distinguishes volumes of one dataset.
 pub(crate) fn dataset(volume: &str) -> Option<(&str, &str)> {
     let volume = volume.split_once('#').map_or(volume, |(dataset, _)| dataset);
     volume.split_once('/').filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains('/'))

@@ -1,7 +1,7 @@
 //! Reconciles one dataset's engine on this node: render, install, start, probe, report.
 //!
 //! Invariants: a component restarts only if it died or its revision changed; a configuration that cannot be rendered
-//! leaves what runs alone; no report contains a secret.
+//! does not affect running components; no report contains a secret.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -58,7 +58,7 @@ pub(crate) struct Endpoint {
     sources: Sources,
 }
 
-/// The hash of the token: the time it takes to compare hashes tells nothing about it.
+/// The hash of the token: comparing hashes leaks nothing through timing.
 async fn token(file: &Path) -> Result<BlockHash, Error> {
     let failed = |error| Error::Token(file.to_owned(), error);
     match tokio::fs::read_to_string(file).await.map_err(failed)?.trim() {

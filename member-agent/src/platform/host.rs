@@ -20,7 +20,7 @@ pub struct TierConfig {
     pub medium: String,
     /// Its directory; a MEM tier's is on a memory file system.
     pub dir: PathBuf,
-    /// Most bytes in it; if not given, half of what is free there or used by the tier itself, at most 20 GiB.
+    /// Its capacity in bytes; by default half of the space that is free or used by the tier itself, at most 20 GiB.
     pub quota_bytes: Option<u64>,
     /// Eviction watermarks.
     pub watermarks: Watermarks,

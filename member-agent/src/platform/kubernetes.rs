@@ -54,7 +54,7 @@ use crate::workers::{Unmet, Workers};
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// TTL of cached Secret values, which every node of the cluster needs.
 const SECRET_TTL: Duration = Duration::from_secs(10);
-/// How long it is remembered that an object of the cluster opens a place with its secrets.
+/// How long to cache that an object of the cluster uses its secrets for a location.
 const ALLOWED: Duration = Duration::from_secs(20);
 /// Poll interval for cleanup while the cluster leaves the fleet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -140,7 +140,7 @@ enum User {
 /// Recent answers of the API server, and when each came.
 #[derive(Default)]
 struct SecretCache {
-    /// By namespace, user and place; a place includes the names of its secrets.
+    /// By namespace, user and location; a location includes the names of its secrets.
     allowed: HashMap<(String, User, Endpoint), Instant>,
     /// Engines that mount their own sources, without their topology.
     engines: HashMap<EngineWork, Instant>,
@@ -370,7 +370,7 @@ impl Kubernetes {
         Ok(all.items.iter().filter_map(read).collect())
     }
 
-    /// Checks that an object of the namespace opens this place with the Secret `name`.
+    /// Checks that an object of the namespace opens this location with the Secret `name`.
     async fn authorize(&self, namespace: &str, is_for: User, endpoint: &Endpoint, name: &str) -> Result<(), Problem> {
         let asked = (namespace.to_owned(), is_for, endpoint.clone());
         if self.remembered().allowed.get(&asked).is_some_and(|at| at.elapsed() < ALLOWED) {

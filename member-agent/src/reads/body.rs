@@ -1,7 +1,8 @@
 //! Streams a range of a file, reading ahead in parallel.
 //!
-//! All streams share one budget. A stream that gets none of it goes on in small chunks, so stalled clients slow others
-//! down but cannot stop them. The last chunk of a whole file is sent only if the contents match the version's digest.
+//! All streams share one budget. A stream that gets none of it continues in small chunks, so stalled clients slow
+//! others down but cannot stop them. The last chunk of a whole file is sent only if the contents match the version's
+//! digest.
 
 use std::collections::VecDeque;
 use std::ops::Range;

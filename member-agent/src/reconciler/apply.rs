@@ -1,4 +1,4 @@
-//! Carries out the plan: one task for each piece of work, told to stop by a token, joined when it ends.
+//! Carries out the plan: one task per assignment, cancelled by a token and joined when it ends.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -130,7 +130,7 @@ impl Relays {
         self.serving.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves the sources of a migration to the agent of the cluster `peer`, until what is returned is dropped.
+    /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.
     #[must_use]
     pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn StorageBackend>>) -> Served {
         let serving = Arc::new(Serving { peer: peer.to_owned(), sources, over: CancellationToken::new() });

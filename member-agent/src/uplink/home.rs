@@ -36,7 +36,7 @@ async fn ask(uplink: &Uplink, question: &HubRequest) -> Result<Answer, Status> {
     for hub in &uplink.agent.hubs {
         match tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(ask_hub(uplink, hub, question))).await {
             Ok(Ok(answer)) => return Ok(answer),
-            // A refusal says more than another hub's absence.
+            // A refusal is more informative than another hub being unreachable.
             _ if matches!(last.code(), Code::Unauthenticated | Code::PermissionDenied) => {}
             Ok(Err(status)) => last = status,
             Err(_) => last = Status::deadline_exceeded(format!("hub {hub} did not answer within {RESPONSE_TIMEOUT:?}")),

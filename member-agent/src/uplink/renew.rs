@@ -1,4 +1,5 @@
-//! A new certificate before the old one ends, or in the grace period after: same key, same identity, put in force at once.
+//! Renews the certificate before it expires, or in the grace period after. The key and identity stay the same, and the
+//! new certificate is used at once.
 
 use std::time::Duration;
 

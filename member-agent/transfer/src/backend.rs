@@ -48,12 +48,12 @@ pub trait StorageBackend: Send + Sync + 'static {
         skipped::Skipped::default()
     }
 
-    /// The mode of a directory or of the place itself, if the place records one.
+    /// The mode of a directory or of the root, if the backend records one.
     async fn directory_mode(&self, _path: &RelativePath) -> Result<Option<u32>, TransferError> {
         Ok(None)
     }
 
-    /// Gives a new directory its mode. Where a place records none, only the manifest has it.
+    /// Sets a new directory's mode. If the backend records none, only the manifest has it.
     async fn set_directory_mode(&self, _path: &RelativePath, _mode: u32) -> Result<(), TransferError> {
         Ok(())
     }
@@ -134,7 +134,8 @@ pub trait StorageBackend: Send + Sync + 'static {
     /// Whether an upload that was started can still be continued.
     async fn can_continue(&self, path: &RelativePath, upload: &str) -> Result<bool, TransferError>;
 
-    /// Writes one part and returns its receipt. Parts may come in any order and again, but for [`PartLimits::in_order`].
+    /// Writes one part and returns its receipt. Parts may be repeated and in any order, except with
+    /// [`PartLimits::in_order`].
     async fn put_part(
         &self,
         path: &RelativePath,

@@ -23,7 +23,7 @@ impl BlockStore {
     /// Opens the store, making its directory.
     ///
     /// # Errors
-    /// When the directory cannot be made.
+    /// When the directory cannot be created.
     pub fn open(directory: impl Into<PathBuf>) -> Result<Self, TransferError> {
         let directory = directory.into();
         fs::create_dir_all(&directory).map_err(|source| failed("open", &directory, source))?;
@@ -41,13 +41,13 @@ impl BlockStore {
         self.directory.join(&text[..2]).join(&text[2..])
     }
 
-    /// Whether the block is there (its bytes are checked when they are read).
+    /// Whether the block exists (its bytes are checked when they are read).
     #[must_use]
     pub fn has(&self, hash: &BlockHash) -> bool {
         self.file(hash).is_file()
     }
 
-    /// The block; `None` when it is not there.
+    /// The block; `None` if it is missing.
     ///
     /// # Errors
     /// When it cannot be read or is damaged.

@@ -26,7 +26,7 @@ pub enum TransferError {
     /// The directory, prefix or object does not exist.
     #[error("{op} {backend}: {} does not exist", subject(path))]
     NotFound {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -36,7 +36,7 @@ pub enum TransferError {
     /// The bucket does not exist.
     #[error("{op}: bucket {bucket:?} does not exist at {endpoint}")]
     NoSuchBucket {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The bucket.
         bucket: String,
@@ -46,7 +46,7 @@ pub enum TransferError {
     /// The backend rejected the credentials.
     #[error("{op} {backend}: the credentials were refused ({code})")]
     CredentialsRefused {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -56,7 +56,7 @@ pub enum TransferError {
     /// The caller is authenticated but not authorized.
     #[error("{op} {backend}: access to {path:?} is denied")]
     Denied {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -66,7 +66,7 @@ pub enum TransferError {
     /// The store refuses for a known reason other than its access policy.
     #[error("{op} {backend}: the store refused {path:?} ({code}): {advice}")]
     Refused {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -80,7 +80,7 @@ pub enum TransferError {
     /// The backend is read-only.
     #[error("{op} {backend}: it is read-only (at {path:?})")]
     ReadOnly {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -90,7 +90,7 @@ pub enum TransferError {
     /// The backend is full.
     #[error("{op} {backend}: no space left (at {path:?})")]
     NoSpace {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -100,7 +100,7 @@ pub enum TransferError {
     /// The server cannot be reached, or kept failing until the retries ended.
     #[error("{op} {backend}: the server cannot be reached or does not answer ({why})")]
     Unreachable {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -110,7 +110,7 @@ pub enum TransferError {
     /// The server's checksum showed that the data was corrupted in transit.
     #[error("{op} {backend}: {path:?} arrived damaged ({code})")]
     Damaged {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -122,7 +122,7 @@ pub enum TransferError {
     /// Any other error response.
     #[error("{op} {backend}: the server returned {status} {code} for {path:?}")]
     Server {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -136,7 +136,7 @@ pub enum TransferError {
     /// Any other file system error.
     #[error("{op} {backend}: {path:?}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The storage backend.
         backend: String,
@@ -176,13 +176,13 @@ pub enum TransferError {
         /// Some of the paths that changed in the last round.
         paths: Vec<RelativePath>,
     },
-    /// The source is not what its manifest says.
+    /// The source does not match its manifest.
     #[error("copy: the source differs from its manifest at {}", shown(paths))]
     SourceDiffers {
         /// Some of the paths that differ.
         paths: Vec<RelativePath>,
     },
-    /// What was read back from the target is not what was read from the source.
+    /// The data read back from the target differs from the source's.
     #[error("verify {backend}: the contents of {path:?} differ from the copied data")]
     DigestMismatch {
         /// The target.
@@ -190,12 +190,12 @@ pub enum TransferError {
         /// The file.
         path: String,
     },
-    /// The target holds something else than what was copied.
+    /// The target's contents differ from what was copied.
     #[error("verify {backend}: {}", mismatch(missing, extra, different))]
     TargetMismatch {
         /// The target.
         backend: String,
-        /// Some of the paths that are not there.
+        /// Some of the missing paths.
         missing: Vec<RelativePath>,
         /// Some of the paths that should not be there.
         extra: Vec<RelativePath>,
@@ -229,19 +229,19 @@ pub enum TransferError {
     /// A parameter that cannot be used.
     #[error("copy: {what}")]
     BadJob {
-        /// What is wrong and what would be right.
+        /// The problem and the expected value.
         what: String,
     },
     /// The work was cancelled; it can be continued or discarded.
     #[error("{op}: cancelled")]
     Cancelled {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
     },
     /// The journal or a listing could not be used.
     #[error("{op}: journal {file}")]
     Journal {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The file.
         file: String,
@@ -252,7 +252,7 @@ pub enum TransferError {
     /// A block could not be stored or is damaged.
     #[error("{op}: block store {file}")]
     Blocks {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The file.
         file: String,
@@ -263,7 +263,7 @@ pub enum TransferError {
     /// The manifest could not be read.
     #[error("{op}: read manifest")]
     Manifest {
-        /// What was being done.
+        /// The operation that failed.
         op: &'static str,
         /// The cause.
         #[source]

@@ -63,15 +63,15 @@ pub struct Listed {
 pub struct Listing {
     file: PathBuf,
     connection: Arc<Mutex<Connection>>,
-    /// What was left out while it was made.
+    /// The entries skipped while listing.
     pub(crate) skipped: SkipLog,
 }
 
 impl Listing {
-    /// A new, empty listing in `file`, replacing what is there.
+    /// A new, empty listing in `file`, replacing any existing one.
     ///
     /// # Errors
-    /// When the file cannot be made.
+    /// When the file cannot be created.
     pub fn create(file: &Path) -> Result<Self, TransferError> {
         match std::fs::remove_file(file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -98,7 +98,7 @@ impl Listing {
         Ok(listing)
     }
 
-    /// A listing that was made before.
+    /// Opens an existing listing.
     ///
     /// # Errors
     /// When the file cannot be opened.

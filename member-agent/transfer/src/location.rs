@@ -30,7 +30,7 @@ pub struct Location {
 
 impl fmt::Debug for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Options too can hold a key that somebody put into the wrong map: only their names are shown.
+        // Options can also hold a secret by mistake: only their names are shown.
         f.debug_struct("Location")
             .field("uri", &self.shown())
             .field("options", &self.options.keys().collect::<Vec<_>>())

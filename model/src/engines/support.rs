@@ -14,7 +14,7 @@ pub struct Mismatch {
     pub is_fatal: bool,
 }
 
-/// Says what follows when a dataset's engine is not used, for the reason `why`.
+/// Describes the consequence when a dataset's engine is not used, for the reason `why`.
 #[must_use]
 pub fn fallback(dataset: &Dataset, why: &str) -> String {
     if dataset.spec.mounts.is_empty() {

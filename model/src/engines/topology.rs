@@ -1,6 +1,6 @@
 //! ⑤ Which nodes run an engine's components.
 //!
-//! Invariant: a worker stays one while it is eligible, because moving it loses its cache.
+//! Invariant: a node stays a worker while it is eligible, because moving it loses its cache.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! ① Cluster: a registered member. Made when its agent joins, or before, by a user.
+//! ① Cluster: a registered member. Created when its agent joins, or earlier by a user.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! ① What the runtimes have in common: images, tiers, users, pods' labels, the status of masters, workers and FUSE pods.
 //!
-//! A runtime says how a cluster's engine serves the dataset of the same name. Everything of it but its name may be left out.
+//! A runtime says how a cluster's engine serves the dataset of the same name. Every field except its name is optional.
 
 use std::collections::BTreeMap;
 

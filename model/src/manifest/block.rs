@@ -1,4 +1,4 @@
-//! The blocks of a manifest: their canonical bytes and their decoding from hostile ones.
+//! The blocks of a manifest: their canonical encoding, and decoding of untrusted input.
 //!
 //! ```text
 //! block   = version(1) kind

@@ -27,7 +27,7 @@ pub enum BuildError<E: std::error::Error + 'static> {
         /// The entry.
         path: RelativePath,
     },
-    /// Something lies below a file or a link.
+    /// An entry is below a file or a link.
     #[error("build manifest: {path:?} lies below something that is not a directory")]
     NotADirectory {
         /// The entry.
@@ -61,7 +61,7 @@ pub struct Built {
     pub totals: Totals,
 }
 
-/// Builds a tree from entries in path order ([`RelativePath`]'s order). Parents that are not given are made.
+/// Builds a tree from entries in path order ([`RelativePath`]'s order). Missing parents are created.
 pub struct TreeBuilder<S> {
     sink: S,
     /// The open directories, the root first.
@@ -261,7 +261,7 @@ where
         self.add_child(depth, index + 1, IndexEntry { first: level.first, block })
     }
 
-    /// Closes what is open of a directory and returns its topmost block.
+    /// Closes a directory's open blocks and returns its topmost block.
     fn seal(&mut self, depth: usize) -> Result<BlockRef, BuildError<E>> {
         let open = &self.open[depth];
         if open.indexes.is_empty() {

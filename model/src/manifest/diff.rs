@@ -21,7 +21,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// The difference as a user means it: a digest that only one side knows is no change. `None` if nothing else differs.
+    /// The user-visible difference: a digest on only one side is not a change. `None` if nothing else differs.
     #[must_use]
     pub fn ignoring_unknown_digests(mut self) -> Option<Self> {
         if let Change::Changed { before: Entry::File(before), after: Entry::File(after), what } = &mut self.change

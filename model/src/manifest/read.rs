@@ -13,7 +13,7 @@ use super::path::{MAX_DEPTH, PathError, RelativePath};
 /// Why a tree could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// A block is not there.
+    /// A block is missing.
     #[error("read manifest: block {block} is missing")]
     Missing {
         /// The block.
@@ -194,7 +194,7 @@ pub fn totals<G: Fn(&BlockHash) -> Option<Bytes>>(root: Root, get: &G) -> Result
     load(get, &root.block()).map(|node| node.totals())
 }
 
-/// What is at `path`; the root itself is a directory. `None` when nothing is there.
+/// The entry at `path`, if any; the root itself is a directory.
 ///
 /// # Errors
 /// When a block on the way is missing or not valid.
@@ -247,7 +247,7 @@ pub fn list<G: Fn(&BlockHash) -> Option<Bytes>>(
     Ok(listed)
 }
 
-/// Every entry of a tree in path order, directories before what is in them.
+/// Every entry of a tree in path order, directories before their contents.
 pub fn walk<G: Fn(&BlockHash) -> Option<Bytes>>(root: Root, get: G) -> Walk<G> {
     Walk { get, open: vec![(RelativePath::root(), Cursor::new(root.block(), Totals::default()))], failed: false }
 }

@@ -10,7 +10,7 @@ use fluvial_model::kinds::Mount;
 /// The mounts of one dataset.
 ///
 /// # Errors
-/// If a local folder is not there, or a text is empty.
+/// If a local folder does not exist, or an argument is empty.
 pub(super) fn read(texts: &[String]) -> Result<Vec<Mount>> {
     let mut mounts = texts.iter().map(|text| mount(text)).collect::<Result<Vec<Mount>>>()?;
     if let [one] = mounts.as_mut_slice() {

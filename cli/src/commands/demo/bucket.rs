@@ -68,7 +68,7 @@ struct Upload {
 }
 
 impl Bucket {
-    /// An empty bucket in a folder of its own, which is made.
+    /// Creates an empty bucket in its own directory.
     pub(super) fn new(root: &Path, name: &str) -> std::io::Result<Self> {
         let (objects, incoming) = (root.join(name), root.join(".incoming"));
         std::fs::create_dir_all(&objects)?;

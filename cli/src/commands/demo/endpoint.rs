@@ -30,7 +30,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Serves `root`, which it makes, with one bucket.
+    /// Creates `root` and serves it as one bucket.
     pub(super) async fn start(root: &Path, bucket: &str) -> Result<Self> {
         let bucket = Bucket::new(root, bucket).with_context(|| format!("making {}", root.display()))?;
         let (access_key, secret_key) = (random_text(), random_text());

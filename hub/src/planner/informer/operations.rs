@@ -1,4 +1,4 @@
-//! The operations in the informer cache: all kinds in one table, so that code which treats them alike names none of them.
+//! The operations in the informer cache: all kinds in one table, so that generic code need not name any kind.
 
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap};

@@ -25,7 +25,7 @@ use crate::status::ApiError;
 
 /// The label that names the flow an operation is a step of.
 const STEP_OF: &str = "fluvial.io/step-of";
-/// For this many seconds after a flow's creation, what its steps name may still be on its way from the same manifest.
+/// For this many seconds after a flow's creation, objects that its steps name may still arrive from the same manifest.
 const REFERENCE_GRACE_SECONDS: i64 = 10;
 
 /// Why a step's operation cannot be created.

@@ -71,7 +71,7 @@ fn caches(context: &PlannerContext, informer: &InformerCache, dataset: &Dataset)
     locations.collect()
 }
 
-/// What a mount of a process is called: no other object has the name.
+/// The unique name of a process's mount.
 fn mount_name(operation: &DataProcess, number: usize) -> String {
     let name = format!("process-{}", operation.metadata.uid);
     if number == 0 { name } else { format!("{name}-{number}") }

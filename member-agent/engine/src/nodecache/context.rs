@@ -22,7 +22,7 @@ pub(super) struct FetchContext {
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     pub(super) asked: Arc<Semaphore>,
     pub(super) proofs: Proofs,
-    /// The sources of what was prepared since the start, by uid.
+    /// The sources of the datasets prepared since startup, by uid.
     pub(super) mounts: Mutex<HashMap<String, Arc<Vec<OpenMount>>>>,
     /// Bytes fetched from sources and from peers.
     pub(super) source_bytes: AtomicU64,
@@ -34,7 +34,7 @@ impl FetchContext {
         self.mounts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether other nodes may ask for what is fetched.
+    /// Whether other nodes may request fetched data.
     pub(super) fn is_shared(&self) -> bool {
         self.peers.as_ref().is_some_and(|peers| peers.any())
     }

@@ -1,4 +1,4 @@
-//! Fetching what is missing: list the sources where digests are not known, then read files in parallel, verify, keep.
+//! Fetches missing files: list the sources where digests are not known, then read files in parallel, verify, keep.
 
 use std::sync::Arc;
 

@@ -122,7 +122,7 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// Whether a part is there.
+    /// Whether a part is present.
     pub(super) fn has(&self, part: usize) -> bool {
         self.parts.get(part / 8).is_some_and(|bits| bits & (1 << (part % 8)) != 0)
     }

@@ -26,7 +26,7 @@ impl Provenance {
     }
 }
 
-/// BLAKE3 of what is in the file now.
+/// BLAKE3 of the file's current contents.
 pub(super) fn digest_of(file: &File, bytes: u64) -> std::io::Result<Digest> {
     let mut hasher = blake3::Hasher::new();
     let mut buffer = vec![0; 1 << 20];

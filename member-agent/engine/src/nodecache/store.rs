@@ -93,7 +93,7 @@ fn failed(op: &'static str, file: &Path) -> impl FnOnce(io::Error) -> EngineErro
     move |source| EngineError::Io { op, file, source }
 }
 
-/// Seconds since the epoch, to tell what was opened last.
+/// Seconds since the epoch, for last-open times.
 pub(super) fn now() -> i64 {
     let elapsed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)

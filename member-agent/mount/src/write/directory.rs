@@ -49,13 +49,13 @@ impl Directory {
         Self { is_engine: true, hidden, ..self }
     }
 
-    /// Opens what is at a path.
+    /// Opens the entry at a path.
     fn at(&self, path: &RelativePath, flags: OFlag) -> io::Result<OwnedFd> {
         let name = if path.is_root() { "." } else { path.as_str() };
         below(&self.root, name, flags, 0)
     }
 
-    /// The directory that a path lies in, and its name there.
+    /// A path's parent directory and file name.
     fn parent<'p>(&self, path: &'p RelativePath) -> io::Result<(OwnedFd, &'p str)> {
         let (parent, name) = split(path)?;
         if self.hidden.as_deref() == Some(name) {

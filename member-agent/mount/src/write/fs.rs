@@ -61,7 +61,7 @@ macro_rules! respond {
     };
 }
 
-/// Answers with an entry that was found or made.
+/// Answers with an entry that was found or created.
 fn respond_entry(shared: &Shared, reply: &Pending<ReplyEntry>, entry: io::Result<FileAttr>) {
     let forget = |attr: FileAttr| shared.nodes().forget(attr.ino.0, 1);
     respond!(reply, entry, |attr: FileAttr| reply.entry(&TTL, &attr, shared.generation), forget);

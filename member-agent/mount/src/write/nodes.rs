@@ -168,7 +168,7 @@ impl Nodes {
         }
     }
 
-    /// An entry was renamed, in place of whatever was there.
+    /// Records a rename, which replaces any entry at the destination.
     pub fn renamed(&mut self, parent: u64, name: &str, new_parent: u64, new_name: &str) {
         let (from, to) = ((parent, Arc::<str>::from(name)), (new_parent, Arc::<str>::from(new_name)));
         if from == to {

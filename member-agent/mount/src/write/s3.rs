@@ -191,7 +191,7 @@ impl S3Target {
         }
     }
 
-    /// Removes what is at a path at the home.
+    /// Removes the entry at a path from the home.
     fn remove(&self, path: &RelativePath) -> io::Result<()> {
         self.keep_parent(path)?;
         self.context.seen.remove(path);
@@ -279,7 +279,7 @@ impl WritableBackend for S3Target {
                 self.context.seen.insert(found.path.clone(), (here, found));
             }
         }
-        // Files that were made and are not closed yet.
+        // New files that are not closed yet.
         for (open, staged) in self.table().iter() {
             let new = staged.upgrade().is_some_and(|staged| !staged.exists_in_store());
             if new && let Some(name) = open.name().filter(|_| open.parent().as_ref() == Some(path)) {

@@ -53,7 +53,7 @@ impl fmt::Debug for WriteTargetSpec {
 /// Where files are staged, and how much at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagingSpec {
-    /// A directory of this mount alone.
+    /// A directory used only by this mount.
     pub directory: PathBuf,
     /// The staging limit in bytes.
     pub most_bytes: u64,

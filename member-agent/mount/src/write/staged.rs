@@ -353,7 +353,7 @@ impl Staged {
         self.upload(&mut content, &path)
     }
 
-    /// Uploads the file to its path; what is not staged of it comes from the version that it is based on, at `from`.
+    /// Uploads the file to its path; unstaged ranges come from its base version, at `from`.
     fn upload(&self, content: &mut Content, from: &RelativePath) -> io::Result<()> {
         let (backend, entry, path) = (&self.context.backend, content.entry(), content.path.clone());
         let unchanged = !content.dirty && content.base.is_some() && content.size <= MAX_SERVER_SIDE_COPY_BYTES;

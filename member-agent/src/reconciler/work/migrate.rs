@@ -136,7 +136,7 @@ impl WorkContext {
 
     pub(super) async fn remove(&self, work: &RemoveWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets)?;
-        // Whatever is in the way, the copy must not stay for good; the dataset shows the problem meanwhile.
+        // Retry every error, since the copy must eventually be removed; the dataset shows the problem meanwhile.
         fluvial_transfer::remove_tree(&target).await.map_err(|error| match WorkError::from(error) {
             WorkError::Problem(problem) => WorkError::Problem(Problem { retrying: true, ..problem }),
             cancelled => cancelled,

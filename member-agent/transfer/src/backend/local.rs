@@ -54,7 +54,7 @@ impl LocalBackend {
         self
     }
 
-    /// A directory that is made by a copy.
+    /// A directory that is created by a copy.
     ///
     /// # Errors
     /// When the directory has no name of its own, as `/`.

@@ -66,7 +66,7 @@ pub(crate) struct Objects {
 
 /// A multipart upload.
 struct Upload {
-    /// Holds the last part until the next one comes: one part of memory beside what the copy counts.
+    /// Holds the last part until the next one comes: one part of memory beyond the copy's budget.
     writer: Writer,
     /// Bytes accepted so far. `None` after a failed part, which may have been partly sent.
     taken: Option<u64>,
@@ -134,7 +134,7 @@ impl Objects {
         Ok(self.page(&mut self.lister().await?, 1).await?.is_empty())
     }
 
-    /// What a listed blob is; `None` for the place itself, and for a blob that is skipped or has vanished.
+    /// The entry for a listed blob; `None` for the root, and for a blob that is skipped or has vanished.
     async fn found(&self, detail: Detail, entry: &opendal::Entry) -> Result<Option<Found>, TransferError> {
         let key = entry.path();
         let below = key.strip_prefix(&self.prefix).unwrap_or(key);

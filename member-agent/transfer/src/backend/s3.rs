@@ -1,13 +1,14 @@
-//! A prefix of a bucket of S3 or anything that speaks like it.
+//! A bucket prefix in S3 or an S3-compatible store.
 //!
 //! A file is an object; its mode and time are user metadata (`mtime` as decimal seconds, as other tools write it). An
-//! empty directory, or one of another mode than 755, is a zero-byte object `dir/`;
+//! empty directory, or one whose mode is not 755, is a zero-byte object `dir/`;
 //! a link is a small object that holds its target and is marked in its
-//! metadata. An object appears when it is complete. Objects of other tools are files of mode 644 and their upload time.
+//! metadata. An object appears when it is complete. Objects written by other tools get mode 644 and their upload time.
 //!
-//! Uploads carry a checksum (`checksum.rs`, `docs/decisions/0009`). Whether a store compares it is found out, not assumed.
+//! Uploads carry a checksum (`checksum.rs`, `docs/decisions/0009`). Whether a store verifies it is detected, not
+//! assumed.
 //!
-//! Why not the store library that other schemes will use: `docs/decisions/0004-resumable-multipart.md`.
+//! Why this backend does not use OpenDAL: `docs/decisions/0004-resumable-multipart.md`.
 
 mod checksum;
 mod client;
@@ -188,12 +189,12 @@ impl S3Backend {
         self.client.put(&key, path.as_str(), &headers, Bytes::new()).await.map(drop)
     }
 
-    /// The prefix of what is in a directory, which is also the key of its marker.
+    /// The key prefix of a directory's contents, which is also the key of its marker.
     fn below(&self, directory: &RelativePath) -> String {
         if directory.is_root() { self.prefix.clone() } else { format!("{}/", self.key(directory)) }
     }
 
-    /// ETag and checksum of an upload that the store no longer knows, if a try whose answer was lost has completed it.
+    /// ETag and checksum of an upload that no longer exists, if an attempt whose response was lost completed it.
     async fn already_completed(
         &self,
         path: &RelativePath,

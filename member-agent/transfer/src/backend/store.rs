@@ -54,7 +54,7 @@ impl Store {
         if !path.is_empty() {
             RelativePath::parse(path).map_err(|error| bad(error.to_string()))?;
         }
-        // The root stays `/`: OpenDAL makes a root that is not there, and sources are never written to.
+        // The root stays `/`: OpenDAL creates a missing root, and sources are never written to.
         let open = |endpoint: &str| {
             let mut builder = services::Webhdfs::default().root("/").endpoint(endpoint.trim());
             if let Some(user) = location.option("user_name") {
@@ -109,7 +109,7 @@ impl Store {
         self.request(op, path, REQUEST_LIMIT, |node| node.stat(key)).await
     }
 
-    /// Sends what one directory holds; returns the directories among it.
+    /// Sends one directory's entries and returns its subdirectories.
     async fn list_one(
         &self,
         directory: &str,

@@ -12,7 +12,7 @@ pub struct Tag(pub String);
 /// The result of writing a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Written {
-    /// The version that is there now.
+    /// The current version.
     pub tag: Tag,
     /// Whether the backend confirmed the upload's checksum and is known to reject mismatches, which makes a read-back
     /// unnecessary.

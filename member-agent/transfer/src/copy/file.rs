@@ -343,7 +343,7 @@ impl Shared {
         self.done(row, Entry::File(File { digest: Some(digest), ..*file }), tag).await
     }
 
-    /// Whether what was written need not be read back.
+    /// Whether the read-back of written data can be skipped.
     fn trusts(&self, checked: bool) -> bool {
         checked && self.verify == Verify::Checksum
     }

@@ -1,4 +1,4 @@
-//! Group commit: what streams have written becomes durable at the target, then in the journal, many at a time.
+//! Group commit: the streams' writes are made durable in batches, first at the target and then in the journal.
 //!
 //! A stream waits until its part or file is recorded, so that a kill loses one per stream at most.
 
@@ -35,7 +35,7 @@ impl Recorder {
     }
 }
 
-/// The recorder, and the loop that must be run beside what uses it; it ends when all recorders are gone.
+/// The recorder, and the loop that must run alongside its users; it ends when all recorders are gone.
 pub(super) fn recorder(
     job: String,
     journal: Journal,

@@ -35,7 +35,7 @@ fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {
     name.into()
 }
 
-/// Removes the listings of a job; they are made again when they are needed.
+/// Removes the listings of a job; they are recreated when needed.
 pub(super) fn remove_listings(journal: &Journal, job: &str) {
     for which in ["source", "again", "target"] {
         // Best effort: missing or leftover files are harmless.

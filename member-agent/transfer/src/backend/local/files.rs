@@ -36,7 +36,7 @@ impl Inner {
         }
     }
 
-    /// The name of the only entry, if the place is a file and not a directory.
+    /// The name of the only entry, if the root is a file and not a directory.
     pub(super) fn single_file(&self) -> Option<RelativePath> {
         let name = RelativePath::parse(self.root.file_name()?.to_str()?).ok()?;
         (self.visible.is_none() && std::fs::symlink_metadata(&self.root).ok()?.is_file()).then_some(name)

@@ -1,4 +1,4 @@
-//! The walk over a directory: every entry once, no link followed, everything that a dataset cannot hold refused or skipped.
+//! Walks a directory, visiting every entry once and following no links. Unsupported entries are refused or skipped.
 //!
 //! An entry that vanishes during the walk is left out.
 

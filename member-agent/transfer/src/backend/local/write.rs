@@ -48,7 +48,7 @@ pub(super) fn open_for_writing(root: &Path, full: &Path) -> io::Result<FsFile> {
     OpenOptions::new().write(true).custom_flags(nix::libc::O_NOFOLLOW).open(full)
 }
 
-/// Makes the directory that `full` will be in.
+/// Creates the parent directory of `full`.
 pub(super) fn make_parents(root: &Path, full: &Path) -> io::Result<()> {
     match full.parent() {
         Some(parent) if parent.starts_with(root) => make_directories(root, parent),
@@ -56,7 +56,7 @@ pub(super) fn make_parents(root: &Path, full: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes a directory and those above it, replacing a file that an earlier version of the tree had there.
+/// Creates a directory and its parents, replacing a file that an earlier version of the tree had there.
 pub(super) fn make_directories(root: &Path, full: &Path) -> io::Result<()> {
     if fs::symlink_metadata(full).is_ok_and(|found| found.is_dir()) {
         return Ok(());
@@ -137,7 +137,7 @@ pub(super) fn create(root: &Path, full: &Path, size: u64) -> io::Result<FsFile> 
     Ok(file)
 }
 
-/// Writes data at `offset`, leaving out whole runs of zeros: the file was made of zeros.
+/// Writes data at `offset`, skipping whole runs of zeros, since the file starts out zero-filled.
 pub(super) fn write_sparse(file: &FsFile, offset: u64, data: &[u8]) -> io::Result<()> {
     let mut start = None;
     for (number, run) in data.chunks(ZERO_RUN).enumerate() {
@@ -204,7 +204,7 @@ pub(super) fn is_empty_directory(path: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(path)?.next().is_none())
 }
 
-/// Makes and removes a file where the tree would be made: in it, or in the nearest directory above that exists.
+/// Creates and removes a file in the tree's root, or in its nearest existing ancestor.
 pub(super) fn probe(root: &Path) -> io::Result<()> {
     let mut at = root;
     while !at.try_exists()? {

@@ -51,7 +51,7 @@ const MAX_BUFFERED: u64 = 2 << 20;
 /// The longest XML: a page of 1,000 keys of 1,024 bytes, each byte escaped, takes about 4 MiB.
 const MAX_XML: u64 = 16 << 20;
 
-/// What is not escaped in the name of an object that is copied.
+/// The characters that are not escaped in the name of a copy source.
 const COPY_SOURCE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// A successful response.
@@ -224,7 +224,7 @@ impl Client {
         retried(|| self.send_once(&request, &sign)).await
     }
 
-    /// One try; it is repeated at once if the store says that the bucket is in another region.
+    /// One attempt; it is repeated at once if the store reports that the bucket is in another region.
     async fn send_once(
         &self,
         request: &Request<'_>,
@@ -425,7 +425,8 @@ impl Client {
         let request = || Request::new("stat", path, Method::HEAD).sending(headers, Bytes::new());
         let sign = |signer: &Signer<'_>| signer.sign(signer.bucket.head_object(self.credentials(), key));
         match self.send(request(), sign).await {
-            // The answer to HEAD has no body. That to GET says why: expired credentials, a skewed clock, another region.
+            // A HEAD response has no body, but a GET response gives the reason: expired credentials, a skewed clock,
+            // another region.
             Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. }) => {
                 self.get(key, path, "", 0, 1).await?;
                 self.send(request(), sign).await
@@ -618,7 +619,8 @@ impl Client {
         self.send(request, |signer| signer.sign(signer.bucket.upload_part(self.credentials(), key, part, upload))).await
     }
 
-    /// Completes an object and returns its ETag and, when the parts had checksums, that of the whole as the store says it.
+    /// Completes an object and returns its ETag and, when the parts had checksums, the whole object's checksum as
+    /// reported by the store.
     pub(super) async fn complete(
         &self,
         key: &str,

@@ -1,7 +1,7 @@
 //! Listing a prefix, or the one object that a source names.
 //!
-//! Keys may come in any order. A bucket is shared with other writers: a key that is no path is skipped and reported, an
-//! object that vanishes is left out, and one that is replaced is listed as it is now.
+//! Keys may come in any order. A bucket is shared with other writers: a key that is not a valid path is skipped and
+//! reported, an object that vanishes is left out, and one that is replaced is listed as it is now.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -97,7 +97,7 @@ impl S3Backend {
             let entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };
             return Ok(Some(Found { path, entry, tag: Tag(String::new()) }));
         }
-        // Some servers list no ETags: their objects are looked at one by one.
+        // Some servers list no ETags: their objects are inspected one by one.
         match object.etag.filter(|etag| detail == Detail::Tags && !etag.is_empty()) {
             Some(etag) => {
                 let file = File { size, mtime_ns: 0, mode: DEFAULT_MODE, digest: None };

@@ -18,7 +18,7 @@ const OBJECT_HEADERS: [(&str, &str); 3] = [
     ("server_side_encryption_aws_kms_key_id", "x-amz-server-side-encryption-aws-kms-key-id"),
     ("storage_class", "x-amz-storage-class"),
 ];
-/// Accepted without effect: what Datasets written for other engines carry, and what `sharedOptions` hold for other mounts.
+/// Accepted without effect: options of Datasets written for other engines, and `sharedOptions` for other mounts.
 const IGNORED: [&str; 12] = [
     "bucket",
     "storage",
