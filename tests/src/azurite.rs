@@ -1,7 +1,7 @@
 //! A real Azure Blob Storage for one test: Azurite, Microsoft's emulator, from the test bed, on a free loopback port.
 //!
 //! Invariants: it has one container and is ready when `start` returns; killed, and its data removed, on drop. The few
-//! requests here set a test up and look at what it did; they share no code with the product's client.
+//! requests here set up a test and inspect its results; they share no code with the product's client.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::wait::wait_for;
 const READY_DEADLINE: Duration = Duration::from_secs(120);
 /// A request to loopback that takes longer than this has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The account that every emulator has.
+/// The emulator's well-known account.
 const ACCOUNT: &str = "devstoreaccount1";
 /// An account SAS with full permissions until 2099, signed with [`Azurite::KEY`].
 const TOKEN: &str = "sv=2018-11-09&ss=b&srt=sco&sp=rwdlac&se=2099-01-01T00%3A00%3A00Z&\
@@ -31,13 +31,13 @@ pub struct Azurite {
 }
 
 impl Azurite {
-    /// The key of its account, which is public.
+    /// The account's well-known key.
     pub const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
 
     /// Starts a server with one empty container, `container`.
     #[track_caller]
     pub fn start() -> Self {
-        let data = tempfile::tempdir().expect("a temporary folder can be made");
+        let data = tempfile::tempdir().expect("failed to create a temporary directory");
         let port = free_port();
         let child = Command::new(bed_bin("azurite"))
             .args(["--blobHost", "127.0.0.1", "--blobPort", &port.to_string(), "--location"])
@@ -46,11 +46,11 @@ impl Azurite {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .expect("the bed's azurite is executable");
+            .expect("failed to start the test bed's azurite");
         let agent = ureq::Agent::config_builder().timeout_global(Some(REQUEST_TIMEOUT)).build().new_agent();
         let server = Self { endpoint: format!("http://127.0.0.1:{port}/{ACCOUNT}"), child, agent, _data: data };
         let url = format!("{}/container?restype=container&{TOKEN}", server.endpoint);
-        wait_for(READY_DEADLINE, "Azurite to make a container", || match server.agent.put(&url).send_empty() {
+        wait_for(READY_DEADLINE, "Azurite to create a container", || match server.agent.put(&url).send_empty() {
             // 409 means that an earlier attempt succeeded but its response was lost.
             Ok(_) | Err(ureq::Error::StatusCode(409)) => Ok(()),
             Err(error) => Err(error),

@@ -1,4 +1,4 @@
-//! Where the programs are that a system test starts: those of the test bed (installed by `tests/bed/install`) and
+//! Locates the programs that system tests start: those of the test bed (installed by `tests/bed/install`) and
 //! `fluvial` itself.
 //!
 //! Invariants: a program comes from the bed or from this build, never from whatever `PATH` happens to hold, so that
@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The root of the checkout.
 pub fn repo_root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests crate lies one folder below the root")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests crate is one directory below the repository root")
 }
 
 /// The path of a bed program, such as `minio` or `kubectl`.
@@ -35,8 +35,8 @@ pub fn bed_bin(name: &str) -> PathBuf {
 
 /// The `fluvial` binary of this build: `$FLUVIAL_BIN`, else the one beside the running test's own target folder.
 ///
-/// The nextest profile builds it before the first system test (`.config/nextest.toml`); under plain `cargo test` it is
-/// the caller's to build with `cargo build -p fluvial`.
+/// The nextest profile builds it before the first system test (`.config/nextest.toml`); under plain `cargo test`, build
+/// it first with `cargo build -p fluvial`.
 #[track_caller]
 pub fn fluvial_bin() -> PathBuf {
     let program = std::env::var_os("FLUVIAL_BIN").map_or_else(beside_this_test, PathBuf::from);
@@ -70,15 +70,15 @@ pub fn free_port() -> u16 {
     let begin = std::process::id().wrapping_mul(7919);
     let mut ports = (0..COUNT).map(|_| {
         let port = FIRST + begin.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % COUNT;
-        u16::try_from(port).expect("the last one is 31,999")
+        u16::try_from(port).expect("the highest port is 31,999")
     });
-    ports.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()).expect("loopback has a free port")
+    ports.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()).expect("no free port on loopback")
 }
 
 /// Test executables are `target/PROFILE/deps/NAME-HASH`, binaries `target/PROFILE/NAME`.
 fn beside_this_test() -> PathBuf {
-    let this = std::env::current_exe().expect("a running test has a path");
-    let folder = this.parent().expect("it lies in target/PROFILE");
+    let this = std::env::current_exe().expect("failed to get the test executable's path");
+    let folder = this.parent().expect("the test executable is under target/PROFILE");
     if folder.ends_with("deps") { folder.with_file_name("fluvial") } else { folder.join("fluvial") }
 }
 

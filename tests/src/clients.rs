@@ -78,8 +78,12 @@ pub struct Outcome {
 }
 
 fn register(object: &Value) -> Result<(u64, u64)> {
-    let value = object.pointer("/spec/bandwidthBytesPerSecond").and_then(Value::as_u64).context("it has a value")?;
-    let revision = object.pointer("/metadata/resourceVersion").and_then(Value::as_str).context("it has a revision")?;
+    let value =
+        object.pointer("/spec/bandwidthBytesPerSecond").and_then(Value::as_u64).context("the register has no value")?;
+    let revision = object
+        .pointer("/metadata/resourceVersion")
+        .and_then(Value::as_str)
+        .context("the register has no resourceVersion")?;
     Ok((value, revision.parse()?))
 }
 
@@ -95,10 +99,11 @@ impl Clients {
     /// If a register cannot be created.
     #[track_caller]
     pub fn start(federation: &Federation, hubs: &[usize], clients: usize, registers: usize) -> Self {
-        let runtime = Runtime::new().expect("a runtime can be started");
+        let runtime = Runtime::new().expect("failed to start a runtime");
         let urls = hubs.iter().map(|hub| &federation.urls[hub - 1]);
         let addresses: Vec<String> = urls.map(|url| url.trim_start_matches("https://").to_owned()).collect();
-        let tls = crate::connection::kubeconfig_tls(&federation.api.kubeconfig).expect("the kubeconfig has a user");
+        let tls = crate::connection::kubeconfig_tls(&federation.api.kubeconfig)
+            .expect("the kubeconfig should have client credentials");
         let shared = Arc::new(Shared {
             tls,
             registers: (0..registers).map(|number| format!("register-{number}")).collect(),
@@ -110,7 +115,7 @@ impl Clients {
             latest: AtomicU64::new(u64::MAX),
         });
         let made = runtime.block_on(make(&shared, &addresses[0]));
-        let initial = made.unwrap_or_else(|error| panic!("the registers cannot be made: {error:#}"));
+        let initial = made.unwrap_or_else(|error| panic!("failed to create the registers: {error:#}"));
         let (mut tasks, mut watchers) = (JoinSet::new(), JoinSet::new());
         let from = initial.iter().map(|(_, revision)| *revision).max().unwrap_or_default();
         for client in 0..clients {
@@ -146,14 +151,14 @@ impl Clients {
         let (histories, notifications) = self.runtime.block_on(async {
             let mut histories = vec![Vec::new(); self.shared.registers.len()];
             while let Some(ended) = self.tasks.join_next().await {
-                for (register, operation) in ended.expect("a client does not panic") {
+                for (register, operation) in ended.expect("a client panicked") {
                     histories[register].push(operation);
                 }
             }
             let latest = histories.iter().flatten().filter_map(|one: &Operation| one.revision).max();
             self.shared.latest.store(latest.unwrap_or(self.from), Ordering::Relaxed);
             let notifications = timeout(DEADLINE, self.watchers.join_all()).await;
-            (histories, notifications.expect("every watcher receives the latest change"))
+            (histories, notifications.expect("a watcher did not receive the latest change"))
         });
         let mut outcome = Outcome { writes: 0, reads: 0, unknown: 0, notifications: 0, outages: outages(&histories) };
         for (number, history) in histories.iter().enumerate() {
@@ -167,7 +172,7 @@ impl Clients {
             if let Err(wrong) = linear::check(history, value) {
                 let of: Vec<String> = history.iter().map(ToString::to_string).collect();
                 panic!(
-                    "{name} is no register: {} of {} fit, not {}\n{}",
+                    "{name} is not linearizable: {} of {} operations can be ordered, but not {}\n{}",
                     wrong.fitting,
                     of.len(),
                     wrong.stuck,
@@ -236,7 +241,7 @@ async fn ask(shared: &Shared, connection: &mut Option<Connection>, address: &str
         status => {
             let body = String::from_utf8_lossy(&reply.body);
             let known = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-            assert!(known, "a call that is right is answered with {status}: {body}");
+            assert!(known, "a valid request returned {status}: {body}");
             Ok(Answer::None)
         }
     }
@@ -282,7 +287,7 @@ async fn work(
                 operations.push((register, operation(Kind::Read { value: now }, Some(answered), Some(revision))));
             }
             (Ok(Answer::Now(now, revision)), kind) => {
-                assert_eq!(now, value, "a write is answered with what was written");
+                assert_eq!(now, value, "a write should return the written value");
                 seen[register] = (now, revision);
                 let kind = match kind {
                     Kind::Swap { expected, value, .. } => Kind::Swap { expected, value, done: Some(true) },
@@ -329,7 +334,7 @@ async fn watch_once(
     let path = format!("{LINKS}?watch=true&resourceVersion={last}");
     let mut connection = timeout(TIMEOUT, Connection::open(address, &shared.tls, Protocol::Http1)).await??;
     let answer = timeout(TIMEOUT, connection.begin(call(Method::GET, path, JSON, None))).await??;
-    ensure!(answer.status() == StatusCode::OK, "a watch is answered with {}", answer.status());
+    ensure!(answer.status() == StatusCode::OK, "the watch request returned {}", answer.status());
     let mut body = answer.into_body();
     let mut rest = Vec::new();
     while *last < shared.latest.load(Ordering::Relaxed) {
@@ -340,7 +345,7 @@ async fn watch_once(
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
             let event: Value = serde_json::from_slice(&line)?;
-            ensure!(event["type"] != "ERROR", "the watch ends: {event}");
+            ensure!(event["type"] != "ERROR", "the watch failed: {event}");
             if event["type"] == "BOOKMARK" {
                 continue;
             }

@@ -22,12 +22,12 @@ impl Clock {
             let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/clock/shift.c");
             let mut compiler = Command::new("cc");
             compiler.args(["-shared", "-fPIC", "-O2", "-o"]).arg(&library).arg(source);
-            let output = compiler.output().expect("there is a C compiler");
+            let output = compiler.output().expect("failed to run the C compiler");
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
         let path = folder.join(name);
         let shift = File::options().read(true).write(true).create(true).truncate(true).open(&path);
-        let clock = Self { library, path, shift: shift.expect("a file can be made") };
+        let clock = Self { library, path, shift: shift.expect("failed to create a file") };
         clock.shift(0);
         clock
     }
@@ -35,7 +35,7 @@ impl Clock {
     /// Sets the offset from the system clock, in seconds.
     #[track_caller]
     pub fn shift(&self, seconds: i64) {
-        self.shift.write_all_at(&seconds.to_ne_bytes(), 0).expect("a file can be written");
+        self.shift.write_all_at(&seconds.to_ne_bytes(), 0).expect("failed to write a file");
     }
 
     /// The environment variables that make a process use this clock.

@@ -78,7 +78,7 @@ impl Drop for Connection {
 pub fn client_tls(roots: &[u8], chain: &[u8], key: &[u8]) -> Result<ClientConfig> {
     let mut store = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(roots) {
-        store.add(root.context("reading the authority")?)?;
+        store.add(root.context("reading the CA certificate")?)?;
     }
     let chain =
         CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>().context("reading the certificate")?;
@@ -93,7 +93,7 @@ pub fn kubeconfig_tls(kubeconfig: &Path) -> Result<ClientConfig> {
     let config: Value = serde_yaml_ng::from_str(&std::fs::read_to_string(kubeconfig)?)?;
     let data = |pointer: &str| {
         let text = config.pointer(pointer).and_then(Value::as_str);
-        Ok::<_, anyhow::Error>(STANDARD.decode(text.with_context(|| format!("a kubeconfig without {pointer}"))?)?)
+        Ok::<_, anyhow::Error>(STANDARD.decode(text.with_context(|| format!("the kubeconfig has no {pointer}"))?)?)
     };
     client_tls(
         &data("/clusters/0/cluster/certificate-authority-data")?,
@@ -103,7 +103,7 @@ pub fn kubeconfig_tls(kubeconfig: &Path) -> Result<ClientConfig> {
 }
 
 impl Connection {
-    /// Opens one to `IP:PORT`.
+    /// Connects to `IP:PORT`.
     pub async fn open(address: &str, tls: &ClientConfig, protocol: Protocol) -> Result<Self> {
         timeout(CALL_LIMIT, Self::open_now(address, tls, protocol))
             .await
@@ -112,7 +112,7 @@ impl Connection {
     }
 
     async fn open_now(address: &str, tls: &ClientConfig, protocol: Protocol) -> Result<Self> {
-        let (host, _) = address.rsplit_once(':').context("an address has a port")?;
+        let (host, _) = address.rsplit_once(':').context("the address has no port")?;
         let tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
         let mut tls = tls.clone();
@@ -150,13 +150,13 @@ impl Connection {
                 timeout(CALL_LIMIT, sender.send_request(request)).await
             }
         };
-        Ok(sent.with_context(|| format!("{} did not answer within {CALL_LIMIT:?}", self.address))??)
+        Ok(sent.with_context(|| format!("{} did not respond within {CALL_LIMIT:?}", self.address))??)
     }
 
     /// Sends a call and reads the whole answer.
     pub async fn call(&mut self, call: Call) -> Result<Reply> {
         let (head, body) = self.begin(call).await?.into_parts();
-        let body = timeout(CALL_LIMIT, body.collect()).await.context("the answer did not end")??;
+        let body = timeout(CALL_LIMIT, body.collect()).await.context("timed out reading the response body")??;
         let trailers = body.trailers().unwrap_or(&head.headers);
         let grpc = trailers.get("grpc-status").and_then(|value| value.to_str().ok()).map(str::to_owned);
         Ok(Reply { status: head.status, body: body.to_bytes(), grpc })
@@ -167,8 +167,8 @@ impl Connection {
         let what = format!("{} {}", call.method, call.path);
         let reply = self.call(call).await?;
         let body = String::from_utf8_lossy(&reply.body[..reply.body.len().min(400)]);
-        ensure!(reply.status.is_success(), "{what} was answered with {}: {body}", reply.status);
-        ensure!(reply.grpc.as_deref().is_none_or(|code| code == "0"), "{what} was answered with gRPC {:?}", reply.grpc);
+        ensure!(reply.status.is_success(), "{what} returned {}: {body}", reply.status);
+        ensure!(reply.grpc.as_deref().is_none_or(|code| code == "0"), "{what} returned gRPC status {:?}", reply.grpc);
         Ok(reply.body)
     }
 }

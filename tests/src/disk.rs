@@ -1,7 +1,7 @@
-//! A disk of one test: ext4 in a file, on a loop device, so that it can be filled, made read-only and lose its power.
+//! A per-test disk: ext4 on a loop device, which can be filled, made read-only or have its power cut.
 //!
-//! Power is cut by the shutdown ioctl of the file system without a flush of its log: what was not synced is lost, what was
-//! stays, and every call after it fails.
+//! A power cut is the file system's shutdown ioctl without a journal flush: unsynced data is lost, synced data
+//! survives, and every later call fails.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,7 +17,7 @@ const UNMOUNT_DEADLINE: Duration = Duration::from_secs(30);
 const CUT: &str =
     r#"open(my $f, "<", $ARGV[0]) or die $!; my $how = pack("L", 2); ioctl($f, 0x8004587d, $how) or die $!"#;
 
-/// The disk, mounted; gone when dropped.
+/// A mounted disk, removed on drop.
 #[derive(Debug)]
 pub struct Disk {
     image: PathBuf,
@@ -32,13 +32,13 @@ fn run(command: &mut Command) {
 }
 
 impl Disk {
-    /// Makes an empty disk of so many MiB, kept in the file `image`.
+    /// Creates an empty disk of the given size in MiB, backed by the file `image`.
     #[track_caller]
     pub fn new(image: PathBuf, directory: PathBuf, mib: u64) -> Self {
-        let file = File::create(&image).expect("an image can be made");
-        file.set_len(mib << 20).expect("an image can be made");
+        let file = File::create(&image).expect("failed to create a disk image");
+        file.set_len(mib << 20).expect("failed to create a disk image");
         run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image));
-        std::fs::create_dir_all(&directory).expect("a folder can be made");
+        std::fs::create_dir_all(&directory).expect("failed to create a directory");
         run(Command::new("mount").args(["--bind", "--make-shared"]).args([&directory, &directory]));
         let disk = Self { image, directory };
         disk.mount();
@@ -56,11 +56,11 @@ impl Disk {
     /// Fills the disk with a ballast file, leaving `mib` MiB free.
     #[track_caller]
     pub fn leave(&self, mib: u64) {
-        let ballast = File::create(self.ballast()).expect("a file can be made");
-        let size =
-            nix::libc::off_t::try_from(self.free_mib().saturating_sub(mib) << 20).expect("a disk is not that large");
+        let ballast = File::create(self.ballast()).expect("failed to create a file");
+        let size = nix::libc::off_t::try_from(self.free_mib().saturating_sub(mib) << 20)
+            .expect("the ballast size fits in an offset");
         let none = nix::fcntl::FallocateFlags::empty();
-        nix::fcntl::fallocate(&ballast, none, 0, size).expect("there is as much room as the disk says");
+        nix::fcntl::fallocate(&ballast, none, 0, size).expect("failed to allocate the disk's free space");
     }
 
     fn ballast(&self) -> PathBuf {
@@ -70,7 +70,7 @@ impl Disk {
     /// Removes the ballast file.
     #[track_caller]
     pub fn make_room(&self) {
-        std::fs::remove_file(self.ballast()).expect("the large file is there");
+        std::fs::remove_file(self.ballast()).expect("failed to remove the ballast file");
     }
 
     /// Blocks all writes and syncs until [`Disk::thaw`].
@@ -88,7 +88,7 @@ impl Disk {
     /// Fills the disk completely with a ballast file.
     #[track_caller]
     pub fn fill(&self) {
-        let mut ballast = File::create(self.ballast()).expect("a file can be made");
+        let mut ballast = File::create(self.ballast()).expect("failed to create a file");
         for size in [1 << 20, 4096] {
             let piece = vec![1; size];
             while ballast.write_all(&piece).is_ok() {}
@@ -100,8 +100,9 @@ impl Disk {
     pub fn set_read_only(&self, read_only: bool) {
         let options = if read_only { "remount,ro" } else { "remount,rw" };
         // Refused as long as a file is open for writing.
-        wait_for(UNMOUNT_DEADLINE, "the disk to be mounted anew", || {
-            let output = Command::new("mount").args(["-o", options]).arg(&self.directory).output().expect("mount runs");
+        wait_for(UNMOUNT_DEADLINE, "the disk to be remounted", || {
+            let output =
+                Command::new("mount").args(["-o", options]).arg(&self.directory).output().expect("failed to run mount");
             if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
         });
     }
@@ -122,17 +123,18 @@ impl Disk {
     /// starting.
     #[track_caller]
     pub fn start_again_without(&self, end: impl Fn()) {
-        wait_for(UNMOUNT_DEADLINE, "nobody to use the disk", || {
+        wait_for(UNMOUNT_DEADLINE, "the disk to be no longer in use", || {
             end();
-            let output = Command::new("umount").arg(&self.directory).output().expect("umount runs");
+            let output = Command::new("umount").arg(&self.directory).output().expect("failed to run umount");
             if output.status.success() {
                 Ok(())
             } else {
                 Err(format!("{} {}", String::from_utf8_lossy(&output.stderr), self.use_of()))
             }
         });
-        wait_for(UNMOUNT_DEADLINE, "nobody to have the disk mounted elsewhere", || {
-            let output = Command::new("losetup").arg("--associated").arg(&self.image).output().expect("losetup runs");
+        wait_for(UNMOUNT_DEADLINE, "the disk to be unmounted everywhere else", || {
+            let output =
+                Command::new("losetup").arg("--associated").arg(&self.image).output().expect("failed to run losetup");
             if output.stdout.is_empty() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stdout).into_owned()) }
         });
         self.mount();
@@ -140,9 +142,10 @@ impl Disk {
 
     /// Describes disk usage: directories, and unlinked files that are still open.
     pub fn use_of(&self) -> String {
-        let du = Command::new("du").args(["-m", "--max-depth=2"]).arg(&self.directory).output().expect("du runs");
+        let du =
+            Command::new("du").args(["-m", "--max-depth=2"]).arg(&self.directory).output().expect("failed to run du");
         let mut text = format!("{} MiB free\n{}", self.free_mib(), String::from_utf8_lossy(&du.stdout));
-        for process in std::fs::read_dir("/proc").expect("processes can be listed").flatten() {
+        for process in std::fs::read_dir("/proc").expect("failed to list processes").flatten() {
             let Ok(files) = std::fs::read_dir(process.path().join("fd")) else { continue };
             let targets = files.flatten().filter_map(|file| std::fs::read_link(file.path()).ok());
             let ours: Vec<PathBuf> = targets.filter(|target| target.starts_with(&self.directory)).collect();
@@ -151,7 +154,7 @@ impl Disk {
                 let command = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
                 let command = String::from_utf8_lossy(&command).replace('\0', " ");
                 let number = process.file_name();
-                text += &format!("{number:?} has {} open, {nameless} of them without a name: {command}\n", ours.len());
+                text += &format!("{number:?} has {} files open, {nameless} of them unlinked: {command}\n", ours.len());
             }
         }
         text
@@ -159,20 +162,20 @@ impl Disk {
 
     /// MiB that can be written.
     fn free_mib(&self) -> u64 {
-        let found = nix::sys::statvfs::statvfs(&self.directory).expect("the disk is mounted");
+        let found = nix::sys::statvfs::statvfs(&self.directory).expect("the disk should be mounted");
         (found.blocks_available() * found.fragment_size()) >> 20
     }
 
     /// MiB used outside named files: file system overhead, and unlinked open files.
     pub fn nameless_mib(&self) -> u64 {
         // A deleted file's blocks are freed only once the deletion is synced.
-        let directory = File::open(&self.directory).expect("the disk is mounted");
-        nix::unistd::syncfs(directory).expect("the disk can be synced");
-        let found = nix::sys::statvfs::statvfs(&self.directory).expect("the disk is mounted");
+        let directory = File::open(&self.directory).expect("the disk should be mounted");
+        nix::unistd::syncfs(directory).expect("failed to sync the disk");
+        let found = nix::sys::statvfs::statvfs(&self.directory).expect("the disk should be mounted");
         let used = ((found.blocks() - found.blocks_free()) * found.fragment_size()) >> 20;
-        let du = Command::new("du").args(["-sm"]).arg(&self.directory).output().expect("du runs");
+        let du = Command::new("du").args(["-sm"]).arg(&self.directory).output().expect("failed to run du");
         let named = String::from_utf8_lossy(&du.stdout).split('\t').next().and_then(|text| text.parse().ok());
-        used.saturating_sub(named.expect("du tells a number"))
+        used.saturating_sub(named.expect("du should print a number"))
     }
 
     /// Its directory as text.

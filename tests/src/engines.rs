@@ -11,8 +11,8 @@ use crate::minio::Minio;
 /// The directory that a program of the test bed is installed in.
 pub fn home(program: &str) -> PathBuf {
     let link = bed_bin(program);
-    let installed = link.with_file_name(fs::read_link(&link).expect("the test bed links its programs"));
-    installed.with_file_name("").canonicalize().expect("the program is installed")
+    let installed = link.with_file_name(fs::read_link(&link).expect("test bed programs are symlinks"));
+    installed.with_file_name("").canonicalize().expect("the program should be installed")
 }
 
 /// The options that enable every engine, and the profiles in `deploy/engines`.
@@ -61,7 +61,7 @@ pub fn tier(medium: &str, quota: &str) -> Value {
 
 /// The processes that work in a directory or below it, as engines do in their agent's data directory.
 pub fn processes(directory: &Path) -> Vec<u32> {
-    let all = fs::read_dir("/proc").expect("processes can be listed").flatten();
+    let all = fs::read_dir("/proc").expect("failed to list processes").flatten();
     let inside =
         all.filter(|entry| fs::read_link(entry.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(directory)));
     inside.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()

@@ -29,26 +29,27 @@ pub struct Etcd {
     folder: TempDir,
 }
 
-/// Writes `ca.pem`, `cert.pem` and `key.pem`: one certificate that servers, peers and the client show.
+/// Writes `ca.pem`, `cert.pem` and `key.pem`: one certificate shared by servers, peers and the client.
 fn make_certificates(folder: &Path) {
     let mut authority = CertificateParams::new(Vec::new()).expect("no names");
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = || KeyPair::generate().expect("a key can be made");
-    let authority = CertifiedIssuer::self_signed(authority, key()).expect("an authority can be made");
-    let mut leaf = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a usual name");
+    let key = || KeyPair::generate().expect("failed to generate a key");
+    let authority = CertifiedIssuer::self_signed(authority, key()).expect("failed to create a CA");
+    let mut leaf = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("the name is valid");
     leaf.distinguished_name.push(DnType::CommonName, USER);
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let own = key();
-    let leaf = leaf.signed_by(&own, &authority).expect("a certificate can be made");
+    let leaf = leaf.signed_by(&own, &authority).expect("failed to create a certificate");
     for (name, text) in [("ca.pem", authority.pem()), ("cert.pem", leaf.pem()), ("key.pem", own.serialize_pem())] {
-        std::fs::write(folder.join(name), text).expect("a temporary file can be written");
+        std::fs::write(folder.join(name), text).expect("failed to write a temporary file");
     }
 }
 
 impl Etcd {
     /// Starts them; [`Etcd::wait`] waits until they answer.
     pub fn start(members: usize, tls: bool) -> Self {
-        let folder = tempfile::Builder::new().prefix("etcd-").tempdir().expect("a temporary folder can be made");
+        let folder =
+            tempfile::Builder::new().prefix("etcd-").tempdir().expect("failed to create a temporary directory");
         if tls {
             make_certificates(folder.path());
         }
@@ -95,10 +96,10 @@ impl Etcd {
 
     /// Deletes a killed member's data.
     pub fn wipe(&self, member: usize) {
-        std::fs::remove_dir_all(self.file(&format!("m{member}"))).expect("its folder can be removed");
+        std::fs::remove_dir_all(self.file(&format!("m{member}"))).expect("failed to remove the data directory");
     }
 
-    /// The members that run.
+    /// The running members.
     pub fn running(&self) -> impl Iterator<Item = usize> {
         self.members.keys().copied()
     }
@@ -108,15 +109,15 @@ impl Etcd {
         self.members[&member].id()
     }
 
-    /// Waits until the members that run answer linearizable reads.
+    /// Waits until the running members serve linearizable reads.
     #[track_caller]
     pub fn wait(&self) {
         let (scheme, program) = (if self.tls { "https" } else { "http" }, bed_bin("etcdctl"));
-        wait_for(DEADLINE, "etcd to answer", || {
+        wait_for(DEADLINE, "etcd to respond", || {
             self.running().try_for_each(|member| {
                 let mut command = Command::new(&program);
                 command.args(["--endpoints", &format!("{scheme}://{}", self.address(member)), "endpoint", "health"]);
-                stdout_of(self.secured(&mut command).output().expect("etcdctl can be started")).map(|_| ())
+                stdout_of(self.secured(&mut command).output().expect("failed to start etcdctl")).map(|_| ())
             })
         });
     }
@@ -128,7 +129,7 @@ impl Etcd {
     pub fn ctl(&self, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(bed_bin("etcdctl"));
         command.args(["--endpoints", &self.endpoints().join(",")]).args(arguments);
-        stdout_of(self.secured(&mut command).output().expect("etcdctl can be started"))
+        stdout_of(self.secured(&mut command).output().expect("failed to start etcdctl"))
     }
 
     fn secured<'a>(&self, command: &'a mut Command) -> &'a mut Command {
@@ -158,7 +159,7 @@ impl Etcd {
 
     /// The etcd version.
     pub fn version(&self) -> String {
-        let output = Command::new(&self.program).arg("--version").output().expect("etcd can be started");
+        let output = Command::new(&self.program).arg("--version").output().expect("failed to start etcd");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.lines().next().unwrap_or_default().replace("etcd Version: ", "")
     }

@@ -53,12 +53,12 @@ pub fn under_at(
     more(federation, &clients, "writes after the fault");
     let outcome = clients.judge();
     eprintln!("{outcome:?}");
-    assert!(outcome.notifications > 0, "watchers were told nothing");
+    assert!(outcome.notifications > 0, "watchers received no events");
     agree(federation);
     record_figures(&figures(&proof, seed, &outcome));
 }
 
-/// Waits until all hubs that run have the same registers.
+/// Waits until all running hubs have the same register values.
 #[track_caller]
 pub fn agree(federation: &Federation) {
     wait_for(DEADLINE, "the hubs to agree", || {
@@ -102,7 +102,8 @@ fn record_figures(figures: &Value) {
     if let Some(path) = std::env::var_os("FLUVIAL_FIGURES") {
         let file = std::fs::File::options().create(true).append(true).open(path);
         // Use a single write, because tests append concurrently.
-        file.and_then(|mut file| file.write_all(format!("{figures}\n").as_bytes())).expect("figures can be written");
+        file.and_then(|mut file| file.write_all(format!("{figures}\n").as_bytes()))
+            .expect("failed to write the statistics");
     }
 }
 
@@ -131,12 +132,12 @@ pub fn wait_for_new_leader(federation: &Federation, witness: usize, old: usize) 
 /// Waits until a hub has rejoined and serves reads.
 #[track_caller]
 pub fn follows(federation: &Federation, hub: usize) {
-    wait_for(DEADLINE, "it to follow", || {
+    wait_for(DEADLINE, "the hub to become a follower", || {
         if answers(federation, hub) { Ok(()) } else { Err(federation.last_log_lines(&format!("hub-{hub}"))) }
     });
 }
 
-/// Waits for one acknowledged write, and says how long it took.
+/// Waits for one acknowledged write, and returns how long it took.
 #[track_caller]
 pub fn next_write(clients: &Clients) -> Duration {
     let (since, before) = (Instant::now(), clients.acknowledged());

@@ -2,7 +2,7 @@
 //! when a test says so and when it ends.
 //!
 //! [`Federation`] has hubs and members as separate processes, each of which can be killed and started again; [`Up`] has
-//! all of them in one. Both lie in a temporary folder with one log file a process, whose end is shown when a wait fails.
+//! all of them in one. Both use a temporary directory with one log per process, whose tail is shown when a wait fails.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -86,8 +86,9 @@ pub struct Federation {
 impl Process {
     /// Starts `command` with its output appended to `log`.
     pub fn start(command: &mut Command, log: &Path) -> Self {
-        let file = || OpenOptions::new().create(true).append(true).open(log).expect("a log file can be written");
-        let child = command.stdin(Stdio::null()).stdout(file()).stderr(file()).spawn().expect("fluvial can be started");
+        let file = || OpenOptions::new().create(true).append(true).open(log).expect("failed to open the log file");
+        let child =
+            command.stdin(Stdio::null()).stdout(file()).stderr(file()).spawn().expect("failed to start fluvial");
         Self { child }
     }
 
@@ -127,7 +128,7 @@ impl Api {
     /// # Errors
     /// With its standard error, if it exits with another code than 0.
     pub fn fluvial(&self, arguments: &[&str]) -> Result<String, String> {
-        stdout_of(self.command().args(arguments).output().expect("fluvial can be started"))
+        stdout_of(self.command().args(arguments).output().expect("failed to start fluvial"))
     }
 
     /// Runs a stock `kubectl`.
@@ -139,7 +140,7 @@ impl Api {
         // A short-lived process needs no garbage collection.
         command.env("GOGC", "off").env("GOMEMLIMIT", "1GiB");
         command.arg("--kubeconfig").arg(&self.kubeconfig).arg("--request-timeout=20s").args(arguments);
-        stdout_of(command.output().expect("kubectl can be started"))
+        stdout_of(command.output().expect("failed to start kubectl"))
     }
 
     /// Applies YAML with `kubectl`.
@@ -147,8 +148,8 @@ impl Api {
     /// # Errors
     /// The command's stderr.
     pub fn apply(&self, yaml: &str) -> Result<String, String> {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file can be made");
-        std::fs::write(file.path(), yaml).expect("a temporary file can be written");
+        let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
+        std::fs::write(file.path(), yaml).expect("failed to write a temporary file");
         self.kubectl(&["apply", "-f", &file.path().display().to_string()])
     }
 
@@ -157,16 +158,16 @@ impl Api {
     /// # Errors
     /// The command's stderr.
     pub fn create(&self, yaml: &str) -> Result<String, String> {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file can be made");
-        std::fs::write(file.path(), yaml).expect("a temporary file can be written");
+        let file = tempfile::NamedTempFile::new().expect("failed to create a temporary file");
+        std::fs::write(file.path(), yaml).expect("failed to write a temporary file");
         self.kubectl(&["create", "-f", &file.path().display().to_string()])
     }
 
-    /// One object, if it is there.
+    /// Gets an object, if it exists.
     pub fn get(&self, kind: &str, name: &str) -> Option<Value> {
         crate::polling::get(&self.kubeconfig, kind, name).unwrap_or_else(|_| {
             let found = self.kubectl(&["get", kind, name, "-o", "json"]).ok()?;
-            Some(serde_json::from_str(&found).expect("kubectl prints JSON"))
+            Some(serde_json::from_str(&found).expect("kubectl should print JSON"))
         })
     }
 
@@ -198,7 +199,7 @@ impl Api {
     /// The hub's error message.
     pub fn query(&self, sql: &str) -> Result<Value, String> {
         let text = self.fluvial(&["query", "-o", "json", sql])?;
-        Ok(serde_json::from_str(&text).expect("the answer is JSON"))
+        Ok(serde_json::from_str(&text).expect("the query result should be JSON"))
     }
 }
 
@@ -206,7 +207,7 @@ impl Up {
     /// Starts `fluvial up` with `hubs` hubs and these members, and waits until it is ready.
     #[track_caller]
     pub fn start(hubs: usize, members: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         let arguments = vec![
             "up".to_owned(),
             "--data-dir".to_owned(),
@@ -228,7 +229,7 @@ impl Up {
     #[track_caller]
     pub fn run(&mut self) {
         let log = self.folder.path().join("up.log");
-        let stderr = File::options().create(true).append(true).open(&log).expect("a log file can be written");
+        let stderr = File::options().create(true).append(true).open(&log).expect("failed to open the log file");
         let mut child = Command::new(fluvial_bin())
             .args(&self.arguments)
             .envs(self.environment.clone())
@@ -236,8 +237,8 @@ impl Up {
             .stdout(Stdio::piped())
             .stderr(stderr)
             .spawn()
-            .expect("fluvial can be started");
-        let stdout = child.stdout.take().expect("its output is a pipe");
+            .expect("failed to start fluvial");
+        let stdout = child.stdout.take().expect("the child's stdout is not piped");
         let process = Process { child };
         let (line, output) = std::sync::mpsc::channel();
         // Ends with the process, whose output it reads.
@@ -255,7 +256,7 @@ impl Up {
 
     /// SIGKILL.
     pub fn kill(&mut self) {
-        self.process.take().expect("it runs").kill();
+        self.process.take().expect("the process should be running").kill();
     }
 
     /// A folder of this test.
@@ -274,14 +275,14 @@ impl Federation {
     /// Like `start`, with extra arguments for `hub run`.
     #[track_caller]
     pub fn start_with(hubs: usize, members: &[&str], hub_arguments: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         Self::start_on((folder, Vec::new(), None), hubs, members, hub_arguments, &[])
     }
 
     /// Starts one hub that listens on `host`.
     #[track_caller]
     pub fn start_at(host: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         let mut federation = Self::new((folder, Vec::new(), None), &[], &[]);
         host.clone_into(&mut federation.host);
         federation.make_hub(1);
@@ -291,14 +292,14 @@ impl Federation {
     /// Like `start`, with extra arguments for `hub init` and `hub join`.
     #[track_caller]
     pub fn start_made_with(hubs: usize, members: &[&str], made_with: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         Self::start_on((folder, Vec::new(), None), hubs, members, &[], made_with)
     }
 
     /// Starts hubs, each with its own network namespace and disk.
     #[track_caller]
     pub fn start_on_disks(hubs: usize) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         let path = |number: usize, what: &str| folder.path().join(format!("{what}-{number}"));
         let disks = (1..=hubs).map(|hub| Disk::new(path(hub, "image"), path(hub, "disk"), 128)).collect();
         Self::start_on((folder, disks, Some(Network::new(hubs))), hubs, &[], &[], &[])
@@ -307,14 +308,14 @@ impl Federation {
     /// Starts hubs, each in its own network namespace.
     #[track_caller]
     pub fn start_apart(hubs: usize) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         Self::start_on((folder, Vec::new(), Some(Network::new(hubs))), hubs, &[], &[], &[])
     }
 
     /// Like `start_apart`, with `machines` namespaces in total and extra arguments for `hub run`.
     #[track_caller]
     pub fn start_apart_with(hubs: usize, machines: usize, hub_arguments: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let folder = tempfile::tempdir().expect("failed to create a temporary directory");
         Self::start_on((folder, Vec::new(), Some(Network::new(machines))), hubs, &[], hub_arguments, &[])
     }
 
@@ -340,7 +341,7 @@ impl Federation {
         federation
     }
 
-    /// Without hubs.
+    /// A federation without hubs.
     fn new(
         (folder, disks, network): (TempDir, Vec<Disk>, Option<Network>),
         hub_arguments: &[&str],
@@ -366,11 +367,11 @@ impl Federation {
         }
     }
 
-    /// Lets a member join and runs it.
+    /// Joins a member and starts it.
     #[track_caller]
     pub fn add_member(&mut self, name: &str) {
         let token = self.token(&["--cluster", name]);
-        self.join_member(name, &token).expect("the member joins");
+        self.join_member(name, &token).expect("the member failed to join");
         self.run_member(name);
     }
 
@@ -379,10 +380,10 @@ impl Federation {
     pub fn make_hub(&mut self, number: usize) {
         self.set_up_hub(number);
         self.run_hub(number);
-        wait_for(DEADLINE, "the hub answers", || self.on(number, &["get", "namespace", "default"]).map(|_| ()));
+        wait_for(DEADLINE, "the hub to respond", || self.on(number, &["get", "namespace", "default"]).map(|_| ()));
     }
 
-    /// Lets one more hub join, at the next number, without running it.
+    /// Joins another hub, with the next number, without starting it.
     #[track_caller]
     pub fn join_hub(&mut self) -> usize {
         let number = self.urls.len() + 1;
@@ -402,13 +403,14 @@ impl Federation {
             let mut init = Command::new(fluvial_bin());
             init.args(["hub", "init", "--listen", &listen, "--data-dir", data_dir, "--kubeconfig"]);
             init.arg(&self.api.kubeconfig).args(&self.made_with);
-            stdout_of(init.output().expect("fluvial can be started")).expect("the hub is made");
+            stdout_of(init.output().expect("failed to start fluvial")).expect("failed to initialize the hub");
         } else {
             let token = self.token(&["--hub"]);
             let url = &self.urls[0];
             let mut join = self.api.command();
             join.args(["hub", "join", "--hub", url, "--token", &token, "--listen", &listen, "--data-dir", data_dir]);
-            stdout_of(join.args(&self.made_with).output().expect("fluvial can be started")).expect("the hub joins");
+            stdout_of(join.args(&self.made_with).output().expect("failed to start fluvial"))
+                .expect("the hub failed to join");
         }
         self.urls.push(format!("https://{listen}"));
     }
@@ -416,7 +418,7 @@ impl Federation {
     /// Waits until `witness` reports exactly `voters` hubs, all of them voters.
     #[track_caller]
     pub fn until_voters(&self, witness: usize, voters: usize) {
-        wait_for(DEADLINE, "the hubs vote", || {
+        wait_for(DEADLINE, "the hubs to become voters", || {
             let members =
                 self.on(witness, &["--request-timeout=5s", "get", "--raw", "/apis/fluvial.io/v1alpha1/hubs"])?;
             let (all, of_them) = (members.matches("\"role\"").count(), members.matches("\"voter\"").count());
@@ -424,7 +426,7 @@ impl Federation {
         });
     }
 
-    /// Lets one more hub join, at the next number, and runs it.
+    /// Joins another hub, with the next number, and starts it.
     #[track_caller]
     pub fn add_hub(&mut self) -> usize {
         let number = self.urls.len() + 1;
@@ -435,9 +437,9 @@ impl Federation {
     /// The id that a hub has in the federation.
     #[track_caller]
     pub fn hub_id(&self, number: usize) -> u64 {
-        let record = std::fs::read(self.hub_dir(number).join("hub.json")).expect("the hub has a record");
-        let record: Value = serde_json::from_slice(&record).expect("it is JSON");
-        record["nodeId"].as_u64().expect("it has an id")
+        let record = std::fs::read(self.hub_dir(number).join("hub.json")).expect("failed to read hub.json");
+        let record: Value = serde_json::from_slice(&record).expect("hub.json should be JSON");
+        record["nodeId"].as_u64().expect("hub.json should have a nodeId")
     }
 
     /// Removes a hub from the federation through hub `at`.
@@ -445,9 +447,9 @@ impl Federation {
     /// # Errors
     /// The command's stderr.
     pub fn remove_hub(&self, at: usize, number: usize) -> Result<String, String> {
-        let kubeconfig = std::fs::read_to_string(&self.api.kubeconfig).expect("there is a kubeconfig");
+        let kubeconfig = std::fs::read_to_string(&self.api.kubeconfig).expect("failed to read the kubeconfig");
         let other = self.folder.path().join(format!("kubeconfig-{at}"));
-        std::fs::write(&other, kubeconfig.replace(&self.urls[0], &self.urls[at - 1])).expect("a file can be written");
+        std::fs::write(&other, kubeconfig.replace(&self.urls[0], &self.urls[at - 1])).expect("failed to write a file");
         let api = Api { kubeconfig: other };
         api.fluvial(&["hub", "remove", &self.hub_id(number).to_string(), "--timeout", "30s"])
     }
@@ -455,8 +457,12 @@ impl Federation {
     /// Runs `fluvial token create` with `arguments` and returns the token.
     #[track_caller]
     pub fn token(&self, arguments: &[&str]) -> String {
-        let line = self.api.fluvial(&[&["token", "create"], arguments].concat()).expect("a token is made");
-        line.split_whitespace().skip_while(|word| *word != "--token").nth(1).expect("it has a token").to_owned()
+        let line = self.api.fluvial(&[&["token", "create"], arguments].concat()).expect("failed to create a token");
+        line.split_whitespace()
+            .skip_while(|word| *word != "--token")
+            .nth(1)
+            .expect("the printed command should contain a token")
+            .to_owned()
     }
 
     /// Joins a member, using its data directory.
@@ -481,7 +487,7 @@ impl Federation {
     #[track_caller]
     pub fn leader(&self) -> usize {
         wait_for(DEADLINE, "a leader", || {
-            let running = *self.hubs.keys().next().ok_or("no hub runs")?;
+            let running = *self.hubs.keys().next().ok_or("no hub is running")?;
             self.leader_seen_by(running)
         })
     }
@@ -495,7 +501,7 @@ impl Federation {
         let hubs: Value = serde_json::from_str(&hubs).map_err(|error| error.to_string())?;
         let leader = hubs["items"].as_array().into_iter().flatten().find(|hub| hub["leader"] == true);
         let address = leader.and_then(|hub| hub["address"].as_str()).ok_or("nobody leads")?;
-        let at = self.urls.iter().position(|url| url.ends_with(address)).ok_or("an unknown hub leads")?;
+        let at = self.urls.iter().position(|url| url.ends_with(address)).ok_or("the leader is an unknown hub")?;
         Ok(at + 1)
     }
 
@@ -512,7 +518,7 @@ impl Federation {
 
     /// SIGKILL.
     pub fn kill_hub(&mut self, number: usize) {
-        self.hubs.remove(&number).expect("it runs").kill();
+        self.hubs.remove(&number).expect("the process should be running").kill();
     }
 
     /// The numbers of the hubs that were started and not killed.
@@ -522,13 +528,13 @@ impl Federation {
 
     /// A hub's exit status, if it has exited.
     pub fn hub_ended(&mut self, number: usize) -> Option<ExitStatus> {
-        self.hubs.get_mut(&number)?.child.try_wait().expect("a child can be waited for")
+        self.hubs.get_mut(&number)?.child.try_wait().expect("failed to wait for the child process")
     }
 
     /// Waits for a hub to exit, after which it can be restarted.
     #[track_caller]
     pub fn hub_ends(&mut self, number: usize) -> ExitStatus {
-        let status = wait_for(DEADLINE, "the hub to end by itself", || {
+        let status = wait_for(DEADLINE, "the hub to exit on its own", || {
             let output = self.last_log_lines(&format!("hub-{number}"));
             self.hub_ended(number).ok_or(output)
         });
@@ -536,11 +542,12 @@ impl Federation {
         status
     }
 
-    /// SIGTERM, and waits until it has ended by itself.
+    /// Sends SIGTERM and waits for the hub to exit.
     #[track_caller]
     pub fn stop_hub(&mut self, number: usize) -> ExitStatus {
-        let pid = nix::unistd::Pid::from_raw(i32::try_from(self.hub_process(number)).expect("a process number"));
-        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("it can be signalled");
+        let pid =
+            nix::unistd::Pid::from_raw(i32::try_from(self.hub_process(number)).expect("the process id fits in i32"));
+        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("failed to signal the hub");
         self.hub_ends(number)
     }
 
@@ -548,7 +555,7 @@ impl Federation {
     #[track_caller]
     pub fn signal_hub(&self, number: usize, signal: &str) {
         let process = self.hub_process(number).to_string();
-        assert!(Command::new("kill").args([signal, &process]).status().expect("kill can be started").success());
+        assert!(Command::new("kill").args([signal, &process]).status().expect("failed to run kill").success());
     }
 
     /// A hub's pid.
@@ -574,22 +581,22 @@ impl Federation {
 
     /// A member's exit status, if it has exited.
     pub fn ended(&mut self, name: &str) -> Option<ExitStatus> {
-        self.members.get_mut(name)?.child.try_wait().expect("a child can be waited for")
+        self.members.get_mut(name)?.child.try_wait().expect("failed to wait for the child process")
     }
 
     /// SIGKILL.
     pub fn kill_member(&mut self, name: &str) {
-        self.members.remove(name).expect("it runs").kill();
+        self.members.remove(name).expect("the process should be running").kill();
     }
 
-    /// Lets one more machine join a cluster, and runs it.
+    /// Joins another node to a cluster and starts it.
     #[track_caller]
     pub fn add_node(&mut self, cluster: &str, name: &str) {
         let token = self.token(&["--cluster", cluster]);
         let data_dir = self.node_dir(name);
         let data_dir = data_dir.to_str().expect("a UTF-8 path");
         let join = ["node", "join", "--hub", &self.urls[0], "--token", &token, "--data-dir", data_dir];
-        self.api.fluvial(&[&join[..], &["--node-name", name]].concat()).expect("the node joins");
+        self.api.fluvial(&[&join[..], &["--node-name", name]].concat()).expect("the node failed to join");
         self.run_node(name);
     }
 
@@ -603,7 +610,7 @@ impl Federation {
 
     /// SIGKILL.
     pub fn kill_node(&mut self, name: &str) {
-        self.nodes.remove(name).expect("it runs").kill();
+        self.nodes.remove(name).expect("the process should be running").kill();
     }
 
     pub fn node_dir(&self, name: &str) -> PathBuf {

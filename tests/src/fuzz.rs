@@ -68,10 +68,10 @@ pub fn run(target: &str, corpus: &[&[u8]], parse: impl Fn(&[u8])) {
     eprintln!("{target}: {made} inputs, FLUVIAL_SEED={seed}");
 }
 
-/// Input `number` of a run: first the corpus as it is, then changes of it.
+/// Input `number` of a run: first the unchanged corpus, then mutations of it.
 fn input(corpus: &[&[u8]], seed: u64, number: u64) -> Vec<u8> {
     let count = corpus.len() as u64;
-    let pick = |at: u64| corpus[usize::try_from(at % count).expect("a small number")].to_vec();
+    let pick = |at: u64| corpus[usize::try_from(at % count).expect("the index fits in usize")].to_vec();
     if number < count {
         return pick(number);
     }
@@ -86,7 +86,7 @@ fn input(corpus: &[&[u8]], seed: u64, number: u64) -> Vec<u8> {
 }
 
 fn change(input: &mut Vec<u8>, other: &[u8], random: &mut Random) {
-    let mut below = |limit: usize| usize::try_from(random.below(limit.max(1) as u64)).expect("a small number");
+    let mut below = |limit: usize| usize::try_from(random.below(limit.max(1) as u64)).expect("the index fits in usize");
     let at = below(input.len() + 1);
     let end = (at + below(16)).min(input.len());
     match below(8) {
@@ -124,7 +124,7 @@ mod tests {
         let corpus: &[&[u8]] = &[b"abc", b"[1, 2]"];
         assert_eq!(input(corpus, 7, 100), input(corpus, 7, 100));
         assert_eq!(input(corpus, 7, 0), b"abc");
-        let breaks = |bytes: &[u8]| assert!(!bytes.contains(&b'%'), "a parser that cannot bear a percent sign");
+        let breaks = |bytes: &[u8]| assert!(!bytes.contains(&b'%'), "this parser panics on a percent sign");
         assert!(catch_unwind(|| run("a broken parser", corpus, breaks)).is_err());
     }
 }

@@ -22,7 +22,7 @@ impl Hdfs {
     /// Starts one with a copy of `folder` at `remote`.
     #[track_caller]
     pub fn start(folder: &Path, remote: &str) -> Self {
-        let data = tempfile::tempdir().expect("a temporary folder can be made");
+        let data = tempfile::tempdir().expect("failed to create a temporary directory");
         let mut child = Command::new(bed_bin("hdfs"))
             .arg(data.path())
             .arg(folder)
@@ -31,11 +31,11 @@ impl Hdfs {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .expect("java can be started");
+            .expect("failed to start java");
         let mut line = String::new();
-        let mut output = BufReader::new(child.stdout.take().expect("its output is a pipe"));
-        output.read_line(&mut line).expect("its output can be read");
-        let port: u16 = line.trim().parse().expect("HDFS says its port once it is ready");
+        let mut output = BufReader::new(child.stdout.take().expect("the child's stdout is not piped"));
+        output.read_line(&mut line).expect("failed to read java's output");
+        let port: u16 = line.trim().parse().expect("HDFS should print its port when it is ready");
         Self { address: format!("127.0.0.1:{port}"), child, _data: data }
     }
 }

@@ -22,16 +22,17 @@ use crate::connection::{Call, Connection, Protocol};
 /// A process's RSS in bytes.
 #[must_use]
 pub fn resident(process: u32) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("the process runs");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("a process has memory");
-    let kib: u64 = line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("a number of KiB");
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("the process should be running");
+    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("the process status should have VmRSS");
+    let kib: u64 =
+        line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("the value should be a number of KiB");
     kib * 1024
 }
 
 /// How many files and sockets a process has open.
 #[must_use]
 pub fn open_files(process: u32) -> usize {
-    std::fs::read_dir(format!("/proc/{process}/fd")).expect("the process runs").count()
+    std::fs::read_dir(format!("/proc/{process}/fd")).expect("the process should be running").count()
 }
 
 /// A loopback source address distinct from the well-behaved client's. `number` starts at 0.
@@ -62,7 +63,7 @@ pub async fn tls_from(
     protocol: Protocol,
 ) -> Result<TlsStream<TcpStream>> {
     let tcp = connect_from(source, address).await?;
-    let (host, _) = address.rsplit_once(':').context("an address has a port")?;
+    let (host, _) = address.rsplit_once(':').context("the address has no port")?;
     let mut tls = tls.clone();
     tls.alpn_protocols = vec![if protocol == Protocol::Http1 { b"http/1.1".to_vec() } else { b"h2".to_vec() }];
     let name = ServerName::try_from(host.to_owned())?;
@@ -80,7 +81,7 @@ impl WellBehavedClient {
     #[must_use]
     pub fn start(address: &str, kubeconfig: &Path) -> Self {
         const EVERY: Duration = Duration::from_millis(100);
-        let tls = crate::connection::kubeconfig_tls(kubeconfig).expect("the kubeconfig can be used");
+        let tls = crate::connection::kubeconfig_tls(kubeconfig).expect("the kubeconfig should be valid");
         let address = address.to_owned();
         let (stop, mut stopped) = oneshot::channel();
         let running = tokio::spawn(async move {
@@ -95,7 +96,7 @@ impl WellBehavedClient {
         Self { stop, running }
     }
 
-    /// Ends it. Every call must have succeeded, each within `limit`; returns the slowest and how many there were.
+    /// Stops the client. Every call must have succeeded within `limit`; returns the slowest latency and the call count.
     ///
     /// # Errors
     /// The first call that failed or took longer.
@@ -105,10 +106,10 @@ impl WellBehavedClient {
         let calls = self.running.await?;
         let (count, mut slowest) = (calls.len(), Duration::ZERO);
         for call in calls {
-            slowest = slowest.max(call.context("an honest caller was refused")?);
+            slowest = slowest.max(call.context("a well-behaved client was refused")?);
         }
-        anyhow::ensure!(slowest <= limit, "an honest caller waited {slowest:?}, {limit:?} is the limit");
-        anyhow::ensure!(count > 0, "the honest caller never called");
+        anyhow::ensure!(slowest <= limit, "a well-behaved client waited {slowest:?}; the limit is {limit:?}");
+        anyhow::ensure!(count > 0, "the well-behaved client made no request");
         Ok((slowest, count))
     }
 }
@@ -145,7 +146,7 @@ pub mod flag {
 /// A frame.
 #[must_use]
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(payload.len()).expect("a small frame").to_be_bytes();
+    let length = u32::try_from(payload.len()).expect("the frame length fits in u32").to_be_bytes();
     let mut frame = vec![length[1], length[2], length[3], kind, flags];
     frame.extend(stream.to_be_bytes());
     frame.extend(payload);
@@ -158,13 +159,13 @@ pub fn get_version() -> Vec<u8> {
     // Indexed: GET, https. Literal names by index: :path (4) and :authority (1).
     let mut block = vec![0x82, 0x87];
     for (index, value) in [(4_u8, "/version"), (1, "hub")] {
-        block.extend([index, u8::try_from(value.len()).expect("a short value")]);
+        block.extend([index, u8::try_from(value.len()).expect("the value length fits in u8")]);
         block.extend(value.as_bytes());
     }
     block
 }
 
-/// A header of so many bytes, never indexed, in HPACK.
+/// A never-indexed HPACK header of the given length.
 #[must_use]
 pub fn padding(bytes: usize) -> Vec<u8> {
     let mut block = vec![0x10, 1, b'x', 0x7f];

@@ -14,7 +14,7 @@ use crate::bed::free_port;
 use crate::federation::{DEADLINE, Process};
 use crate::wait::wait_for;
 
-/// An issuer that runs.
+/// A running issuer.
 #[derive(Debug)]
 pub struct Issuer {
     folder: PathBuf,
@@ -27,7 +27,7 @@ pub struct Issuer {
 }
 
 fn openssl(folder: &Path, arguments: &[&str]) -> Vec<u8> {
-    let output = Command::new("openssl").current_dir(folder).args(arguments).output().expect("openssl is installed");
+    let output = Command::new("openssl").current_dir(folder).args(arguments).output().expect("failed to run openssl");
     assert!(output.status.success(), "openssl {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     output.stdout
 }
@@ -35,19 +35,19 @@ fn openssl(folder: &Path, arguments: &[&str]) -> Vec<u8> {
 /// Seconds since 1970.
 #[must_use]
 pub fn unix_now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
-    i64::try_from(since.as_secs()).expect("it is before the end of time")
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is after 1970");
+    i64::try_from(since.as_secs()).expect("the Unix time fits in i64")
 }
 
 impl Issuer {
     /// An issuer with a first key, `one`, in a folder of its own.
     pub fn start(folder: &Path) -> Self {
-        fs::create_dir_all(folder.join(".well-known")).expect("a folder can be made");
+        fs::create_dir_all(folder.join(".well-known")).expect("failed to create a directory");
         let port = free_port();
         let url = format!("https://127.0.0.1:{port}");
         let config =
             "[ca]\nbasicConstraints=critical,CA:TRUE\n[leaf]\nsubjectAltName=IP:127.0.0.1\nbasicConstraints=CA:FALSE\n";
-        fs::write(folder.join("extensions"), config).expect("a file can be written");
+        fs::write(folder.join("extensions"), config).expect("failed to write a file");
         let new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"];
         let request = |key: &str, out: &str, name: &str, rest: &[&str]| {
             let mut all = vec!["req", "-new"];
@@ -79,11 +79,11 @@ impl Issuer {
             "tls.crt",
         ];
         openssl(folder, &[&by_ca[..], &sign, &["-extensions", "leaf"]].concat());
-        let ca = fs::read_to_string(folder.join("ca.crt")).expect("it was just made");
+        let ca = fs::read_to_string(folder.join("ca.crt")).expect("the file was just created");
         let issuer = Self { folder: folder.to_owned(), url: url.clone(), ca, server: None, port };
         let discovery = json!({ "issuer": url, "jwks_uri": format!("{url}/keys") });
         fs::write(folder.join(".well-known/openid-configuration"), discovery.to_string())
-            .expect("a file can be written");
+            .expect("failed to write a file");
         issuer.make_key("one");
         issuer.publish(&["one"]);
         let mut issuer = issuer;
@@ -101,7 +101,7 @@ impl Issuer {
         wait_for(DEADLINE, "the issuer to listen", || std::net::TcpStream::connect(address).map(drop));
     }
 
-    /// Ends the server.
+    /// Stops the server.
     pub fn close(&mut self) {
         self.server = None;
     }
@@ -117,24 +117,24 @@ impl Issuer {
             .iter()
             .map(|id| {
                 let modulus = openssl(&self.folder, &["rsa", "-in", &format!("{id}.pem"), "-noout", "-modulus"]);
-                let digits = String::from_utf8(modulus).expect("it is text");
+                let digits = String::from_utf8(modulus).expect("the output should be UTF-8");
                 let digits = digits.trim().trim_start_matches("Modulus=").as_bytes();
                 let byte = |pair: &[u8]| {
-                    let text = std::str::from_utf8(pair).expect("it is text");
-                    u8::from_str_radix(text, 16).expect("it is hexadecimal")
+                    let text = std::str::from_utf8(pair).expect("the output should be UTF-8");
+                    u8::from_str_radix(text, 16).expect("the modulus should be hexadecimal")
                 };
                 let bytes: Vec<u8> = digits.chunks(2).map(byte).collect();
                 json!({ "kty": "RSA", "use": "sig", "alg": "RS256", "kid": id, "n": URL_SAFE_NO_PAD.encode(bytes), "e": "AQAB" })
             })
             .collect();
-        fs::write(self.folder.join("keys"), json!({ "keys": keys }).to_string()).expect("a file can be written");
+        fs::write(self.folder.join("keys"), json!({ "keys": keys }).to_string()).expect("failed to write a file");
     }
 
     /// A token with these claims, signed with a key.
     pub fn token(&self, key: &str, claims: &Value) -> String {
         let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
         let signed = format!("{}.{}", part(&json!({ "alg": "RS256", "typ": "JWT", "kid": key })), part(claims));
-        fs::write(self.folder.join("signed"), &signed).expect("a file can be written");
+        fs::write(self.folder.join("signed"), &signed).expect("failed to write a file");
         let signature = openssl(&self.folder, &["dgst", "-sha256", "-sign", &format!("{key}.pem"), "signed"]);
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
     }

@@ -25,5 +25,5 @@ pub use self::installation::Installation;
 pub use self::member::{Member, deployed};
 pub use self::node::Node;
 
-/// Flags of an API server that takes few requests at a time, and refuses the others with 429.
+/// Flags that limit the API server's in-flight requests, so that it rejects the excess with 429.
 pub const SCARCE: [(&str, &str); 2] = [("max-requests-inflight", "8"), ("max-mutating-requests-inflight", "4")];

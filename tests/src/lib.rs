@@ -3,7 +3,7 @@
 //!
 //! Helpers fail by panicking, since only tests call them and a setup failure is a test failure. Deliberately absent:
 //! server mocks. A test that needs S3 starts MinIO.
-#![allow(clippy::panic, reason = "a helper of tests reports by panicking")]
+#![allow(clippy::panic, reason = "test helpers fail by panicking")]
 
 pub use fluvial_simulation::{history, random};
 

@@ -239,7 +239,7 @@ impl Member {
         let mut heard = tokio::time::timeout(OPENING, open).await??.into_inner();
         let first = tokio::time::timeout(SILENCE, heard.message()).await??;
         let Some(FromHub::Welcome(welcome)) = first.and_then(|first| first.message) else {
-            bail!("the hub did not begin with a welcome")
+            bail!("the hub's first message was not a welcome")
         };
         Ok(Opened { out, heard, welcome })
     }
@@ -278,7 +278,7 @@ impl Member {
                     }
                     self.receive(message, &out, known).await?;
                 }
-                () = &mut silence => bail!("the hub is silent"),
+                () = &mut silence => bail!("timed out waiting for a message from the hub"),
                 () = &mut life, if self.flaps => {
                     if self.crowd.flapping.load(Ordering::Relaxed) {
                         return Ok(End::Flap);

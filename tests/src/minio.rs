@@ -2,8 +2,8 @@
 //! folder.
 //!
 //! Invariants: ready when `start` returns; killed, waited for and its data removed on drop. Each server has a secret
-//! of its own, so that a test can look for it where no secret may appear. The few S3 calls here set a test up and look
-//! at what it did; they share no code with the product's own S3 client.
+//! of its own, so that a test can search for leaks of it. The few S3 calls here set up a test and inspect
+//! its results; they share no code with the product's own S3 client.
 
 use crate::bed::{bed_bin, free_port};
 use crate::network::Network;
@@ -23,7 +23,7 @@ const READY_DEADLINE: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// A presigned request is sent at once.
 const SIGNATURE_VALID: Duration = Duration::from_secs(60);
-/// Another process can take the free port before MinIO does: three tries make that a non-event.
+/// Another process can take the free port before MinIO binds it, so try three times.
 const START_ATTEMPTS: u32 = 3;
 /// The largest object that [`Minio::get_object`] reads into memory.
 const GET_LIMIT_BYTES: u64 = 1 << 30;
@@ -106,15 +106,16 @@ impl Minio {
     /// Restarts the server with another secret key; the old one is refused from then on.
     #[track_caller]
     pub fn rotate_key(&mut self) {
-        self.child.kill().and_then(|()| self.child.wait()).expect("the server ends");
+        self.child.kill().and_then(|()| self.child.wait()).expect("failed to stop MinIO");
         self.secret_key.push_str("-next");
         let mut command = Command::new(bed_bin("minio"));
         command.args(["server", "--quiet", "--address", self.endpoint.trim_start_matches("http://")]);
         command.arg(self.dir.path().join(DATA_FOLDER)).env_clear().env("HOME", self.dir.path());
         command.envs([("MINIO_ROOT_USER", &self.access_key), ("MINIO_ROOT_PASSWORD", &self.secret_key)]);
         command.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
-        self.child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("the bed's minio is executable");
-        self.wait_until_ready().expect("the server starts again");
+        self.child =
+            command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("failed to start the test bed's minio");
+        self.wait_until_ready().expect("failed to restart MinIO");
     }
 
     fn signal(&self, signal: &str) {
@@ -165,13 +166,14 @@ impl Minio {
     #[track_caller]
     pub fn keys(&self, bucket: &str) -> Vec<String> {
         let url = self.bucket(bucket).list_objects_v2(Some(&self.credentials())).sign(SIGNATURE_VALID);
-        let found = ListObjectsV2::parse_response(&self.text(url.as_str())).expect("MinIO lists objects");
+        let found =
+            ListObjectsV2::parse_response(&self.text(url.as_str())).expect("MinIO should return an object listing");
         found.contents.into_iter().map(|object| object.key).collect()
     }
 
     /// The ids of uploads that were begun and neither completed nor aborted.
     ///
-    /// MinIO lists uploads of one exact key only, so its folder is looked at.
+    /// MinIO lists uploads only for an exact key, so this inspects its data directory.
     #[track_caller]
     pub fn uploads(&self) -> Vec<String> {
         let mut found = Vec::new();
@@ -191,9 +193,9 @@ impl Minio {
     /// Sends a bucket's change events to the webhook.
     #[track_caller]
     pub fn notify(&self, bucket: &str) {
-        let url = format!("{}/{bucket}", self.endpoint).parse().expect("an address and a name make a URL");
+        let url = format!("{}/{bucket}", self.endpoint).parse().expect("the endpoint and bucket form a valid URL");
         let (method, query) = (Method::Put, [("notification", "")]);
-        let now = SystemTime::now().try_into().expect("this is a year that can be written");
+        let now = SystemTime::now().try_into().expect("the timestamp is in range");
         let (key, secret, life) = (&self.access_key, &self.secret_key, SIGNATURE_VALID.as_secs());
         let headers = std::iter::empty::<(&str, &str)>();
         let url = sign(&now, method, url, key, secret, None, Self::REGION, life, query.into_iter(), headers);
@@ -203,12 +205,15 @@ impl Minio {
         let body = format!(
             "<NotificationConfiguration><QueueConfiguration>{queue}{events}</QueueConfiguration></NotificationConfiguration>"
         );
-        self.agent.put(url.as_str()).send(&body).unwrap_or_else(|e| panic!("notifying of `{bucket}` failed: {e}"));
+        self.agent
+            .put(url.as_str())
+            .send(&body)
+            .unwrap_or_else(|e| panic!("configuring notifications for `{bucket}` failed: {e}"));
     }
 
     fn spawn(host: &str, webhook: Option<&Webhook>, mut command: Command) -> Self {
-        let dir = tempfile::Builder::new().prefix("minio-").tempdir().expect("the temporary folder is writable");
-        let log = File::create(dir.path().join(LOG_FILE)).expect("a new folder is writable");
+        let dir = tempfile::Builder::new().prefix("minio-").tempdir().expect("failed to create a temporary directory");
+        let log = File::create(dir.path().join(LOG_FILE)).expect("failed to write to the new directory");
         let port = free_port();
         let access_key = "bed-root".to_owned();
         let secret_key = format!("bed-secret-{}-{port}", std::process::id());
@@ -226,18 +231,18 @@ impl Minio {
             .env("MINIO_ROOT_PASSWORD", &secret_key)
             .env("MINIO_BROWSER", "off")
             .env("MINIO_UPDATE", "off");
-        std::fs::create_dir_all(certs.join("CAs")).expect("a new folder is writable");
+        std::fs::create_dir_all(certs.join("CAs")).expect("failed to write to the new directory");
         if let Some(Webhook { url, token, ca_file }) = webhook {
-            std::fs::copy(ca_file, certs.join("CAs/hub.crt")).expect("the CA's file can be read");
+            std::fs::copy(ca_file, certs.join("CAs/hub.crt")).expect("failed to read the CA file");
             let variables = [("ENABLE", "on"), ("ENDPOINT", url.as_str()), ("AUTH_TOKEN", token.as_str())];
             command.envs(variables.map(|(name, value)| (format!("MINIO_NOTIFY_WEBHOOK_{name}_FLUVIAL"), value)));
         }
         let child = command
             .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a file handle can be doubled"))
+            .stdout(log.try_clone().expect("failed to clone the file handle"))
             .stderr(log)
             .spawn()
-            .expect("the bed's minio is executable");
+            .expect("failed to start the test bed's minio");
         let agent = ureq::Agent::config_builder().timeout_global(Some(REQUEST_TIMEOUT)).build().new_agent();
         Self { endpoint: format!("http://{host}:{port}"), access_key, secret_key, child, dir, agent }
     }
@@ -249,7 +254,7 @@ impl Minio {
     #[track_caller]
     fn wait_until_ready(&mut self) -> Result<(), ExitStatus> {
         wait_for(READY_DEADLINE, "MinIO to answer S3 requests", || {
-            if let Some(exit) = self.child.try_wait().expect("a child of ours can be asked for its state") {
+            if let Some(exit) = self.child.try_wait().expect("failed to poll the child process") {
                 return Ok(Err(exit));
             }
             let url = self.bucket("nobody-made-this").head_bucket(Some(&self.credentials())).sign(SIGNATURE_VALID);
@@ -265,7 +270,7 @@ impl Minio {
     }
 
     fn bucket(&self, name: &str) -> Bucket {
-        let endpoint = self.endpoint.parse().expect("an address and a port make a URL");
+        let endpoint = self.endpoint.parse().expect("the endpoint is a valid URL");
         Bucket::new(endpoint, UrlStyle::Path, name.to_owned(), Self::REGION).expect("path style accepts any name")
     }
 

@@ -27,7 +27,7 @@ impl Mounted {
     #[track_caller]
     pub fn with(api: &Api, dataset: &str, directory: PathBuf, arguments: &[&str]) -> Self {
         let text = directory.to_str().expect("a UTF-8 path");
-        api.fluvial(&[&["mount", dataset, text, "--detach"], arguments].concat()).expect("the dataset is mounted");
+        api.fluvial(&[&["mount", dataset, text, "--detach"], arguments].concat()).expect("failed to mount the dataset");
         Self { directory }
     }
 
@@ -35,20 +35,21 @@ impl Mounted {
     #[track_caller]
     pub fn by(api: &Api, dataset: &str, member: &str, directory: PathBuf) -> Self {
         let text = directory.to_str().expect("a UTF-8 path");
-        api.fluvial(&["mount", dataset, text, "--cluster", member, "--detach"]).expect("the dataset is mounted");
+        api.fluvial(&["mount", dataset, text, "--cluster", member, "--detach"]).expect("failed to mount the dataset");
         Self { directory }
     }
 
     /// Unmounts gracefully.
     #[track_caller]
     pub fn end(self, api: &Api) {
-        api.fluvial(&["unmount", self.directory.to_str().expect("a UTF-8 path")]).expect("it is unmounted");
+        api.fluvial(&["unmount", self.directory.to_str().expect("a UTF-8 path")])
+            .expect("failed to unmount the dataset");
         assert!(!self.is_there());
     }
 
     /// Whether the directory is a mount now.
     pub fn is_there(&self) -> bool {
-        let table = fs::read_to_string("/proc/self/mountinfo").expect("the kernel tells its mounts");
+        let table = fs::read_to_string("/proc/self/mountinfo").expect("failed to read mountinfo");
         table.lines().any(|line| line.split(' ').nth(4) == self.directory.to_str())
     }
 }
@@ -66,7 +67,7 @@ impl Drop for Mounted {
 pub fn mount_processes(folder: &Path) -> Vec<u32> {
     let folder = folder.to_str().expect("a UTF-8 path");
     let mut found = Vec::new();
-    for entry in fs::read_dir("/proc").expect("processes can be listed").flatten() {
+    for entry in fs::read_dir("/proc").expect("failed to list processes").flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let command = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command).into_owned();
@@ -77,7 +78,7 @@ pub fn mount_processes(folder: &Path) -> Vec<u32> {
     found
 }
 
-/// SIGKILL; a process that is gone already is no fault.
+/// Sends SIGKILL, ignoring a process that has already exited.
 pub fn kill(pid: u32) {
     signal(pid, Signal::SIGKILL);
 }
@@ -85,15 +86,16 @@ pub fn kill(pid: u32) {
 /// Signals a process if it exists. Avoids spawning `kill`: the child would close inherited descriptors, which the file
 /// system sees as a `close`.
 pub fn signal(pid: u32, signal: Signal) {
-    let pid = i32::try_from(pid).expect("a process number");
+    let pid = i32::try_from(pid).expect("the process id fits in i32");
     let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), signal);
 }
 
 /// The largest resident set that a process ever had, in bytes.
 pub fn peak(pid: u32) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
-    let line = status.lines().find(|line| line.starts_with("VmHWM:")).expect("the kernel tells its memory");
-    line.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok()).expect("a number of KiB") << 10
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process should be running");
+    let line = status.lines().find(|line| line.starts_with("VmHWM:")).expect("the process status should have VmHWM");
+    line.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok()).expect("the value should be a number of KiB")
+        << 10
 }
 
 /// The home of a dataset that is written through mounts.
@@ -112,16 +114,16 @@ pub fn writable_dataset(api: &Api, kind: HomeKind, mode: &str, folder: &Path, mi
     let made = match kind {
         HomeKind::Folder => {
             let home = folder.join("home");
-            fs::create_dir(&home).expect("a folder can be made");
-            fs::write(home.join("first"), "first").expect("a file can be written");
+            fs::create_dir(&home).expect("failed to create a directory");
+            fs::write(home.join("first"), "first").expect("failed to write a file");
             api.fluvial(&[&create[..], &[&file_uri(&home)]].concat())
         }
         HomeKind::Bucket => {
-            let minio = minio.expect("a bucket needs its server");
+            let minio = minio.expect("a bucket requires MinIO");
             minio.create_bucket("home");
             minio.put_object("home", "set/first", b"first");
             api.fluvial_with(&[&create[..], &["s3://home/set"]].concat(), &s3_options(minio))
         }
     };
-    made.expect("the dataset is made");
+    made.expect("failed to create the dataset");
 }

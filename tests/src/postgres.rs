@@ -16,7 +16,7 @@ use tempfile::TempDir;
 /// PostgreSQL refuses to run as root.
 const USER: &str = "postgres";
 
-/// A server that runs. Ended, and its data removed, on drop.
+/// A running server. Stopped, and its data removed, on drop.
 pub struct Postgres {
     bin: PathBuf,
     port: u16,
@@ -102,7 +102,7 @@ impl Postgres {
 
     /// Makes a table of the catalog, without its indexes.
     pub fn create(&self, table: &str) -> Result<()> {
-        let table = TABLES.iter().find(|known| known.name == table).context("a table of the catalog")?;
+        let table = TABLES.iter().find(|known| known.name == table).context("not a catalog table")?;
         let columns = table.columns.iter().map(|column| {
             let kind = match column.kind {
                 ColumnType::Text => "text",
@@ -122,7 +122,7 @@ impl Postgres {
 
     /// The indexes that the catalog has, and the statistics that the planner needs.
     pub fn index(&self, table: &str) -> Result<()> {
-        let known = TABLES.iter().find(|known| known.name == table).context("a table of the catalog")?;
+        let known = TABLES.iter().find(|known| known.name == table).context("not a catalog table")?;
         for columns in known.indexes {
             self.sql(&format!("create index on {table} ({})", columns.join(", ")))?;
         }
@@ -156,7 +156,7 @@ impl Postgres {
                 text.lines().filter_map(|line| line.split(' ').nth(2)?.parse::<f64>().ok()).map(|us| us / 1000.0),
             );
         }
-        ensure!(taken.len() == times, "pgbench has logged {} of {times} transactions", taken.len());
+        ensure!(taken.len() == times, "pgbench logged {} of {times} transactions", taken.len());
         Ok(taken)
     }
 }

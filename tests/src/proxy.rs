@@ -68,9 +68,11 @@ impl Proxy {
     /// Starts it in front of `http://HOST:PORT`.
     #[track_caller]
     pub fn start(server: &str) -> Self {
-        let server: SocketAddr =
-            server.strip_prefix("http://").and_then(|text| text.parse().ok()).expect("an address of a server");
-        let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
+        let server: SocketAddr = server
+            .strip_prefix("http://")
+            .and_then(|text| text.parse().ok())
+            .expect("the endpoint should be http://IP:PORT");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("no free port on loopback");
         let address = listener.local_addr().expect("a bound listener has an address");
         let shared = Arc::new(Shared::default());
         let given = shared.clone();

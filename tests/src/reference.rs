@@ -41,13 +41,13 @@ pub enum Op {
     Rename(Path, Path),
     /// Creates a symlink to a sibling name.
     Link(Path),
-    /// Opens a file and keeps it open, in place of what the slot had open.
+    /// Opens a file into a slot, replacing the slot's previous file.
     Open(usize, Path),
-    /// Writes to what a slot has open.
+    /// Writes to a slot's open file.
     WriteOpen(usize, u64, usize, u8),
-    /// Sets the size of what a slot has open.
+    /// Sets the size of a slot's open file.
     TruncateOpen(usize, u64),
-    /// Reads all of what a slot has open.
+    /// Reads a slot's open file in full.
     ReadOpen(usize),
     Close(usize),
 }
@@ -98,7 +98,7 @@ impl Reference {
         Self { limits, entries: BTreeMap::new(), files: Vec::new(), slots: [None; SLOTS] }
     }
 
-    /// Everything in it.
+    /// All entries.
     pub fn shown(&self) -> BTreeMap<Path, Shown> {
         let shown = |entry: &Entry| match entry {
             Entry::File(file) => {
@@ -111,7 +111,7 @@ impl Reference {
         self.entries.iter().map(|(path, entry)| (path.clone(), shown(entry))).collect()
     }
 
-    /// Does an operation.
+    /// Applies an operation.
     pub fn apply(&mut self, op: &Op) -> Outcome {
         match op {
             Op::Create(path) => {

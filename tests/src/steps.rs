@@ -1,4 +1,4 @@
-//! Steps that many whole-system tests take: stores, datasets and migrations made as a user makes them.
+//! Steps shared by end-to-end tests: creating Storages, datasets and migrations as a user would.
 
 use std::path::Path;
 
@@ -43,10 +43,10 @@ impl Api {
     /// A Storage in a folder of a cluster; the folder is made.
     #[track_caller]
     pub fn path_storage(&self, name: &str, cluster: &str, folder: &Path) {
-        std::fs::create_dir_all(folder).expect("a folder can be made");
+        std::fs::create_dir_all(folder).expect("failed to create a directory");
         let uri = file_uri(folder);
         self.fluvial(&["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"])
-            .expect("a storage is made");
+            .expect("failed to create the storage");
     }
 
     /// A Storage in a bucket; `place` is `BUCKET` or `BUCKET/PREFIX`.
@@ -60,15 +60,15 @@ impl Api {
     pub fn s3_storage_at(&self, name: &str, cluster: &str, place: &str, minio: &Minio, endpoint: &str) {
         let uri = format!("s3://{place}");
         let arguments = ["storage", "create", name, "--uri", &uri, "--cluster", cluster, "--no-check"];
-        self.fluvial_with(&arguments, &s3_options_at(minio, endpoint)).expect("a storage is made");
+        self.fluvial_with(&arguments, &s3_options_at(minio, endpoint)).expect("failed to create the storage");
     }
 
     /// A dataset of a folder, scanned.
     #[track_caller]
     pub fn path_dataset(&self, name: &str, folder: &Path) -> Value {
         self.fluvial(&["dataset", "create", name, "--mount", &file_uri(folder), "--wait", "--timeout", "60s"])
-            .expect("a dataset is made");
-        self.get("dataset", name).expect("it is there")
+            .expect("failed to create the dataset");
+        self.get("dataset", name).expect("it exists")
     }
 
     /// A dataset of a bucket, scanned.
@@ -85,14 +85,15 @@ impl Api {
             &["dataset", "create", name, "--mount", &mount, "--wait", "--timeout", "60s"],
             &s3_options_at(minio, endpoint),
         )
-        .expect("a dataset is made");
-        self.get("dataset", name).expect("it is there")
+        .expect("failed to create the dataset");
+        self.get("dataset", name).expect("it exists")
     }
 
     /// Begins a migration named `operation`.
     #[track_caller]
     pub fn begin_migration(&self, operation: &str, dataset: &str, storage: &str) {
-        self.fluvial(&["migrate", dataset, "--to", storage, "--name", operation]).expect("a migration is made");
+        self.fluvial(&["migrate", dataset, "--to", storage, "--name", operation])
+            .expect("failed to create the migration");
     }
 
     /// Waits until a migration is partway through copying, and returns its executor.
@@ -104,10 +105,10 @@ impl Api {
             let found = self.get("datamigrate", operation).ok_or("gone")?;
             let status = &found["status"];
             let ended = ["Complete", "Failed", "Cancelled"].iter().any(|phase| status["phase"] == *phase);
-            assert!(!ended, "{operation} ended too soon to be disturbed: {status}");
+            assert!(!ended, "{operation} finished before the fault could be injected: {status}");
             let some = status["reason"] == "Copying" && status["progress"]["bytesDone"].as_u64() > Some(0);
             let executor = status["plan"]["executor"].as_str().map(str::to_owned);
-            if some { executor.ok_or("nobody copies") } else { Err("not yet") }
+            if some { executor.ok_or("no executor yet") } else { Err("not yet") }
         })
     }
 
@@ -132,9 +133,11 @@ impl Api {
     /// The URI of the home of a dataset in a Storage.
     #[track_caller]
     pub fn home(&self, dataset: &str, storage: &str) -> String {
-        let found = self.get("dataset", dataset).expect("the dataset is there");
+        let found = self.get("dataset", dataset).expect("the dataset should exist");
         let homes = found["status"]["homes"].as_array().cloned().unwrap_or_default();
         let home = homes.iter().find(|home| home["storage"] == storage);
-        home.and_then(|home| home["uri"].as_str()).unwrap_or_else(|| panic!("no home there: {homes:?}")).to_owned()
+        home.and_then(|home| home["uri"].as_str())
+            .unwrap_or_else(|| panic!("the dataset has no home in that storage: {homes:?}"))
+            .to_owned()
     }
 }

@@ -38,13 +38,13 @@ pub fn make(folder: &Path, seed: u64, files: usize, largest: usize) {
         let draw = usize::try_from(u32::from_le_bytes(bytes(seed ^ n as u64, 4).try_into().expect("four bytes")))
             .expect("32 bits fit");
         let length = if n % 97 == 0 { 0 } else { draw % largest.max(1) };
-        std::fs::create_dir_all(&parent).expect("a folder can be made");
-        std::fs::write(parent.join(name), bytes(seed.wrapping_add(n as u64), length)).expect("a file can be written");
+        std::fs::create_dir_all(&parent).expect("failed to create a directory");
+        std::fs::write(parent.join(name), bytes(seed.wrapping_add(n as u64), length)).expect("failed to write a file");
     }
 }
 
 /// What `diff -r` finds different; empty if the trees are the same.
 pub fn difference(one: &Path, other: &Path) -> String {
-    let output = Command::new("diff").arg("-rq").arg(one).arg(other).output().expect("diff can be started");
+    let output = Command::new("diff").arg("-rq").arg(one).arg(other).output().expect("failed to run diff");
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }

@@ -1,8 +1,8 @@
 //! Waiting for a condition, with a deadline and a report of what was last seen.
 //!
-//! Every wait of a system test goes through here. A probe answers `Ok` with what the test wants, or `Err` with the
+//! Every wait of a system test goes through here. A probe returns `Ok` with the awaited value, or `Err` with the
 //! state it found instead; when time runs out, that last state is in the panic, so that a failure in CI can be read
-//! without running it again. Absent on purpose: waiting for time to pass.
+//! without running it again. Deliberately absent: fixed sleeps.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ const PROBE_BACKOFF_FACTOR: u32 = 4;
 /// Maximum poll interval.
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Asks `probe` until it answers `Ok`, and returns that answer.
+/// Polls `probe` until it returns `Ok`, and returns that value.
 ///
 /// # Panics
-/// When `deadline` has passed, naming `what` and the last `Err`. The probe is asked at least once. It must itself be
+/// When `deadline` has passed, naming `what` and the last `Err`. The probe runs at least once. It must itself be
 /// bounded: a probe that blocks for ever is not interrupted (use [`wait_for_async`] for one that may).
 #[track_caller]
 pub fn wait_for<T, S: Debug>(deadline: Duration, what: &str, mut probe: impl FnMut() -> Result<T, S>) -> T {
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn wait_returns_the_value_once_the_condition_holds() {
         let mut looks = 0;
-        let value = wait_for(Duration::from_secs(10), "the third look", || {
+        let value = wait_for(Duration::from_secs(10), "the third poll", || {
             looks += 1;
             if looks == 3 { Ok("reached") } else { Err(looks) }
         });

@@ -17,30 +17,42 @@ struct Arrows {
 }
 
 const ARROWS: &[Arrows] = &[
-    Arrows { from: "fluvial-model", to: &[], why: "the pure core knows nobody" },
-    Arrows { from: "fluvial-seams", to: &[], why: "it stands between all the others and their machine" },
-    Arrows { from: "fluvial-certs", to: &["fluvial-seams"], why: "trust is a leaf: hub and agent use it alike" },
-    Arrows { from: "fluvial-proto", to: &["fluvial-model"], why: "the wire carries the model's words" },
-    Arrows { from: "base2histogram", to: &[], why: "it stands in for a crate of others, which knows none of ours" },
+    Arrows { from: "fluvial-model", to: &[], why: "the model is pure and depends on no other workspace crate" },
+    Arrows {
+        from: "fluvial-seams",
+        to: &[],
+        why: "the runtime abstraction sits between the other crates and the operating system",
+    },
+    Arrows {
+        from: "fluvial-certs",
+        to: &["fluvial-seams"],
+        why: "certificate handling is a low-level crate shared by hub and agent",
+    },
+    Arrows { from: "fluvial-proto", to: &["fluvial-model"], why: "the wire protocol carries only model types" },
+    Arrows {
+        from: "base2histogram",
+        to: &[],
+        why: "it replaces a third-party crate, so it must not depend on Fluvial's crates",
+    },
     Arrows {
         from: "fluvial-raft",
         to: &["fluvial-model", "fluvial-proto", "fluvial-seams"],
-        why: "the store keeps the model's words and knows no hub",
+        why: "the store holds model types and must not depend on the hub",
     },
     Arrows {
         from: "fluvial-etcd",
         to: &["fluvial-model", "fluvial-proto", "fluvial-raft"],
-        why: "the store over etcd has the trait, the catalog and the contract of the other one, and knows no hub",
+        why: "the etcd store shares the Raft store's trait, catalog and contract tests, and must not depend on the hub",
     },
     Arrows {
         from: "fluvial-transfer",
         to: &["fluvial-model", "fluvial-proto"],
-        why: "copying is below the engines that use it",
+        why: "the transfer layer is below the engines that use it",
     },
     Arrows {
         from: "fluvial-backup",
         to: &["fluvial-model", "fluvial-transfer"],
-        why: "a backup reads and writes places, and nothing rests on it but the agent",
+        why: "backups only read and write storage backends, and sit below the agent",
     },
     Arrows {
         from: "fluvial-engine",
@@ -55,7 +67,7 @@ const ARROWS: &[Arrows] = &[
     Arrows {
         from: "fluvial-operator",
         to: &["fluvial-model", "fluvial-proto"],
-        why: "the operator speaks Kubernetes, not engines",
+        why: "the operator talks to Kubernetes and must not depend on the engine crate",
     },
     Arrows {
         from: "fluvial-member-agent",
@@ -92,12 +104,12 @@ const ARROWS: &[Arrows] = &[
             "fluvial-operator",
             "fluvial-member-agent",
         ],
-        why: "the binary wires everything that runs, and no tests",
+        why: "the binary links all production crates and no test crates",
     },
     Arrows {
         from: "fluvial-simulation",
         to: &["fluvial-model", "fluvial-seams", "fluvial-raft", "fluvial-certs", "fluvial-hub", "fluvial-member-agent"],
-        why: "it simulates what runs in clusters and between them, not what a user sees",
+        why: "the simulation covers hubs and agents, not user-facing components",
     },
     Arrows {
         from: "fluvial-tests",
@@ -115,22 +127,22 @@ const ARROWS: &[Arrows] = &[
             "fluvial-operator",
             "fluvial-member-agent",
         ],
-        why: "the tests see the binary from outside, as its users do",
+        why: "tests run the binary as a subprocess, as users do",
     },
 ];
 
 /// What the pure core may not use, and what it would bring in.
 const NOT_IN_MODEL: &[(&str, &str)] = &[
     ("tokio", "a runtime"),
-    ("tonic", "the wire"),
+    ("tonic", "networking"),
     ("kube", "a client"),
     ("openraft", "consensus"),
-    ("rustls", "the wire"),
+    ("rustls", "networking"),
     ("rand", "randomness"),
     ("tracing", "logging"),
 ];
 
-/// A file that has grown past this holds more than one idea.
+/// A longer file should be split.
 const MAX_LINES: usize = 700;
 
 // --- the checks ---------------------------------------------------------------------------------------------------
@@ -147,21 +159,21 @@ fn forbidden<'a>(drawn: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<Str
         .collect()
 }
 
-/// What is wrong with one source file, as sentences that begin with `name`.
+/// The convention violations in one source file, as messages that begin with `name`.
 fn untidy(name: &str, text: &str) -> Vec<String> {
     let mut faults = Vec::new();
     let lines = text.lines().count();
     if lines > MAX_LINES {
-        faults.push(format!("{name}: {lines} lines, more than {MAX_LINES}: move one idea out"));
+        faults.push(format!("{name}: {lines} lines, more than {MAX_LINES}: split the file"));
     }
-    // A file of a single line says all that a header could.
+    // A one-line file needs no header.
     let code = text.trim_start();
     if code.lines().count() > 1 && !code.starts_with("//!") {
-        faults.push(format!("{name}: begins without a `//!` header that says its job"));
+        faults.push(format!("{name}: missing a `//!` header that describes its purpose"));
     }
     // Spelled in two parts, so that this file does not match itself.
     if text.contains(concat!("#[", "ignore")) {
-        faults.push(format!("{name}: an ignored test checks nothing: mend it or remove it"));
+        faults.push(format!("{name}: an ignored test checks nothing: fix it or remove it"));
     }
     faults
 }
@@ -216,7 +228,7 @@ fn crates_have_only_allowed_dependencies() {
 
     let without_row: Vec<_> =
         members.iter().filter(|name| !ARROWS.iter().any(|arrows| arrows.from == **name)).collect();
-    assert_eq!(without_row, Vec::<&&str>::new(), "every member has a row in ARROWS");
+    assert_eq!(without_row, Vec::<&&str>::new(), "every workspace member needs a row in ARROWS");
 }
 
 #[test]
@@ -310,10 +322,10 @@ fn an_untidy_file_is_named_with_each_of_its_faults() {
     let long = format!("fn main() {{}}\n{}", "\n".repeat(MAX_LINES));
     assert_eq!(
         untidy("a.rs", &long),
-        ["a.rs: 701 lines, more than 700: move one idea out", "a.rs: begins without a `//!` header that says its job"]
+        ["a.rs: 701 lines, more than 700: split the file", "a.rs: missing a `//!` header that describes its purpose"]
     );
     let ignored = concat!("//! A header.\n#[", "ignore = \"slow\"]\nfn a() {}\n");
-    assert_eq!(untidy("b.rs", ignored), ["b.rs: an ignored test checks nothing: mend it or remove it"]);
+    assert_eq!(untidy("b.rs", ignored), ["b.rs: an ignored test checks nothing: fix it or remove it"]);
     assert_eq!(untidy("main.rs", "fn main() {}\n"), Vec::<String>::new());
 }
 
@@ -451,7 +463,7 @@ fn modules_have_no_import_cycles() {
         }
     }
     faults.sort();
-    assert_eq!(faults, Vec::<String>::new(), "move what these modules share into one below them");
+    assert_eq!(faults, Vec::<String>::new(), "move what these modules share into a lower-level module");
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn forge(federation: &mut Federation, sql: &str, reseal: bool) {
         fs::write(path.with_extension("seal"), seal.to_string()).unwrap();
     }
     federation.run_hub(1);
-    wait_for(DEADLINE, "the hub answers", || federation.on(1, &["get", "namespace", "default"]).map(|_| ()));
+    wait_for(DEADLINE, "the hub to respond", || federation.on(1, &["get", "namespace", "default"]).map(|_| ()));
 }
 
 #[test]
@@ -69,7 +69,10 @@ fn audit_log_lists_changes_and_detects_tampering() {
     // The edits accumulate; verification reports the earliest in the log.
     let last: u64 = head.split(':').next().unwrap().parse().unwrap();
     forge(&mut federation, "DELETE FROM fv_row_audit WHERE sequence = 2", false);
-    assert!(api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are intact"), "it is made again");
+    assert!(
+        api.fluvial(&["audit", "verify", "--head", head]).unwrap().contains("are intact"),
+        "the audit log should be rebuilt"
+    );
     forge(&mut federation, &format!("DELETE FROM fv_row_audit WHERE sequence = {last}"), true);
     let output = api.fluvial(&["audit", "verify", "--head", head]).unwrap_err();
     assert!(
@@ -96,12 +99,14 @@ fn audit_log_is_identical_on_all_hubs_across_leader_changes() {
             federation.run_hub(leader);
         }
         let hub = number % 3 + 1;
-        wait_for(DEADLINE, "the namespace is made", || match federation.on(hub, &["create", "namespace", name]) {
-            Err(output) if !output.contains("AlreadyExists") => Err(output),
-            _ => Ok(()),
+        wait_for(DEADLINE, "the namespace to be created", || {
+            match federation.on(hub, &["create", "namespace", name]) {
+                Err(output) if !output.contains("AlreadyExists") => Err(output),
+                _ => Ok(()),
+            }
         });
     }
-    let output = wait_for(DEADLINE, "the trail is whole", || federation.api.fluvial(&["audit", "verify"]));
+    let output = wait_for(DEADLINE, "the audit log to verify", || federation.api.fluvial(&["audit", "verify"]));
     assert!(output.contains("are intact"), "{output}");
     let head = federation.api.fluvial(&["audit", "head"]).unwrap();
     let (sequence, hash) = head.trim().split_once(':').unwrap();
@@ -110,7 +115,7 @@ fn audit_log_is_identical_on_all_hubs_across_leader_changes() {
     fs::write(&question, serde_json::json!({ "sql": sql }).to_string()).unwrap();
     let question = question.to_str().unwrap();
     for hub in 1..=3 {
-        wait_for(DEADLINE, "the hub has the same record", || {
+        wait_for(DEADLINE, "the hub to have the same record", || {
             let output = federation.on(hub, &["create", "--raw", "/apis/fluvial.io/v1alpha1/query", "-f", question])?;
             if output.contains(hash) { Ok(()) } else { Err(output) }
         });

@@ -42,7 +42,7 @@ fn restic(repository: &Path, arguments: &[&str]) -> Result<String, String> {
 
 /// The directory of a `file://` home.
 fn folder(uri: &str) -> PathBuf {
-    uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is no folder")).into()
+    uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     s3_repository(api, "vault", "backups/fluvial", &minio);
 
     let done = backup(api, "tree", "vault", "first");
-    assert_eq!(done["status"]["executor"], "onprem", "only it has the files");
+    assert_eq!(done["status"]["executor"], "onprem", "only onprem can reach the files");
     let root = done["status"]["snapshot"]["root"].clone();
     let listed = api.fluvial(&["repository", "snapshots", "vault", "--refresh", "-o", "json"]).unwrap();
     let listed: Value = serde_json::from_str(&listed).unwrap();
@@ -84,7 +84,7 @@ fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     let arguments = ["restore", "tree", "--repository", "vault", "--to", "disk", "--wait", "--timeout", "120s"];
     other.api.fluvial(&arguments).unwrap();
     let made = other.api.get("dataset", "tree").unwrap();
-    assert_eq!(made["metadata"]["labels"]["team"], "vision", "the catalog entry came with the data");
+    assert_eq!(made["metadata"]["labels"]["team"], "vision", "the catalog entry is restored with the data");
     assert_eq!(made["spec"]["mounts"][0]["mountPoint"], file_uri(&source));
     assert_eq!((&made["status"]["root"], &made["status"]["phase"]), (&root, &"Bound".into()));
     assert_eq!(tree::difference(&source, &folder(&other.api.home("tree", "disk"))), "");
@@ -114,7 +114,7 @@ fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories
     api.fluvial(&arguments).unwrap();
     assert_eq!(tree::difference(&theirs, &folder(&api.home("theirs", "homes"))), "");
 
-    // One file of ours, to a directory.
+    // Restore one file of a Fluvial snapshot to a directory.
     let files = fs::read_dir(&source).unwrap().map(|entry| entry.unwrap());
     let one = files.filter(|entry| entry.file_type().unwrap().is_file()).map(|entry| entry.file_name()).next().unwrap();
     let directory = up.folder().join("one");
@@ -174,10 +174,10 @@ fn retention_check_and_repository_errors_are_reported() {
 /// Waits until an operation has moved some bytes and has not ended.
 #[track_caller]
 fn in_the_middle(api: &Api, kind: &str, name: &str) {
-    wait_for(DEADLINE, "some bytes to be moved", || {
+    wait_for(DEADLINE, "some bytes to be transferred", || {
         let status = api.get(kind, name).ok_or("gone")?["status"].clone();
         let ended = ["Complete", "Failed", "Cancelled"].iter().any(|phase| status["phase"] == *phase);
-        assert!(!ended, "{name} ended too soon to be disturbed: {status}");
+        assert!(!ended, "{name} finished before the fault could be injected: {status}");
         if status["progress"]["bytesDone"].as_u64() > Some(0) { Ok(()) } else { Err(status.to_string()) }
     });
 }
@@ -198,7 +198,11 @@ fn backup_and_restore_resume_after_the_agent_is_killed() {
     api.fluvial(&["backup", "tree", "--repository", "disk", "--name", "killed"]).unwrap();
     in_the_middle(&api, "databackup", "killed");
     federation.kill_member("onprem");
-    assert_eq!(restic(&repository, &["snapshots", "--json", "--no-lock"]).unwrap().trim(), "[]", "whole or not there");
+    assert_eq!(
+        restic(&repository, &["snapshots", "--json", "--no-lock"]).unwrap().trim(),
+        "[]",
+        "an interrupted backup must leave no snapshot"
+    );
     federation.run_member("onprem");
     api.fluvial(&["op", "wait", "killed", "--timeout", "180s"]).unwrap();
     restic(&repository, &["check", "--read-data"]).unwrap();
@@ -210,7 +214,7 @@ fn backup_and_restore_resume_after_the_agent_is_killed() {
     in_the_middle(&api, "datarestore", "back");
     api.fluvial(&["op", "pause", "back"]).unwrap();
     federation.kill_member("onprem");
-    assert_eq!(api.get("dataset", "again"), None, "it counts when it is whole");
+    assert_eq!(api.get("dataset", "again"), None, "the dataset must not appear until the restore is complete");
     federation.run_member("onprem");
     api.wait_until("datarestore", "back", "/status/phase", |phase| phase == "Paused");
     api.fluvial(&["op", "resume", "back"]).unwrap();

@@ -36,11 +36,19 @@ fn bad_objects_are_refused_with_the_field_that_is_wrong() {
         ("malformed", r#"{"apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset", "metadata": {"#.to_owned(), ""),
         ("unknown field", dataset(&named("d"), &json!({ "mounts": [], "mountz": [] })), "mountz"),
         ("upper case", dataset(&named("Data"), &good), "metadata.name"),
-        ("a digit first", dataset(&named("1data"), &good), "metadata.name"),
+        ("a leading digit", dataset(&named("1data"), &good), "metadata.name"),
         ("64 letters", dataset(&named(&long), &good), "metadata.name"),
         ("an empty mount", dataset(&named("d"), &mounting("", "/")), "spec.mounts[0].mountPoint"),
-        ("out of the mount", dataset(&named("d"), &mounting("file:///srv/../etc", "/")), "spec.mounts[0].mountPoint"),
-        ("out of the dataset", dataset(&named("d"), &mounting("file:///srv", "/a/../..")), "spec.mounts[0].path"),
+        (
+            "a path that escapes the mount",
+            dataset(&named("d"), &mounting("file:///srv/../etc", "/")),
+            "spec.mounts[0].mountPoint",
+        ),
+        (
+            "a path that escapes the dataset",
+            dataset(&named("d"), &mounting("file:///srv", "/a/../..")),
+            "spec.mounts[0].path",
+        ),
         ("NUL", dataset(&named("d"), &mounting("file:///srv", "/a\0b")), "spec.mounts[0].path"),
         ("a label", dataset(&json!({ "name": "d", "labels": { "x": "'; drop table datasets; --" } }), &good), "labels"),
     ];
@@ -95,7 +103,7 @@ fn invalid_file_names_and_escaping_symlinks_are_rejected() {
         Err(output) => assert!(output.contains("out"), "{output}"),
         Ok(_) => {
             let read = api.fluvial(&["dataset", "cat", "links", "out"]);
-            assert!(!read.unwrap_or_default().contains("not in the mount"), "a link led out of the mount");
+            assert!(!read.unwrap_or_default().contains("not in the mount"), "a symlink escaped the mount");
         }
     }
 }
@@ -130,7 +138,7 @@ fn join_token_is_single_use_cluster_bound_and_expires() {
     assert!(join("nonsense", "no-token").is_err());
     let made = Instant::now();
     let short = federation.token(&["--cluster", "late", "--ttl", "1s"]);
-    wait_for(DEADLINE, "the token's second to be over", || {
+    wait_for(DEADLINE, "the one-second token to expire", || {
         let age = made.elapsed();
         if age > Duration::from_millis(2500) { Ok(()) } else { Err(age) }
     });
@@ -149,7 +157,7 @@ fn duplicate_agent_is_rejected_and_the_first_keeps_working() {
 
     federation.run_member("twin");
 
-    wait_for(DEADLINE, "the twin to be told", || {
+    wait_for(DEADLINE, "the duplicate agent to be rejected", || {
         let log = federation.log("member-twin");
         if log.contains("another agent") || log.contains("already") { Ok(()) } else { Err(log) }
     });
@@ -205,13 +213,13 @@ fn unwritable_storage_fails_the_migration_with_the_reason() {
             }
         };
         assert!(words.iter().any(|word| output.contains(word)), "{storage}: {output}");
-        assert!(!output.contains(&minio.secret_key), "{storage}: a secret is shown");
+        assert!(!output.contains(&minio.secret_key), "{storage}: a secret was leaked");
     }
     let homes = api.get("dataset", "tree").unwrap()["status"]["homes"].clone();
     assert!(homes.as_array().is_none_or(Vec::is_empty), "{homes}");
     let left = fs::read_dir(&small.0).unwrap().flatten().map(|entry| entry.path()).collect::<Vec<_>>();
     let left: Vec<_> = left.iter().filter(|path| files(path) > 0).collect();
-    assert!(left.is_empty(), "what did not fit is removed: {left:?}");
+    assert!(left.is_empty(), "partial data should be removed: {left:?}");
 
     api.begin_migration("patient", "tree", "small");
     api.wait_until("datamigrate", "patient", "/status/message", |text| {

@@ -1,4 +1,4 @@
-//! The test bed itself: the servers that other tests lean on are real and work.
+//! Checks that the test bed's servers, which other tests depend on, work.
 
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::minio::Minio;
@@ -13,7 +13,7 @@ fn an_object_put_into_minio_is_read_back_unchanged() {
     minio.put_object("bed-check", "a folder/ä file.bin", &body);
 
     assert!(minio.get_object("bed-check", "a folder/ä file.bin") == body, "the object differs from what was put");
-    assert!(minio.dir().join("bed-check").is_dir(), "the bucket is not in the server's own folder");
+    assert!(minio.dir().join("bed-check").is_dir(), "the bucket is not in the server's data directory");
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn two_servers_share_nothing() {
 #[test]
 fn the_beds_kubectl_is_the_pinned_version() {
     let kubectl = bed_bin("kubectl");
-    // Its folder is named by component and version, as all in the bed.
+    // Like every test bed program, its directory is named by component and version.
     let home = std::fs::canonicalize(kubectl.parent().unwrap()).unwrap().join(std::fs::read_link(&kubectl).unwrap());
     let home = home.parent().unwrap().file_name().unwrap().to_str().unwrap();
     let pinned = home.strip_prefix("kubectl-").unwrap().trim_start_matches('v');

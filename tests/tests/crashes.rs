@@ -42,7 +42,7 @@ fn migrations_in_both_directions_survive_agent_kills() {
     api.begin_migration("there", "tree", "s3");
     for _ in 0..2 {
         let copying = api.in_mid_copy("there");
-        assert_eq!(copying, "onprem", "only it has the folder");
+        assert_eq!(copying, "onprem", "only onprem can reach the directory");
         federation.kill_member(&copying);
         federation.run_member(&copying);
     }
@@ -72,7 +72,7 @@ fn the_leading_hub_of_three_is_killed_and_nothing_is_lost() {
     let leader = federation.leader();
     federation.kill_hub(leader);
     let survivor = (1..=3).find(|hub| *hub != leader).unwrap();
-    wait_for(DEADLINE, "the migration to end while a hub is away", || {
+    wait_for(DEADLINE, "the migration to finish while a hub is down", || {
         let found = federation.on(survivor, &["get", "datamigrate", "there", "-o", "jsonpath={.status.phase}"])?;
         if found == "Complete" { Ok(()) } else { Err(found) }
     });
@@ -136,21 +136,21 @@ fn either_side_is_restarted_in_any_order_and_work_is_done_once() {
     federation.kill_hub(1);
     federation.run_member("a");
     federation.run_hub(1);
-    wait_for(DEADLINE, "the hub to answer again", || api.kubectl(&["get", "datamigrate", "out"]));
+    wait_for(DEADLINE, "the hub to respond again", || api.kubectl(&["get", "datamigrate", "out"]));
     api.complete("out");
     let home = api.home("tree", "s3");
     let written = minio.keys("bucket");
 
-    // Both again, the other way round: what is done stays done.
+    // Restart both in the opposite order: completed work is not repeated.
     federation.kill_hub(1);
     federation.kill_member("a");
     federation.run_hub(1);
     federation.run_member("a");
-    wait_for(DEADLINE, "the hub to answer again", || api.kubectl(&["get", "clusters"]));
+    wait_for(DEADLINE, "the hub to respond again", || api.kubectl(&["get", "clusters"]));
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
     api.fluvial(&["migrate", "tree", "--to", "s3", "--wait", "--timeout", "60s"]).unwrap();
     assert_eq!(api.home("tree", "s3"), home);
-    assert_eq!(minio.keys("bucket"), written, "the same version in the same store is there already");
+    assert_eq!(minio.keys("bucket"), written, "a version that is already in the store must not be copied again");
 }
 
 #[test]
@@ -175,7 +175,10 @@ fn certificates_renew_at_half_life_without_disruption() {
         assert_eq!(api.path_dataset(&dataset, &source)["status"]["files"], 20);
         assert_eq!(api.get("cluster", "a").unwrap()["status"]["state"], "Ready");
     }
-    assert!(started.elapsed() > Duration::from_secs(8), "a certificate is not renewed long before half its life");
+    assert!(
+        started.elapsed() > Duration::from_secs(8),
+        "a certificate must not be renewed long before half its lifetime"
+    );
     // A restart uses the renewed certificate.
     federation.kill_member("a");
     federation.run_member("a");
@@ -192,11 +195,11 @@ fn removed_cluster_cannot_reconnect() {
     federation.kill_member("a");
     federation.run_member("a");
 
-    wait_for(DEADLINE, "the agent to say that it is not let in", || {
+    wait_for(DEADLINE, "the agent to log that it was rejected", || {
         let log = federation.log("member-a");
         if log.contains("revoked") || log.contains("removed") { Ok(()) } else { Err(log) }
     });
-    assert_eq!(api.get("cluster", "a"), None, "it does not come back by itself");
+    assert_eq!(api.get("cluster", "a"), None, "a removed cluster must not re-register itself");
     assert_eq!(api.get("cluster", "b").unwrap()["status"]["state"], "Ready");
     // It can rejoin with a new token.
     let token = federation.token(&["--cluster", "a"]);

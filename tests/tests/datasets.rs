@@ -34,7 +34,7 @@ fn a_folder_is_listed_read_and_compared() {
     for path in ["sub/known name.txt", "new.bin"] {
         assert!(differences.contains(path), "{differences}");
     }
-    assert!(!differences.contains(".dat"), "only what differs is shown: {differences}");
+    assert!(!differences.contains(".dat"), "only differences should be listed: {differences}");
     let missing = api.fluvial(&["dataset", "cat", "one", "sub/no such"]).unwrap_err();
     assert!(missing.contains("no such"), "{missing}");
 }
@@ -97,7 +97,7 @@ fn a_bucket_written_by_another_tool_is_a_dataset_and_its_keys_stay_secret() {
         + &api.fluvial(&["query", "-o", "json", "select * from datasets"]).unwrap()
         + &api.fluvial(&["describe", "dataset", "theirs"]).unwrap()
         + &fs::read_to_string(up.folder().join("up.log")).unwrap();
-    assert!(!everything.contains(&minio.secret_key), "a secret is shown");
+    assert!(!everything.contains(&minio.secret_key), "a secret was leaked");
 }
 
 #[test]
@@ -158,16 +158,19 @@ fn placements_follow_names_labels_count_and_spread_and_caches_follow_placements(
     ])
     .unwrap();
     let spread: Vec<String> = clusters("spread", 2);
-    assert!(spread.contains(&"c".to_owned()), "one of two zones has only c: {spread:?}");
+    assert!(spread.contains(&"c".to_owned()), "c is the only cluster in one of the two zones: {spread:?}");
     let reasons = api.fluvial(&["describe", "placement", "spread"]).unwrap();
     for cluster in ["a", "b", "c"] {
-        assert!(reasons.lines().any(|line| line.contains(cluster)), "every cluster has its reason: {reasons}");
+        assert!(
+            reasons.lines().any(|line| line.contains(cluster)),
+            "a reason should be given for every cluster: {reasons}"
+        );
     }
 
     for placement in ["by-name", "spread"] {
         api.fluvial(&["delete", "placement", placement, "--wait"]).unwrap();
     }
-    wait_for(DEADLINE, "the caches to be taken away", || {
+    wait_for(DEADLINE, "the caches to be removed", || {
         let rows = api.query(cached).unwrap();
         if rows.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(rows) }
     });
@@ -234,7 +237,10 @@ fn changed_sources_are_rescanned_on_request_and_periodically() {
     let differs = api.fluvial(&["dataset", "diff", "set", &first]).unwrap();
     assert!(differs.contains("gone") && differs.contains("new") && !differs.contains("kept/file"), "{differs}");
     let before = api.fluvial(&["dataset", "ls", "set", "--root", &first]).unwrap();
-    assert!(before.contains("gone") && !before.contains("new"), "the version before can still be looked at: {before}");
+    assert!(
+        before.contains("gone") && !before.contains("new"),
+        "the previous version should still be listable: {before}"
+    );
 
     let every = "fluvial.io/rescan-every";
     let refused = api.kubectl(&["annotate", "dataset", "set", &format!("{every}=1s")]).unwrap_err();
@@ -247,7 +253,7 @@ fn changed_sources_are_rescanned_on_request_and_periodically() {
         let all = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
         all.into_iter().find(|condition| condition["type"] == "Scanned").unwrap_or_default()
     };
-    wait_for(DEADLINE, "the loss of the source to be told", || {
+    wait_for(DEADLINE, "the missing source to be reported", || {
         let now = scanned(&api.get("dataset", "set").unwrap_or_default());
         if now["reason"] == "SourceUnreadable" { Ok(()) } else { Err(now.to_string()) }
     });

@@ -82,7 +82,7 @@ fn promises_named_by_tests_exist() {
     let mut named = 0;
     for file in files(&repo_root().join("tests/tests"), "rs") {
         for promise in between(&read_to_string(&file).unwrap(), "promised(\"", '"') {
-            assert!(is_documented(promise), "{}: {promise:?} is no PAGE/ID in docs/semantics", file.display());
+            assert!(is_documented(promise), "{}: {promise:?} is not a PAGE/ID in docs/semantics", file.display());
             named += 1;
         }
     }

@@ -139,7 +139,7 @@ fn mount_programs_and_classes_are_engines_in_yaml_alone() {
     assert!(conditions.contains("the native cache is used, because the servers of JindoRuntime"), "{conditions}");
     fleet.assert_hidden(&fleet.minio.secret_key);
     fleet.remove("thinruntimes,cacheruntimes");
-    assert_eq!(fleet.minio.get_object("data", "set/a b/deep/x").len(), 4096, "the data stays");
+    assert_eq!(fleet.minio.get_object("data", "set/a b/deep/x").len(), 4096, "the data should be kept");
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn alluxio_mounts_buckets_and_folders_loads_recovers_and_scales() {
     let other = fleet.mount("set", "n1");
     fleet.until_identical(&other.directory.join("local/folder"));
     fs::write(mounted.directory.join("bucket/new"), "written").unwrap();
-    wait_for(DEADLINE, "the write in the bucket", || {
+    wait_for(DEADLINE, "the write to reach the bucket", || {
         fleet.minio.keys("data").into_iter().find(|key| key == "set/new").ok_or("missing")
     });
     assert_eq!(fleet.minio.get_object("data", "set/new"), b"written");

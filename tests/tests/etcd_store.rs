@@ -48,14 +48,14 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     let folder = federation.folder().to_owned();
     scanned(&one, "first", &folder);
 
-    // Every hub answers, from what etcd has.
+    // Every hub serves the data in etcd.
     let two = at(&federation, 2);
     let rows = two.query("select name, files from datasets").unwrap();
     assert_eq!(rows[0]["files"], 20, "{rows}");
     let members: Value = serde_json::from_str(&two.fluvial(&["hub", "members", "-o", "json"]).unwrap()).unwrap();
     assert_eq!(members.as_array().map(Vec::len), Some(2), "{members}");
     assert!(etcd.ctl(&["get", "--prefix", "--keys-only", "/fluvial/"]).unwrap().contains("/fluvial/data/registry"));
-    assert!(!federation.hub_dir(1).join("store").exists(), "a hub over etcd keeps no log");
+    assert!(!federation.hub_dir(1).join("store").exists(), "a hub backed by etcd keeps no Raft log");
 
     // Kill and restart the etcd members one at a time.
     for member in 0..3 {
@@ -72,7 +72,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     federation.kill_hub(leader);
     scanned(&survivor, "later", &folder);
     assert_eq!(federation.leader(), other);
-    wait_for(DEADLINE, "the dead hub is not listed", || {
+    wait_for(DEADLINE, "the dead hub to leave the list", || {
         let members = survivor.fluvial(&["hub", "members"])?;
         if members.matches("voter").count() == 1 { Ok(()) } else { Err(members) }
     });
@@ -80,7 +80,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     // It restarts and catches up.
     federation.run_hub(leader);
     let back = at(&federation, leader);
-    wait_for(DEADLINE, "the hub is back", || {
+    wait_for(DEADLINE, "the hub to come back", || {
         let rows = back.query("select name from datasets order by name")?;
         if rows.as_array().is_some_and(|rows| rows.len() == 5) { Ok(()) } else { Err(rows.to_string()) }
     });
@@ -90,16 +90,16 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
         etcd.kill(member);
     }
     let refused = survivor.kubectl(&["--request-timeout=3s", "create", "namespace", "meanwhile"]);
-    assert!(refused.is_err(), "nobody keeps it: {refused:?}");
+    assert!(refused.is_err(), "a write must fail while etcd is down: {refused:?}");
     for member in 0..3 {
         etcd.run(member);
     }
-    wait_for(DEADLINE, "the hubs answer again", || survivor.kubectl(&["get", "namespace", "default"]).map(|_| ()));
+    wait_for(DEADLINE, "the hubs to respond again", || survivor.kubectl(&["get", "namespace", "default"]).map(|_| ()));
     scanned(&survivor, "last", &folder);
 
     // All hubs have the same audit log, including the restarted one and one that resyncs from scratch.
     let audit_log = |api: &Api| api.query("select sequence, hash from audit order by sequence").unwrap();
-    wait_for(DEADLINE, "the same trail", || {
+    wait_for(DEADLINE, "the audit logs to match", || {
         let (ours, theirs) = (audit_log(&survivor), audit_log(&back));
         let long = ours.as_array().is_some_and(|rows| rows.len() > 5);
         if long && ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
@@ -107,7 +107,7 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     federation.kill_hub(leader);
     std::fs::remove_dir_all(federation.hub_dir(leader).join("replica")).unwrap();
     federation.run_hub(leader);
-    wait_for(DEADLINE, "the same trail, read anew", || {
+    wait_for(DEADLINE, "the rebuilt audit log to match", || {
         let (ours, theirs) = (audit_log(&survivor), back.query("select sequence, hash from audit order by sequence")?);
         if ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });

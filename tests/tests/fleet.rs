@@ -51,10 +51,14 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
 
     federation.kill_member("a");
     api.wait_until("cluster", "a", "/status/state", |state| state == "Suspect");
-    assert_eq!(api.get("placement", "here").unwrap()["status"]["clusters"], json!(["a"]), "suspicion moves nothing");
+    assert_eq!(
+        api.get("placement", "here").unwrap()["status"]["clusters"],
+        json!(["a"]),
+        "a Suspect cluster keeps its placements"
+    );
     chosen(json!(["a", "b"]));
     cached("set.b");
-    assert!(api.get("cachelocation", "set.a").is_some(), "the silent cluster may still have it");
+    assert!(api.get("cachelocation", "set.a").is_some(), "the unreachable cluster may still have the cache");
 
     // A new leader may not have seen `b` yet if it is connected to a third hub, and must not mark it Suspect for that.
     let leader = federation.leader();
@@ -65,18 +69,18 @@ fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
         new => Ok(new),
     });
     federation.run_hub(leader);
-    wait_for(DEADLINE, "the killed hub to answer", || federation.on(leader, &["get", "namespace", "default"]));
+    wait_for(DEADLINE, "the killed hub to respond", || federation.on(leader, &["get", "namespace", "default"]));
 
     federation.run_member("a");
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
     // The returning cluster drops its cache, and `b` keeps the placement.
     chosen(json!(["b"]));
-    wait_for(DEADLINE, "the cache of `a` to go", || match api.get("cachelocation", "set.a") {
+    wait_for(DEADLINE, "the cache on `a` to be removed", || match api.get("cachelocation", "set.a") {
         None => Ok(()),
         Some(location) => Err(location),
     });
     cached("set.b");
-    assert_eq!(state_since(&api, "b"), since, "`b` was never suspected");
+    assert_eq!(state_since(&api, "b"), since, "`b` should never have been Suspect");
 }
 
 /// Long filler paths with a searchable prefix.
@@ -112,7 +116,7 @@ async fn read_until(opened: &mut Opened, last: &str) -> usize {
             }
         }
     };
-    tokio::time::timeout(DEADLINE, reading).await.expect("the last change arrives");
+    tokio::time::timeout(DEADLINE, reading).await.expect("the last change did not arrive");
     assignments
 }
 
@@ -161,11 +165,11 @@ async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
         assert!(read_until(&mut brisk, &name).await > 0);
     }
     let grown = resident_kib(federation.hub_process(1)).saturating_sub(before);
-    assert!(grown < 48 * 1024, "the hub has grown by {grown} KiB");
+    assert!(grown < 48 * 1024, "the hub's memory grew by {grown} KiB");
 
     let last = format!("change-{CHANGES}-");
     let read = read_until(&mut slow, &last).await;
-    assert!(read < CHANGES, "{read} assignments: what was overtaken is not sent");
+    assert!(read < CHANGES, "{read} assignments: superseded ones should not be sent");
 
     // Nothing was acknowledged, so reconnecting with the old cursor delivers it again.
     let (epoch, cursor) = (slow.welcome.epoch, 1);

@@ -75,7 +75,7 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     assert!(both[0].1 <= both[1].0, "two migrations of one dataset ran at once: {both:?}");
     api.home("tree", "s3");
     api.home("tree", "disk");
-    assert_eq!(api.get("datamigrate", "there"), None, "its time was over when it was seen to be complete");
+    assert_eq!(api.get("datamigrate", "there"), None, "its TTL had expired by the time it was seen as complete");
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
     federation.api.fluvial(&["flow", "retry", "words", "--wait", "--timeout", "60s"]).unwrap();
     let steps = federation.api.get("dataflow", "words").unwrap()["status"]["steps"].clone();
     let runs: Vec<u64> = steps.as_array().unwrap().iter().map(|step| step["runs"].as_u64().unwrap()).collect();
-    assert_eq!(runs, [1, 2, 1], "what went well is not done again: {steps}");
+    assert_eq!(runs, [1, 2, 1], "successful steps must not be rerun: {steps}");
     assert_eq!(federation.api.fluvial(&["op", "logs", "words-second-2"]).unwrap(), "found");
     assert_eq!(federation.api.fluvial(&["op", "logs", "words-last"]).unwrap(), "hello\n");
     let made = federation.api.kubectl(&["get", "dataprocesses", "-o", "name"]).unwrap();
@@ -246,13 +246,13 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
         runs.map(|runs| runs.lines().count())
     };
     federation.kill_member("b");
-    wait_for(DEADLINE, "a run because b is lost", || match started(&federation, "lost")? {
+    wait_for(DEADLINE, "a run triggered by the loss of b", || match started(&federation, "lost")? {
         1 => Ok(()),
         runs => Err(runs.to_string()),
     });
     assert_eq!(started(&federation, "ready"), Ok(0));
     federation.run_member("b");
-    wait_for(DEADLINE, "a run because b is back", || match started(&federation, "ready")? {
+    wait_for(DEADLINE, "a run triggered by the return of b", || match started(&federation, "ready")? {
         1 => Ok(()),
         runs => Err(runs.to_string()),
     });

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const GROWTH: u64 = 64 << 20;
 /// Timeout for any response.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Where objects are made.
+/// The API path where test objects are created.
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
 
 /// A hub and its baseline resource usage.
@@ -59,8 +59,8 @@ impl Target {
         let process = self.federation.hub_process(1);
         let grown = resident(process).saturating_sub(self.before);
         let (slowest, calls) = neighbour.stop(TIMEOUT).await.unwrap_or_else(|error| panic!("{what}: {error:#}"));
-        eprintln!("{what}: {} MB more, {calls} honest calls, the slowest {slowest:?}", grown >> 20);
-        assert!(grown <= GROWTH, "{what}: the hub took {grown} bytes");
+        eprintln!("{what}: memory grew by {} MB, {calls} well-behaved requests, the slowest {slowest:?}", grown >> 20);
+        assert!(grown <= GROWTH, "{what}: the hub's memory grew by {grown} bytes");
         // Allow for the hub's transient query and snapshot files.
         wait_for(Duration::from_secs(30), what, || {
             let open = open_files(process);
@@ -153,11 +153,11 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
     let mut opened = 0;
     for attacker in attackers {
         let (sockets, reaped) = attacker.await.unwrap();
-        assert!(reaped, "sockets that stall stay open for ever");
+        assert!(reaped, "stalled sockets were never closed");
         opened += sockets;
     }
     assert!(opened >= 20 * 250, "only {opened} sockets could be opened");
-    target.survives("sockets that stall", neighbour).await;
+    target.survives("stalled sockets", neighbour).await;
 
     let neighbour = target.neighbour();
     for number in 0..200_u8 {
@@ -166,7 +166,7 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
             (0..65_536_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> (number % 24)) as u8).collect();
         let _ = socket.write_all(&garbage).await;
         let ended = timeout(LIMIT, async { while socket.read(&mut [0; 4096]).await.is_ok_and(|n| n > 0) {} }).await;
-        assert!(ended.is_ok(), "garbage instead of TLS was not cut off");
+        assert!(ended.is_ok(), "a connection that sent garbage instead of TLS was not closed");
     }
     target.survives("garbage instead of TLS", neighbour).await;
 }
@@ -195,12 +195,14 @@ async fn pour(
     let mut sent = 0;
     let mut cut = writer.write_all(&[HELLO, first].concat()).await.is_err();
     while !cut && let Some(bytes) = next(sent) {
-        let written = timeout(LIMIT, writer.write_all(&bytes)).await.expect("the hub reads, or closes");
+        let written =
+            timeout(LIMIT, writer.write_all(&bytes)).await.expect("the hub should read or close the connection");
         cut = written.is_err() || reading.is_finished();
         sent += bytes.len();
     }
     let _ = writer.shutdown().await;
-    let output = timeout(LIMIT, reading).await.expect("the hub closes what its caller has closed").unwrap();
+    let output =
+        timeout(LIMIT, reading).await.expect("the hub should close a connection that the client has closed").unwrap();
     (sent, output, cut)
 }
 
@@ -220,11 +222,11 @@ async fn floods_of_frames_are_cut_off() {
         let started = frame(kind::HEADERS, flag::END_STREAM, 1, &get_version());
         let more = frame(kind::CONTINUATION, 0, 1, &padding(16_000));
         let (sent, _, cut) = pour(&target, tls, 1, &started, |sent| (sent < 64 << 20).then(|| more.clone())).await;
-        assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of headers were taken");
+        assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of headers were accepted");
         // Many empty frames.
         let empty = frame(kind::CONTINUATION, 0, 1, &[]).repeat(1000);
         let (sent, _, cut) = pour(&target, tls, 2, &started, |sent| (sent < 64 << 20).then(|| empty.clone())).await;
-        assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of empty frames were taken");
+        assert!(cut && sent < 16 << 20, "{who}: {sent} bytes of empty frames were accepted");
         // Rapid reset (CVE-2023-44487).
         let mut streams = (0..40_000_u32).map(|number| 1 + 2 * number);
         let resets = |_| {
@@ -232,7 +234,7 @@ async fn floods_of_frames_are_cut_off() {
             (!some.is_empty()).then_some(some)
         };
         let (sent, _, cut) = pour(&target, tls, 3, &[], resets).await;
-        eprintln!("{who}: {sent} bytes of resets, cut off: {cut}");
+        eprintln!("{who}: {sent} bytes of resets, disconnected: {cut}");
         // Frames that need a reply are unlimited as long as the client reads the replies.
         for flood in [frame(kind::PING, 0, 0, &[7; 8]), frame(kind::SETTINGS, 0, 0, &[])] {
             let many = flood.repeat(1000);
@@ -256,8 +258,8 @@ async fn ping_flood_without_reading_hits_backpressure() {
     {
         sent += many.len();
     }
-    assert!(sent < 64 << 20, "the hub takes pings for ever without being heard");
-    target.survives("pings that nobody reads", neighbour).await;
+    assert!(sent < 64 << 20, "the hub keeps accepting pings whose replies are never read");
+    target.survives("a ping flood with unread replies", neighbour).await;
 }
 
 /// The status line of an answer over HTTP/1, whatever was sent.
@@ -291,9 +293,9 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
             if over || output.is_ok_and(|read| !read.is_ok_and(|count| count > 0)) {
                 return started.elapsed();
             }
-            assert!(started.elapsed() < LIMIT, "a byte a second is read for ever");
+            assert!(started.elapsed() < LIMIT, "a client that sends one byte per second is never disconnected");
         }
-        unreachable!("the loop has no end")
+        unreachable!("the loop never ends")
     });
 
     // Bodies: each error names its cause.
@@ -305,16 +307,16 @@ async fn oversized_overnested_or_slow_requests_get_specific_errors() {
         ("deep JSON", "application/json", "[".repeat(1 << 20), 400),
         ("deep objects", "application/json", "{\"a\":".repeat(200_000), 400),
         ("deep YAML", "application/yaml", "[".repeat(1_000_000), 400),
-        ("aliases of aliases", "application/yaml", format!("a0: &a0 [x]\n{aliases}"), 400),
+        ("nested YAML aliases", "application/yaml", format!("a0: &a0 [x]\n{aliases}"), 400),
         ("a million nulls", "application/json", format!("[{}0]", "0,".repeat(600_000)), 400),
         ("no JSON", "application/json", "\u{fffd}".to_owned(), 400),
-        ("a question of 1 MiB", "application/json", format!("{{\"sql\":\"SELECT {}1\"}}", "1+".repeat(1 << 19)), 422),
+        ("a query of 1 MiB", "application/json", format!("{{\"sql\":\"SELECT {}1\"}}", "1+".repeat(1 << 19)), 422),
     ];
     for (what, content_type, body, expected) in cases {
-        let path = if what.starts_with("a question") { "/apis/fluvial.io/v1alpha1/query" } else { DATASETS };
+        let path = if what.starts_with("a query") { "/apis/fluvial.io/v1alpha1/query" } else { DATASETS };
         let reply = connection.call(post(path, content_type, body)).await;
         let Ok(reply) = reply else {
-            // Refused while the body was still on its way.
+            // Rejected while the body was still being sent.
             connection = Connection::open(&target.address, tls, Protocol::Http2).await.unwrap();
             assert_eq!(expected, 413, "{what}");
             continue;
@@ -371,8 +373,11 @@ async fn large_bodies_queue_for_a_permit() {
         answers.extend(sender.await.unwrap());
     }
     let (slowest, _) = neighbour.stop(TIMEOUT).await.unwrap();
-    eprintln!("large bodies: at most {} MB more, the slowest honest call {slowest:?}", (max - target.before) >> 20);
-    assert!(max - target.before < 150 << 20, "the hub took {} MB", (max - target.before) >> 20);
+    eprintln!(
+        "large bodies: memory grew by at most {} MB, the slowest well-behaved request {slowest:?}",
+        (max - target.before) >> 20
+    );
+    assert!(max - target.before < 150 << 20, "the hub's memory grew by {} MB", (max - target.before) >> 20);
     assert!(answers.iter().all(|code| matches!(code, 400 | 422 | 429)), "{answers:?}");
     assert!(answers.len() >= 16 && answers.iter().any(|code| *code != 429), "{answers:?}");
 }
@@ -403,7 +408,7 @@ async fn concurrent_watches_and_queries_are_limited() {
     let mut connection = Connection::open(&target.address, &target.tls, Protocol::Http2).await.unwrap();
     let ends = Instant::now() + LIMIT;
     while connection.begin(watch()).await.unwrap().status().as_u16() != 200 {
-        assert!(Instant::now() < ends, "watches that were given up are counted for ever");
+        assert!(Instant::now() < ends, "abandoned watches still count against the limit");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
@@ -425,6 +430,6 @@ async fn concurrent_watches_and_queries_are_limited() {
         answers.push(asker.await.unwrap());
     }
     assert!(answers.contains(&422) && answers.iter().all(|code| matches!(code, 422 | 429)), "{answers:?}");
-    target.survives("watches and questions", neighbour).await;
+    target.survives("watches and queries", neighbour).await;
     assert_eq!(target.federation.api.query("SELECT 1 AS one").unwrap()[0]["one"], 1);
 }

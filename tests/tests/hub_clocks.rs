@@ -1,4 +1,4 @@
-//! Hubs whose wall clocks jump an hour, to and fro: one of them, the leader, all of them.
+//! Wall clocks that jump an hour forwards and backwards: on one hub, on the leader, and on all hubs.
 
 mod certificate_expiry;
 
@@ -14,7 +14,7 @@ const HOUR: i64 = 3600;
 /// The hub's clock offset in seconds, measured from a new object's creation time.
 #[track_caller]
 fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
-    wait_for(DEADLINE, "a namespace to be made", || {
+    wait_for(DEADLINE, "a namespace to be created", || {
         match federation.on(hub, &["create", "namespace", name]) {
             // Created by an earlier attempt whose reply was lost.
             Err(output) if output.contains("already exists") => Ok(output),
@@ -22,7 +22,9 @@ fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
         }
     });
     let pointer = "jsonpath={.metadata.creationTimestamp}";
-    let made = wait_for(DEADLINE, "it to be read", || federation.on(hub, &["get", "namespace", name, "-o", pointer]));
+    let made = wait_for(DEADLINE, "the namespace to be readable", || {
+        federation.on(hub, &["get", "namespace", name, "-o", pointer])
+    });
     let made: jiff::Timestamp = made.parse().unwrap();
     made.as_second() - jiff::Timestamp::try_from(SystemTime::now()).unwrap().as_second()
 }
@@ -51,30 +53,30 @@ fn clocks_that_jump_an_hour_lose_nothing_and_make_nobody_unreachable() {
         for (number, (hubs, seconds)) in jumps.into_iter().enumerate() {
             hubs.iter().for_each(|hub| clocks[hub - 1].shift(seconds));
             let (since, mut unreachable) = (Instant::now(), Vec::new());
-            more(federation, clients, "writes after the jump");
+            more(federation, clients, "writes after the clock jump");
             // Ten seconds of silence make a cluster Suspect; the clock jump must not count as silence.
             while since.elapsed() < Duration::from_secs(4) {
                 unreachable.push(state(federation));
             }
             assert!(!unreachable.iter().any(|state| state == "Unreachable" || state == "Suspect"), "{unreachable:?}");
             let wrong = wrong_by(federation, hubs[0], &format!("time-{number}"));
-            assert!((wrong - seconds).abs() < 60, "the clock of hub {} is wrong by {wrong} s", hubs[0]);
+            assert!((wrong - seconds).abs() < 60, "the clock of hub {} is off by {wrong} s", hubs[0]);
             seen.push(wrong);
             if (hubs.len(), seconds) == (3, HOUR) {
                 let refused = federation.join_member("late", &token).unwrap_err();
-                assert!(refused.contains("expired"), "a token of ten minutes is an hour old: {refused}");
+                assert!(refused.contains("expired"), "a ten-minute token should be expired after an hour: {refused}");
             }
         }
         // With its clock before the certificates' validity, the hub rejects all peers, and the others continue without
         // it.
         let behind = federation.leader();
         clocks[behind - 1].shift(-HOUR);
-        more(federation, clients, "writes beside the hub that is behind");
+        more(federation, clients, "writes while one hub's clock is behind");
         clocks[behind - 1].shift(0);
         follows(federation, behind);
         let token = federation.token(&["--cluster", "later"]);
         federation.join_member("later", &token).unwrap();
         federation.api.wait_until("cluster", "m", "/status/state", |state| state == "Ready");
-        format!("objects were made {seen:?} s away from now; a token expired an hour later")
+        format!("creation timestamps were off by {seen:?} s; a token expired an hour later")
     });
 }

@@ -17,7 +17,7 @@ type Damage = (&'static str, fn(&Path));
 
 /// Each of these corrupts needed data and must be detected.
 const DAMAGE: [Damage; 7] = [
-    ("a bit of every record is flipped", |store| {
+    ("a bit is flipped in every record", |store| {
         for file in ["log.db", "log.db-wal"] {
             let path = store.join(file);
             let Ok(mut bytes) = std::fs::read(&path) else { continue };
@@ -30,19 +30,19 @@ const DAMAGE: [Damage; 7] = [
         std::fs::write(store.join("log.db"), b"").unwrap();
         let _ = std::fs::remove_file(store.join("log.db-wal"));
     }),
-    ("the log is cut in half", |store| {
+    ("the log is truncated to half", |store| {
         let log = std::fs::File::options().write(true).open(store.join("log.db")).unwrap();
         log.set_len(log.metadata().unwrap().len() / 2).unwrap();
         let _ = std::fs::remove_file(store.join("log.db-wal"));
     }),
-    ("the log is gone", |store| std::fs::remove_file(store.join("log.db")).unwrap()),
-    ("the mark has a flipped bit", |store| {
+    ("the log is missing", |store| std::fs::remove_file(store.join("log.db")).unwrap()),
+    ("the commit counter has a flipped bit", |store| {
         let mut mark = std::fs::read(store.join("log.mark")).unwrap();
         mark[5] ^= 1;
         std::fs::write(store.join("log.mark"), mark).unwrap();
     }),
     ("the marker is not valid JSON", |store| std::fs::write(store.join("node.json"), b"{\"node\":").unwrap()),
-    ("the replica is gone", |store| std::fs::remove_dir_all(store).unwrap()),
+    ("the replica is missing", |store| std::fs::remove_dir_all(store).unwrap()),
 ];
 
 fn copy(from: &Path, to: &Path) {
@@ -78,7 +78,7 @@ fn a_damaged_hub_is_refused_and_replaced_by_a_new_one() {
             damage(&store);
             is_refused(federation, hub, how);
         }
-        more(federation, clients, "writes beside the damaged hub");
+        more(federation, clients, "writes while one hub is damaged");
         federation.remove_hub(1, hub).unwrap();
         let new = federation.add_hub();
         federation.until_voters(1, 3);
@@ -87,10 +87,12 @@ fn a_damaged_hub_is_refused_and_replaced_by_a_new_one() {
         copy(&saved, &store);
         federation.run_hub(hub);
         let ids = (federation.hub_id(hub), federation.hub_id(new));
-        wait_for(DEADLINE, "the removed hub not to answer", || if answers(federation, hub) { Err(()) } else { Ok(()) });
+        wait_for(DEADLINE, "the removed hub to stop responding", || {
+            if answers(federation, hub) { Err(()) } else { Ok(()) }
+        });
         federation.kill_hub(hub);
-        assert!(ids.1 > ids.0, "an id is never given twice");
-        format!("{} kinds of damage were refused; hub {} took the place of hub {}", DAMAGE.len(), ids.1, ids.0)
+        assert!(ids.1 > ids.0, "a hub id must never be reused");
+        format!("{} kinds of damage were detected; hub {} replaced hub {}", DAMAGE.len(), ids.1, ids.0)
     });
 }
 
@@ -107,17 +109,17 @@ fn a_majority_that_is_damaged_stops_the_federation_and_serves_nothing() {
         for hub in [2, 3] {
             is_refused(federation, hub, DAMAGE[0].0);
         }
-        wait_for(DEADLINE, "the last hub to answer nothing", || if answers(federation, 1) { Err(()) } else { Ok(()) });
+        wait_for(DEADLINE, "the last hub to stop serving", || if answers(federation, 1) { Err(()) } else { Ok(()) });
         // Clients keep sending requests throughout.
         let (since, before) = (Instant::now(), clients.acknowledged());
         while since.elapsed() < Duration::from_secs(3) {
-            assert!(!answers(federation, 1), "one of three cannot know whether it is still so");
+            assert!(!answers(federation, 1), "one hub of three has no quorum and must not serve reads");
         }
         assert_eq!(clients.acknowledged(), before);
         for hub in [2, 3] {
             copy(&federation.folder().join(format!("saved-{hub}")), &federation.hub_dir(hub).join("store"));
             federation.run_hub(hub);
         }
-        "two of three were refused, and the third answered nothing".to_owned()
+        "two of three hubs refused to start, and the third served nothing".to_owned()
     });
 }

@@ -13,7 +13,7 @@ const HUNG_LEADER: Duration = Duration::from_secs(10);
 /// Waits until a hub reports not ready with `words`, asserting that its process stays alive.
 #[track_caller]
 fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> String {
-    let output = wait_for(DEADLINE, "the hub to say why it is not ready", || {
+    let output = wait_for(DEADLINE, "the hub to report why it is not ready", || {
         if let Some(status) = federation.hub_ended(hub) {
             panic!("hub {hub} ended: {status}; {:?}", federation.last_log_lines(&format!("hub-{hub}")));
         }
@@ -22,7 +22,7 @@ fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> Stri
             other => Err(other),
         }
     });
-    assert!(federation.log(&format!("hub-{hub}")).contains(words), "its log does not say so");
+    assert!(federation.log(&format!("hub-{hub}")).contains(words), "the reason is missing from the hub's log");
     output
 }
 
@@ -34,7 +34,7 @@ fn fill(federation: &mut Federation, clients: &Clients, hub: usize, by_itself: b
         federation.disks[hub - 1].fill();
     }
     stops_by_itself(federation, hub, "no room");
-    more(federation, clients, "writes beside the full disk");
+    more(federation, clients, "writes while one disk is full");
     federation.disks[hub - 1].make_room();
     follows(federation, hub);
 }
@@ -48,15 +48,15 @@ fn leader_with_full_disk_steps_down_and_recovers() {
         federation.disks[leader - 1].fill();
         stops_by_itself(federation, leader, "no room");
         wait_for_new_leader(federation, other_than(leader), leader);
-        more(federation, clients, "writes without the full one");
+        more(federation, clients, "writes without the hub whose disk is full");
         let rejected_calls = || federation.log(&format!("hub-{leader}")).matches("AppendEntries").count();
         let before = rejected_calls();
-        more(federation, clients, "more writes without the full one");
-        assert_eq!(rejected_calls(), before, "the stopped hub logs the new leader's calls");
+        more(federation, clients, "more writes without the hub whose disk is full");
+        assert_eq!(rejected_calls(), before, "the stopped hub must not log each call from the new leader");
         federation.disks[leader - 1].make_room();
         follows(federation, leader);
-        assert_eq!(federation.hub_process(leader), process, "it was not started again");
-        "the leader said that its disk has no room, and another one led".into()
+        assert_eq!(federation.hub_process(leader), process, "the hub should recover without a restart");
+        "the leader reported a full disk, and another hub took over".into()
     });
 }
 
@@ -68,7 +68,7 @@ fn follower_with_full_disk_stops_and_later_catches_up() {
         fill(federation, clients, follower, false);
         // The hub's own writes fill the disk, so it can fail at any point in a write.
         fill(federation, clients, follower, true);
-        "a follower said that its disk has no room, twice".into()
+        "a follower reported a full disk, twice".into()
     });
 }
 
@@ -82,15 +82,15 @@ fn leader_with_hung_disk_steps_down_and_recovers() {
         let since = Instant::now();
         wait_for_new_leader(federation, other_than(leader), leader);
         let within = since.elapsed();
-        more(federation, clients, "writes without the one that hangs");
+        more(federation, clients, "writes without the hub whose disk hangs");
         stops_by_itself(federation, leader, "the disk has not answered");
         assert!(!answers(federation, leader));
         federation.disks[leader - 1].thaw();
         follows(federation, leader);
-        assert_eq!(federation.hub_process(leader), process, "it was not started again");
-        // Tests run beside others: twice what an idle machine needs.
-        assert!(within < HUNG_LEADER * 2, "it led on for {within:?}");
-        format!("another one led {within:?} after the disk of the leader hung")
+        assert_eq!(federation.hub_process(leader), process, "the hub should recover without a restart");
+        // Twice what an idle machine needs, because tests run in parallel.
+        assert!(within < HUNG_LEADER * 2, "the hub remained leader for {within:?}");
+        format!("another hub took over {within:?} after the leader's disk hung")
     });
 }
 
@@ -102,11 +102,11 @@ fn follower_with_hung_disk_does_not_block_writes() {
         federation.disks[follower - 1].freeze();
         let (since, before) = (Instant::now(), clients.acknowledged());
         stops_by_itself(federation, follower, "the disk has not answered");
-        more(federation, clients, "writes beside the one that hangs");
+        more(federation, clients, "writes while a follower's disk hangs");
         let rate = (clients.acknowledged() - before) as f64 / since.elapsed().as_secs_f64();
         federation.disks[follower - 1].thaw();
         follows(federation, follower);
-        format!("the follower said that its disk hangs; {rate:.0} writes/s meanwhile")
+        format!("the follower reported a hung disk; {rate:.0} writes/s meanwhile")
     });
 }
 
@@ -125,8 +125,8 @@ fn one_slow_disk_does_not_stall_writes() {
                 std::thread::sleep(Duration::from_millis(50));
             }
             slow.push(((clients.acknowledged() - before) as f64 / since.elapsed().as_secs_f64()).round());
-            more(federation, clients, "writes beside the slow disk");
-            assert!(answers(federation, hub), "a disk that answers after 200 ms is no reason to stop");
+            more(federation, clients, "writes while one disk is slow");
+            assert!(answers(federation, hub), "a disk latency of 200 ms must not stop the hub");
         }
         format!("writes waited up to 200 ms for a disk; {slow:?} writes/s with a slow follower and a slow leader")
     });
@@ -143,7 +143,10 @@ fn hub_with_failed_disk_exits_without_acknowledging() {
             // Every sync fails from now on, and so does every write and read that is not in memory.
             federation.disks[hub - 1].cut_power();
             let status = federation.hub_ends(hub);
-            assert!(!status.success() && status.code().is_some(), "it ends by itself, with an error: {status}");
+            assert!(
+                !status.success() && status.code().is_some(),
+                "the hub should exit on its own with an error: {status}"
+            );
             next_write(clients);
             let output = federation.last_log_lines(&format!("hub-{hub}")).join(" ");
             assert!(output.contains("the hub had to stop") && output.contains("cannot be written"), "{output}");
@@ -152,6 +155,6 @@ fn hub_with_failed_disk_exits_without_acknowledging() {
             follows(federation, hub);
             ended.push(status);
         }
-        format!("a leader and a follower ended: {ended:?}")
+        format!("a leader and a follower exited: {ended:?}")
     });
 }

@@ -26,7 +26,7 @@ fn leaders_that_are_killed_lose_nothing() {
             federation.run_hub(leader);
             follows(federation, leader);
         }
-        format!("{kills} leaders were killed, and another one led each time")
+        format!("{kills} leaders were killed, and another hub took over each time")
     });
 }
 
@@ -36,11 +36,11 @@ fn all_hubs_killed_at_once_lose_nothing() {
     under(&mut federation, None, |federation, clients| {
         for _ in 0..3 {
             (1..=3).for_each(|hub| federation.kill_hub(hub));
-            assert!(!answers(federation, 1), "nobody is there");
+            assert!(!answers(federation, 1), "all hubs are down");
             (1..=3).for_each(|hub| federation.run_hub(hub));
-            more(federation, clients, "writes after all were killed");
+            more(federation, clients, "writes after all hubs were killed");
         }
-        "three times nobody answered".into()
+        "all hubs were down three times".into()
     });
 }
 
@@ -51,12 +51,12 @@ fn partitioned_leader_serves_neither_writes_nor_reads() {
         let old = federation.leader();
         federation.network.as_ref().unwrap().isolate(old);
         let new = wait_for_new_leader(federation, other_than(old), old);
-        assert!(!answers(federation, old), "hub {old} cannot know whether it is still so");
+        assert!(!answers(federation, old), "isolated hub {old} has no quorum and must not serve reads");
         more(federation, clients, "writes through the majority");
         assert!(answers(federation, new));
         federation.network.as_ref().unwrap().heal();
         follows(federation, old);
-        "another one led, and the old leader did not answer".into()
+        "another hub took over, and the old leader served nothing".into()
     });
 }
 
@@ -69,7 +69,7 @@ fn asymmetric_partition_loses_nothing() {
         let network = federation.network.as_ref().unwrap();
         (1..=3).filter(|hub| *hub != old).for_each(|hub| network.drop_packets(hub, old));
         wait_for_new_leader(federation, other_than(old), old);
-        more(federation, clients, "writes without the one nobody hears");
+        more(federation, clients, "writes without the hub whose outgoing packets are dropped");
         federation.network.as_ref().unwrap().heal();
         follows(federation, old);
 
@@ -78,11 +78,11 @@ fn asymmetric_partition_loses_nothing() {
         let network = federation.network.as_ref().unwrap();
         (1..=3).filter(|hub| *hub != old).for_each(|hub| network.drop_packets(old, hub));
         wait_for_new_leader(federation, other_than(old), old);
-        assert!(!answers(federation, old), "it has no majority");
-        more(federation, clients, "writes without the one that hears nobody");
+        assert!(!answers(federation, old), "the old leader has no quorum");
+        more(federation, clients, "writes without the hub whose incoming packets are dropped");
         federation.network.as_ref().unwrap().heal();
         follows(federation, old);
-        "another one led after each cut".into()
+        "another hub took over after each partition".into()
     });
 }
 
@@ -124,12 +124,12 @@ fn paused_leader_resumes_as_follower_without_stale_reads() {
             let old = federation.leader();
             federation.signal_hub(old, "-STOP");
             wait_for_new_leader(federation, other_than(old), old);
-            more(federation, clients, "writes while it sleeps");
+            more(federation, clients, "writes while the old leader is paused");
             // It now answers the requests queued during the pause; no answer may be stale.
             federation.signal_hub(old, "-CONT");
             follows(federation, old);
         }
-        "another one led while the leader slept, twice".into()
+        "another hub took over while the leader was paused, twice".into()
     });
 }
 
@@ -141,13 +141,13 @@ fn follower_on_a_slow_link_does_not_block_writes() {
         let slow = other_than(leader);
         federation.network.as_ref().unwrap().slow(slow, 64);
         let (since, before) = (Instant::now(), clients.acknowledged());
-        more(federation, clients, "writes beside the slow one");
-        more(federation, clients, "more of them");
+        more(federation, clients, "writes while one hub's link is slow");
+        more(federation, clients, "more writes while one hub's link is slow");
         let rate = (clients.acknowledged() - before) as f64 / since.elapsed().as_secs_f64();
         let late = federation.network.as_ref().unwrap().overlimits(slow);
-        assert!(late > 0, "nothing waited for the line");
+        assert!(late > 0, "no packet was throttled");
         federation.network.as_ref().unwrap().heal();
-        format!("{late} packets waited for the line; {rate:.0} writes/s meanwhile")
+        format!("{late} packets were throttled; {rate:.0} writes/s meanwhile")
     });
 }
 
@@ -172,6 +172,6 @@ fn power_cut_everywhere_loses_nothing_that_was_acknowledged() {
             hubs.iter().for_each(|hub| federation.run_hub(*hub));
             more(federation, clients, "writes after the power came back");
         }
-        format!("{cuts} times the power went, and the file system came back from its log")
+        format!("{cuts} power cuts, after which the file system recovered from its journal")
     });
 }

@@ -33,7 +33,7 @@ fn snapshot(federation: &Federation, hub: usize) -> u64 {
 /// that the transfer is incomplete.
 #[track_caller]
 fn receives(federation: &Federation, hub: usize) -> u64 {
-    wait_for(DEADLINE, "a part of a snapshot to come", || {
+    wait_for(DEADLINE, "part of a snapshot to arrive", || {
         let parts = files(federation, hub, "incoming-").into_iter().filter_map(|path| path.metadata().ok());
         parts.map(|part| part.len()).find(|bytes| *bytes > 0).ok_or(())
     })
@@ -53,7 +53,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         let since = snapshot(federation, leader).max(snapshot(federation, other));
         let made = |federation: &Federation, min: u64, clients: &Clients| {
             while snapshot(federation, leader).min(snapshot(federation, other)) < min {
-                more(federation, clients, "writes that it misses");
+                more(federation, clients, "writes that the stopped hub misses");
             }
             snapshot(federation, leader).max(snapshot(federation, other))
         };
@@ -64,7 +64,7 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
             let has = snapshot(federation, away);
             assert!(
                 has < sent,
-                "a part of a snapshot is none, but there is one of {has} entries, where {sent} were sent"
+                "a partial snapshot must not be installed, but there is one of {has} entries; the one sent has {sent}"
             );
         };
         // At this rate, the transfer takes seconds.
@@ -74,7 +74,10 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         let bytes = receives(federation, away);
         federation.kill_hub(away);
         has_none(federation);
-        assert!(!files(federation, away, "incoming-").is_empty(), "it was killed when the transfer was over");
+        assert!(
+            !files(federation, away, "incoming-").is_empty(),
+            "the hub was killed too late, after the transfer had finished"
+        );
         federation.run_hub(away);
         receives(federation, away);
         let sender = federation.leader_seen_by(other).unwrap_or(leader);
@@ -85,13 +88,13 @@ fn snapshot_transfer_survives_kills_of_either_end_under_load() {
         more(federation, clients, "writes without the sender");
         federation.run_hub(sender);
         follows(federation, away);
-        let has = wait_for(DEADLINE, "the snapshot to be there", || {
+        let has = wait_for(DEADLINE, "the snapshot to be installed", || {
             let has = snapshot(federation, away);
             if has >= sent { Ok(has) } else { Err(has) }
         });
         format!(
-            "the receiver was killed after {bytes} bytes and the sender while it sent; then a snapshot of {has} entries was \
-             installed"
+            "the receiver was killed after {bytes} bytes and the sender in mid-transfer; then a \
+             snapshot of {has} entries was installed"
         )
     });
 }
@@ -129,15 +132,15 @@ fn membership_changes_survive_kills_under_load() {
         // A hub joins as a learner and becomes a voter.
         let fourth = federation.add_hub();
         federation.until_voters(1, 4);
-        more(federation, clients, "writes with four");
+        more(federation, clients, "writes with four hubs");
         // The leader leaves.
         let leader = a_later_one_leads(federation);
         federation.remove_hub(1, leader).unwrap();
         wait_for_new_leader(federation, 1, leader);
         federation.until_voters(1, 3);
         federation.kill_hub(leader);
-        more(federation, clients, "writes without the leader that left");
-        // The last one that is neither 1 nor 2 dies and is replaced, again and again, with a kill in the middle of it.
+        more(federation, clients, "writes without the removed leader");
+        // Repeatedly kill and replace the last hub other than 1 and 2, with another kill during the replacement.
         let mut third = if leader == fourth { 3 } else { fourth };
         let mut settled = Vec::new();
         for _ in 0..kills {
@@ -153,14 +156,14 @@ fn membership_changes_survive_kills_under_load() {
             federation.run_hub(leader);
             let since = std::time::Instant::now();
             federation.until_voters(1, 3);
-            wait_for(SETTLED, "no change to be half done", || match changing(federation, 1) {
+            wait_for(SETTLED, "membership changes to finish", || match changing(federation, 1) {
                 Ok(false) => Ok(()),
                 other => Err(other),
             });
             settled.push(since.elapsed());
             follows(federation, third);
-            more(federation, clients, "writes with the new one");
+            more(federation, clients, "writes with the new hub");
         }
-        format!("hub {leader} left while it led; {kills} dead hubs were replaced, settled after {settled:?}")
+        format!("hub {leader} was removed while leader; {kills} dead hubs were replaced, converging after {settled:?}")
     });
 }

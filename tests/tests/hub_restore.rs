@@ -43,7 +43,7 @@ impl Reader {
     #[track_caller]
     fn reads_on(&self) {
         let aim = self.rounds.load(Ordering::Relaxed) + 2;
-        wait_for(DEADLINE, "the reader reads on", || {
+        wait_for(DEADLINE, "the reader to make progress", || {
             assert!(!self.thread.is_finished(), "the reader has failed");
             let now = self.rounds.load(Ordering::Relaxed);
             if now >= aim { Ok(()) } else { Err(now) }
@@ -52,7 +52,7 @@ impl Reader {
 
     fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("the mount was there all the time");
+        self.thread.join().expect("the mount should have stayed readable throughout");
     }
 }
 
@@ -112,7 +112,7 @@ fn cache_ready(api: &Api, dataset: &str) {
 
 /// Waits until the member has connected to a recovering hub `times` times.
 fn welcomed(federation: &Federation, member: &str, times: usize) {
-    wait_for(DEADLINE, "the agent to be back, keeping what it holds", || {
+    wait_for(DEADLINE, "the agent to reconnect and keep its caches", || {
         let log = federation.log(&format!("member-{member}"));
         let found = log.matches("caches and mounts stay as they are").count();
         if found >= times { Ok(()) } else { Err(found) }
@@ -186,19 +186,19 @@ fn agents_keep_their_data_across_a_hub_restore() {
     fluvial_tests::federation::stdout_of(made).unwrap();
     federation.run_hub(1);
     let restored = Api { kubeconfig: kubeconfig.clone() };
-    wait_for(DEADLINE, "the restored hub answers", || restored.kubectl(&["get", "namespace", "default"]));
+    wait_for(DEADLINE, "the restored hub to respond", || restored.kubectl(&["get", "namespace", "default"]));
 
     // The agent comes back by itself and has lost nothing; readers saw no error.
     welcomed(&federation, "a", 1);
     reader.reads_on();
     lost_reader.reads_on();
-    assert!(restored.get("dataset", "later").is_none(), "the snapshot did not know it");
+    assert!(restored.get("dataset", "later").is_none(), "the dataset was created after the snapshot");
     // Sources are rescanned with the snapshot's credentials. The current version is found without being fetched again.
     restored.wait_until("dataset", "cached", "/status/root", |root| *root == new_root);
     cache_ready(&restored, "cached");
     let still = cached(&federation, "a");
     for (path, inode) in &held {
-        assert_eq!(still.get(path), Some(inode), "{} was fetched anew or is gone", path.display());
+        assert_eq!(still.get(path), Some(inode), "{} was fetched again or is missing", path.display());
     }
 
     // Revisions exceed all earlier ones, so clients with old ones must relist.
@@ -221,7 +221,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     fs::rename(&hub, &restored_dir).unwrap();
     fs::rename(&left_over, &hub).unwrap();
     federation.run_hub(1);
-    wait_for(DEADLINE, "the lost hub is turned away from", || {
+    wait_for(DEADLINE, "the agent to reject the superseded hub", || {
         let (agent, hub) = (federation.log("member-a"), federation.log("hub-1"));
         let turned = hub.contains("replaced this one") && agent.contains("replaced by a restore");
         if turned { Ok(()) } else { Err(federation.last_log_lines("hub-1").join("\n")) }
@@ -232,7 +232,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     fs::rename(&hub, &left_over).unwrap();
     fs::rename(&restored_dir, &hub).unwrap();
     federation.run_hub(1);
-    wait_for(DEADLINE, "the restored hub answers", || restored.kubectl(&["get", "namespace", "default"]));
+    wait_for(DEADLINE, "the restored hub to respond", || restored.kubectl(&["get", "namespace", "default"]));
     welcomed(&federation, "a", 2);
 
     // Ending the grace period removes exactly what the hub does not know.
@@ -240,7 +240,7 @@ fn agents_keep_their_data_across_a_hub_restore() {
     lost_reader.end();
     let output = restored.fluvial(&["hub", "snapshot", "settle"]).unwrap();
     assert!(output.contains("is over"), "{output}");
-    wait_for(DEADLINE, "the unknown mount goes", || if lost.is_there() { Err("it is there") } else { Ok(()) });
+    wait_for(DEADLINE, "the unknown mount to be removed", || if lost.is_there() { Err("it exists") } else { Ok(()) });
     reader.reads_on();
     cache_ready(&restored, "cached");
     let still = cached(&federation, "a");
@@ -291,7 +291,7 @@ fn restore_rejects_incomplete_or_foreign_files_with_a_reason() {
             .output()
             .unwrap();
         assert_eq!(made.status.code(), Some(1));
-        assert_eq!(entries(), before, "something is left of a restore that failed");
+        assert_eq!(entries(), before, "a failed restore left files behind");
         String::from_utf8(made.stderr).unwrap()
     };
     let other = folder.join("other");

@@ -33,7 +33,7 @@ fn rolling_restart_under_load_loses_nothing() {
         assert!(!log.contains("no other hub took over"), "{log}");
         go_on(&clients, 50);
         federation.run_hub(hub);
-        wait_for(DEADLINE, "the hub is back", || federation.on(hub, &["get", "namespace", "default"]));
+        wait_for(DEADLINE, "the hub to come back", || federation.on(hub, &["get", "namespace", "default"]));
         go_on(&clients, 50);
     }
     let outcome = clients.judge();

@@ -7,7 +7,7 @@ use fluvial_tests::issuer::{Issuer, unix_now};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-/// The administrator's kubeconfig with a bearer token in place of his certificate.
+/// The administrator's kubeconfig with a bearer token in place of the certificate.
 fn bearer(up: &Up, token: &str) -> Api {
     let text = fs::read_to_string(&up.api.kubeconfig).unwrap();
     let mut config: Value = serde_yaml_ng::from_str(&text).unwrap();
@@ -32,7 +32,7 @@ fn oidc_token_grants_its_users_roles() {
     };
     let whole = claims(json!({}));
     let me = |token: &str| bearer(&up, token).kubectl(&["auth", "whoami"]);
-    assert!(me(&issuer.token("one", &whole)).is_err(), "nobody vouches for it yet");
+    assert!(me(&issuer.token("one", &whole)).is_err(), "no identity provider is configured yet");
 
     let ca = issuer.ca.lines().map(|line| format!("    {line}\n")).collect::<String>();
     let provider = format!(
@@ -41,7 +41,7 @@ fn oidc_token_grants_its_users_roles() {
         issuer.url
     );
     up.api.apply(&provider).unwrap();
-    wait_for(DEADLINE, "the provider to count", || me(&issuer.token("one", &whole)));
+    wait_for(DEADLINE, "the provider to take effect", || me(&issuer.token("one", &whole)));
     let output = me(&issuer.token("one", &whole)).unwrap();
     assert!(output.contains("corp:ann") && output.contains("corp:vision"), "{output}");
 
@@ -51,7 +51,7 @@ fn oidc_token_grants_its_users_roles() {
     up.api
         .kubectl(&["create", "rolebinding", "r", "--clusterrole=view", "--group=corp:vision", "-n", "default"])
         .unwrap();
-    wait_for(DEADLINE, "the role to be in force", || ann().kubectl(&["get", "datasets"]));
+    wait_for(DEADLINE, "the role to take effect", || ann().kubectl(&["get", "datasets"]));
 
     // Tokens for another audience, expired or tampered with.
     for (changes, what) in [
@@ -67,7 +67,7 @@ fn oidc_token_grants_its_users_roles() {
     let (header, _) = head.split_once('.').unwrap();
     let other = issuer.token("one", &claims(json!({ "sub": "bob" })));
     let body = other.split('.').nth(1).unwrap();
-    assert!(me(&format!("{header}.{body}.{signature}")).is_err(), "another body under the signature");
+    assert!(me(&format!("{header}.{body}.{signature}")).is_err(), "the signature is for a different payload");
     let unsigned = "eyJhbGciOiJub25lIiwidHlwIjoiSldUIn0";
     assert!(me(&format!("{unsigned}.{body}.")).is_err(), "no signature");
 
@@ -75,14 +75,14 @@ fn oidc_token_grants_its_users_roles() {
     issuer.make_key("two");
     assert!(me(&issuer.token("two", &whole)).is_err(), "not published");
     issuer.publish(&["one", "two"]);
-    wait_for(DEADLINE, "the new key to count", || me(&issuer.token("two", &whole)));
+    wait_for(DEADLINE, "the new key to be accepted", || me(&issuer.token("two", &whole)));
     issuer.close();
     me(&issuer.token("two", &whole)).unwrap();
     issuer.open();
 
     // Deleting the provider invalidates its tokens.
     up.api.kubectl(&["delete", "identityproviders", "corp"]).unwrap();
-    wait_for(DEADLINE, "the token to be worthless", || match me(&token) {
+    wait_for(DEADLINE, "the token to be rejected", || match me(&token) {
         Err(_) => Ok(()),
         Ok(output) => Err(output),
     });

@@ -56,7 +56,7 @@ impl Callers {
         self.stop.store(true, Ordering::Relaxed);
         let failures: Vec<String> = self.threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect();
         assert!(failures.is_empty(), "{failures:?}");
-        eprintln!("{answered} calls by new connections, none failed");
+        eprintln!("{answered} calls on new connections, none failed");
     }
 }
 
@@ -70,14 +70,14 @@ fn keys(api: &Api) -> Result<Value, String> {
     Ok(serde_json::from_str(&api.fluvial(&["hub", "keys", "-o", "json"])?).unwrap())
 }
 
-/// Waits until hubs and the agents of these clusters have certificates of this authority.
+/// Waits until hubs and the agents of these clusters have certificates from this CA.
 #[track_caller]
 fn issued_by(federation: &Federation, hubs: &[usize], members: &[&str], authority: &str) {
     let of_hubs = hubs.iter().map(|hub| federation.hub_dir(*hub));
     let of_members = members.iter().map(|member| federation.member_dir(member));
     for folder in of_hubs.chain(of_members) {
         let file = folder.join("cert.pem");
-        wait_for(DEADLINE, &format!("a certificate of {authority} in {}", folder.display()), || {
+        wait_for(DEADLINE, &format!("a certificate issued by {authority} in {}", folder.display()), || {
             let found = issuer(&file);
             if found.contains(&authority[..16]) { Ok(()) } else { Err(found) }
         });
@@ -104,14 +104,14 @@ fn ca_rotation_under_load_drops_no_requests() {
     federation.run_hub(3);
     let callers = Callers::start(&federation.api, &federation.urls[..2]);
     let clients = Clients::start(&federation, &[1, 2], 4, 3).throttled();
-    let next = wait_for(DEADLINE, "the next authority to be used", || {
+    let next = wait_for(DEADLINE, "the new CA to be used", || {
         let state = keys(&federation.api)?["authority"].clone();
         let used = state["phase"] == "Use" && state["settlesAt"].is_string();
         if used { Ok(state["inUse"].as_str().unwrap().to_owned()) } else { Err(state.to_string()) }
     });
     assert_ne!(next, before);
     issued_by(&federation, &[1, 2, 3], &["alpha"], &next);
-    more(&federation, &clients, "writes with the next authority in use");
+    more(&federation, &clients, "writes with the new CA in use");
     // Clients that know only the old CA: an agent that was down, and one joining with an earlier token.
     federation.run_member("gamma");
     federation.join_member("beta", &early).unwrap();
@@ -125,7 +125,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     issued_by(&federation, &[joined], &[], &next);
     clients.judge();
     callers.end();
-    // The administrator cannot lock himself out by mistake.
+    // Administrators cannot lock themselves out by mistake.
     let refused = federation.api.fluvial(&["hub", "rotate", "authority", "--finish"]).unwrap_err();
     assert!(refused.contains("your own certificate is from the CA that is being retired"), "{refused}");
     let kubeconfig = federation.folder().join("renewed.kubeconfig");
@@ -137,16 +137,18 @@ fn ca_rotation_under_load_drops_no_requests() {
     let clients = Clients::start(&federation, &[1, 2], 4, 3).throttled();
     let done = federation.api.fluvial(&["hub", "rotate", "authority", "--finish", "--timeout", "150s"]).unwrap();
     assert!(done.contains("the former is gone"), "{done}");
-    more(&federation, &clients, "writes with the former authority gone");
+    more(&federation, &clients, "writes after the old CA is retired");
     clients.judge();
     callers.end();
-    wait_for(DEADLINE, "the former administrator to be refused", || match former.kubectl(&["get", "namespaces"]) {
-        Ok(output) => Err(output),
-        Err(_) => Ok(()),
+    wait_for(DEADLINE, "the old administrator certificate to be rejected", || {
+        match former.kubectl(&["get", "namespaces"]) {
+            Ok(output) => Err(output),
+            Err(_) => Ok(()),
+        }
     });
     for hub in [1, 2, 3, joined] {
         let folder = federation.hub_dir(hub);
-        wait_for(DEADLINE, "the former key to leave the disk", || {
+        wait_for(DEADLINE, "the old key to be deleted from disk", || {
             let roots = std::fs::read_to_string(folder.join("ca.pem")).unwrap();
             let (roots, kept) = (roots.matches("BEGIN CERTIFICATE").count(), kept(&federation, hub));
             if (roots, kept) == (1, 0) { Ok(()) } else { Err((roots, kept)) }
@@ -166,7 +168,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     for verb in ["rotate", "finish", "retire"] {
         assert!(
             audit_log.contains(&format!("\"verb\":\"{verb}\"")) || audit_log.contains(&format!("\"verb\": \"{verb}\"")),
-            "{verb} is not in the trail"
+            "{verb} is not in the audit log"
         );
     }
 }
@@ -194,7 +196,7 @@ fn ca_rotation_can_be_undone_before_and_after_activation() {
     federation.run_hub(2);
     federation.until_voters(1, 2);
     federation.api.fluvial(&["hub", "rotate", "authority", "--undo"]).ok();
-    wait_for(DEADLINE, "nothing to be under way", || {
+    wait_for(DEADLINE, "no rotation to be in progress", || {
         let state = keys(&federation.api)?["authority"].clone();
         if state["phase"] == "Steady" { Ok(()) } else { Err(state.to_string()) }
     });
@@ -224,7 +226,7 @@ fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
     assert!(done.contains("the former is gone"), "{done}");
     writer.join().unwrap().unwrap();
     for hub in 1..=3 {
-        wait_for(DEADLINE, "the former key to leave the disk", || {
+        wait_for(DEADLINE, "the old key to be deleted from disk", || {
             let kept = kept(&federation, hub);
             if kept == 0 { Ok(()) } else { Err(kept) }
         });

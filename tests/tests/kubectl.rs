@@ -73,7 +73,7 @@ fn every_verb_does_what_its_users_expect() {
     let add = r#"[{"op":"test","path":"/metadata/labels/tier","value":"cold"},{"op":"remove","path":"/metadata/labels/tier"}]"#;
     kubectl(&["patch", "dataset", "one", "--type=json", "-p", add]);
     let wrong = api.kubectl(&["patch", "dataset", "one", "--type=json", "-p", add]).unwrap_err();
-    assert!(!wrong.is_empty(), "the test of a JSON patch is made");
+    assert!(!wrong.is_empty(), "a JSON patch's test operation should be enforced");
     let editor = up.folder().join("editor");
     fs::write(&editor, "#!/bin/sh\nsed -i 's/note: kept/note: edited/' \"$1\"\n").unwrap();
     fs::set_permissions(&editor, fs::Permissions::from_mode(0o700)).unwrap();

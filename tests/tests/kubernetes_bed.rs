@@ -92,7 +92,7 @@ fn pod_runs_on_a_real_node_and_is_cleaned_up() {
     let group = format!("fluvial-{}", node.address);
     let mut places: Vec<String> = places.into_iter().chain([servers, group]).collect();
     places.push(cluster.kubeconfig.parent().unwrap().display().to_string());
-    assert!(traces(&places).len() > 10, "servers and the node are found: {:?}", traces(&places));
+    assert!(traces(&places).len() > 10, "the servers and the node should be found: {:?}", traces(&places));
     drop(node);
     drop(cluster);
     assert_eq!(traces(&places), Vec::<String>::new());

@@ -78,7 +78,7 @@ fn run_side_by_side(bed: &Bed) {
     });
 
     let objects = bed.kubectl(&["get", "pods,configmaps,datasets,events", "--all-namespaces", "--output=json"]);
-    assert!(!objects.contains(&bed.store.secret_key), "a secret is visible");
+    assert!(!objects.contains(&bed.store.secret_key), "a secret was leaked");
 }
 
 /// An upgrade of the agents restarts no engine.
@@ -112,7 +112,7 @@ fn remove(bed: &Bed) {
     bed.kubectl(&["delete", "pods,datasets", "--selector=app!=redis", "--wait=false"]);
     bed.until_none(ENGINE_OBJECTS);
     for node in [&bed.installation.node, &bed.two] {
-        wait_for(LONG, "no directory and no mount to be left", || {
+        wait_for(LONG, "all directories and mounts to be removed", || {
             let script = "ls /var/lib/fluvial/engines; grep -e /fluvial/engines/ -e '/kubelet/.*csi' /proc/mounts; :";
             let left = stdout_of(node.command("sh").args(["-c", script]).output().unwrap())?;
             if left.is_empty() { Ok(()) } else { Err(left) }
@@ -207,7 +207,7 @@ impl Bed {
     }
 
     fn until_none(&self, selector: &str) {
-        wait_for(LONG, "the objects of engines to be gone", || {
+        wait_for(LONG, "the engine objects to be deleted", || {
             let left = self.kubectl(&["get", "pods,services,configmaps", SYSTEM, selector]);
             if left.is_empty() { Ok(()) } else { Err(left) }
         });

@@ -24,7 +24,7 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     // HDFS listens only on the host's loopback, out of the pods' reach.
     let letters = "      options: { user_name: hdfs }\n";
     let books = TRAINING.split_once("      path: /books\n").and_then(|(_, rest)| rest.split_once("    - mountPoint"));
-    let (keys, _) = books.expect("the books have keys");
+    let (keys, _) = books.expect("the books mount should have credentials");
     let example = TRAINING
         .replace("webhdfs://namenode.example.org:9870/letters", "s3://corpus/letters")
         .replace(letters, keys)
@@ -41,12 +41,16 @@ fn training_example_runs_in_pods_and_writes_back_its_output() {
     assert!(log.contains("books/one 10 words") && log.contains("letters/two 6 words"), "{log}");
     assert_eq!(api.get("dataprocess", "training-train").unwrap()["status"]["result"], "2");
     let learned = json!({ "on": { "the": 2 }, "the": { "cat": 3, "mat": 2 } });
-    let kept = store.keys("corpus").into_iter().find(|key| key.ends_with("pairs.json")).expect("the model went back");
+    let kept = store
+        .keys("corpus")
+        .into_iter()
+        .find(|key| key.ends_with("pairs.json"))
+        .expect("the model should be copied back");
     for (bucket, key) in [("lab", "models/pairs.json"), ("corpus", &kept)] {
         let model: Value = serde_json::from_slice(&store.get_object(bucket, key)).unwrap();
         assert_eq!(model, learned, "{bucket}/{key}");
     }
-    wait_for(DEADLINE, "the hub to know what pods have written", || {
+    wait_for(DEADLINE, "the hub to see the files that pods wrote", || {
         let files = api.get("dataset", "models").unwrap()["status"]["files"].clone();
         if files == 1 { Ok(()) } else { Err(files) }
     });

@@ -98,7 +98,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         if names == ["one"] { Ok(()) } else { Err(format!("{names:?}")) }
     });
 
-    wait_for(DEADLINE, "the obsolete definition to go", || {
+    wait_for(DEADLINE, "the obsolete CRD to be deleted", || {
         bed.cluster.get("crd", "quotas.fluvial.io").map_or(Ok(()), Err)
     });
     let classes =
@@ -130,7 +130,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     fs::create_dir_all(bed.node.path(folder)).unwrap();
     fs::write(bed.node.path(folder).join("file"), "of this machine").unwrap();
     bed.cluster.apply(&mounting("own", &format!("local://{folder}"))).unwrap();
-    wait_for(LONG, "the folder to be bound", || match bed.cluster.get("dataset", "own") {
+    wait_for(LONG, "the local directory's dataset to be bound", || match bed.cluster.get("dataset", "own") {
         Some(own) if own["status"]["phase"] == "Bound" => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -142,7 +142,8 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
         .unwrap();
     let copy = ["migrate", "own", "--to", "away", "--mode", "copy", "--wait", "--timeout", "60s"];
     api.fluvial(&copy).unwrap();
-    let copied = store.keys("homes").into_iter().find(|key| key.ends_with("/file")).expect("the file is in the store");
+    let copied =
+        store.keys("homes").into_iter().find(|key| key.ends_with("/file")).expect("the file should be in the store");
     assert_eq!(store.get_object("homes", &copied), b"of this machine");
     bed.cluster.kubectl(&["delete", "pod", "own"]).unwrap();
     bed.cluster.kubectl(&["delete", "alluxioruntime,dataset", "own"]).unwrap();
@@ -171,7 +172,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     }
     api.wait_until("cluster", "k", "/status/state", |state| state == "Ready");
 
-    wait_for(LONG, "the load to be gone", || match bed.cluster.get("dataload", "load") {
+    wait_for(LONG, "the load to be deleted", || match bed.cluster.get("dataload", "load") {
         None => Ok(()),
         Some(there) => Err(there),
     });
@@ -190,7 +191,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let read = bed.cluster.kubectl(&["exec", "keeps", "--container=main", "--", "sha256sum", "/data/large"]);
     assert_eq!(read.unwrap().trim(), expected);
     bed.cluster.kubectl(&["delete", "pod", "keeps"]).unwrap();
-    wait_for(LONG, "the hub's dataset to be gone", || match bed.cluster.get("dataset", "brought") {
+    wait_for(LONG, "the hub's dataset to be deleted", || match bed.cluster.get("dataset", "brought") {
         None => Ok(()),
         Some(there) => Err(there),
     });
@@ -198,7 +199,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.kubectl(&["delete", "pod", "reader"]).unwrap();
     bed.cluster.kubectl(&["delete", "secret", "store"]).unwrap();
     api.fluvial(&["cluster", "remove", "k"]).unwrap();
-    wait_for(LONG, "the installation to be gone", || match bed.cluster.get("namespace", "fluvial-system") {
+    wait_for(LONG, "the installation to be removed", || match bed.cluster.get("namespace", "fluvial-system") {
         None => Ok(()),
         Some(there) => Err(there),
     });
@@ -212,7 +213,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     for kind in ["datasets", "alluxioruntimes", "dataprocesses"] {
         bed.cluster.kubectl(&["delete", "crd", &format!("{kind}.data.fluid.io")]).unwrap();
     }
-    wait_for(DEADLINE, "the cluster to be as it was", || {
+    wait_for(DEADLINE, "the cluster to return to its original state", || {
         let now = objects(&bed.cluster);
         let names: BTreeSet<&String> = before.keys().chain(now.keys()).collect();
         let differ: Vec<_> = names.into_iter().filter(|name| before.get(*name) != now.get(*name)).collect();
@@ -223,7 +224,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let asked = bed.cluster.requests_of("fluvial-system");
     assert_eq!(asked.refused, BTreeSet::new());
     let unused: Vec<&String> = may.iter().filter(|privilege| !asked.needed(privilege)).collect();
-    assert_eq!(unused, UNUSED, "all that it asked for: {:#?}", asked.allowed);
+    assert_eq!(unused, UNUSED, "all requests made: {:#?}", asked.allowed);
 }
 
 /// A pod can use a sidecar instead of the node agent, and completes when its own containers do.
@@ -236,7 +237,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     bed.cluster.create(&pod.to_string()).unwrap();
     let output =
         || bed.cluster.kubectl(&["logs", "alone", "--all-containers", "--prefix"]).unwrap_or_else(|error| error);
-    wait_for(LONG, "a pod that reads by itself to end", || match bed.cluster.get("pod", "alone") {
+    wait_for(LONG, "a pod with a sidecar to finish", || match bed.cluster.get("pod", "alone") {
         Some(pod) if pod["status"]["phase"] == "Succeeded" => Ok(()),
         other => Err((other, std::fmt::from_fn(|out| out.write_str(&output())))),
     });
@@ -252,7 +253,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     container["command"] = json!(["sh", "-c", "while sha256sum /data/large; do sleep 0.1; done; exit 1"]);
     bed.cluster.create(&pod.to_string()).unwrap();
     let reads = |starts: u64| {
-        wait_for(LONG, "a pod to read by itself", || {
+        wait_for(LONG, "a pod to read through its sidecar", || {
             let pod = bed.cluster.get("pod", "killed").unwrap_or_default();
             let restarts = pod["status"]["containerStatuses"][0]["restartCount"].as_u64();
             let output = bed.cluster.kubectl(&["logs", "killed", "--container=main"])?;
@@ -283,7 +284,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
         let made = bed.cluster.kubectl(&["create", "--dry-run=server", "--output=json", "--filename", file])?;
         Ok::<_, String>(served_by(&serde_json::from_str(&made).unwrap()))
     };
-    wait_for(DEADLINE, "the webhook to know the machine", || match ask(json!({ "type": "virtual-kubelet" }))? {
+    wait_for(DEADLINE, "the webhook to know about the node", || match ask(json!({ "type": "virtual-kubelet" }))? {
         by if by == "a container of its own: no machine that fits the pod has an agent" => Ok(()),
         by => Err(by),
     });
@@ -302,7 +303,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     let failed = api.fluvial(&[&process[..], &["fails"], &["--", "sh", "-c", "exit 7"]].concat()).unwrap_err();
     assert!(failed.contains("ExitCode") && failed.contains("exit code 7"), "{failed}");
     let gone = |name: &str| {
-        wait_for(LONG, "a process of the hub to be gone", || match bed.cluster.get("dataprocess", name) {
+        wait_for(LONG, "a hub-created process to be deleted", || match bed.cluster.get("dataprocess", name) {
             None => Ok(()),
             Some(there) => Err(there.to_string()),
         });
@@ -315,7 +316,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     let forever = ["--image", BUSYBOX, "--", "sh", "-c", "trap exit TERM; while sleep 0.2; do :; done"];
     api.fluvial(&[&["process", "brought", "--cluster", "k", "--name", "rests"], &forever[..]].concat()).unwrap();
     let run = |count: usize| {
-        wait_for(LONG, "so many pods of a process to run", || {
+        wait_for(LONG, "the expected number of process pods to run", || {
             let of_it = "--selector=batch.kubernetes.io/job-name=rests-processor-job";
             let runs = ["get", "pods", of_it, "--field-selector=status.phase=Running", "--output=name"];
             let pods = bed.cluster.kubectl(&runs)?;
@@ -347,7 +348,7 @@ fn runs_processes(bed: &Installation, expected: &str) {
     assert!(refused["status"]["message"].to_string().contains("may not access their host"), "{refused}");
     bed.cluster.kubectl(&["delete", "dataprocess", "own"]).unwrap();
     bed.cluster.create(&own(&script).to_string()).unwrap();
-    wait_for(LONG, "a process of the cluster to be complete", || match bed.cluster.get("dataprocess", "own") {
+    wait_for(LONG, "a cluster-created process to complete", || match bed.cluster.get("dataprocess", "own") {
         Some(own) if own["status"]["phase"] == "Complete" => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -364,7 +365,9 @@ fn runs_processes(bed: &Installation, expected: &str) {
         other => Err(format!("{other:?}")),
     });
     bed.cluster.kubectl(&["delete", "dataprocess", "recurring"]).unwrap();
-    wait_for(LONG, "its runs to go", || runs().and_then(|runs| if runs.is_empty() { Ok(()) } else { Err(runs) }));
+    wait_for(LONG, "its runs to be deleted", || {
+        runs().and_then(|runs| if runs.is_empty() { Ok(()) } else { Err(runs) })
+    });
 }
 
 /// A dataset can use a PVC in its namespace, which an unprivileged pod exports to the nodes.

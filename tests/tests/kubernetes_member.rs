@@ -13,7 +13,7 @@ use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-/// A folder with one large file, and what `sha256sum` says of that at `/data/large`.
+/// A directory with one large file, and the output of `sha256sum` for it at `/data/large`.
 fn source(folder: PathBuf) -> (String, String) {
     fs::create_dir(&folder).unwrap();
     fs::write(folder.join("large"), tree::bytes(1, 64 << 20)).unwrap();
@@ -61,7 +61,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     member.until_read_again("first", &expected);
     member.until_read_again("second", &expected);
     let (processes, mounts) = member.mounts();
-    assert_eq!((processes.len(), mounts), (1, 3), "one mount, shown to two pods");
+    assert_eq!((processes.len(), mounts), (1, 3), "two pods should share one mount");
 
     for _ in 0..2 {
         stdout_of(member.node.command("kill").arg("-KILL").args(member.mounts().0).output().unwrap()).unwrap();
@@ -125,7 +125,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     member.until_gone("persistentvolume", "team-view");
 
     member.cluster.kubectl(&["delete", "pod", "first", "second", "--wait=false"]).unwrap();
-    wait_for(DEADLINE, "no mount to be left", || match member.mounts() {
+    wait_for(DEADLINE, "all mounts to be removed", || match member.mounts() {
         (processes, 0) if processes.is_empty() => Ok(()),
         left => Err(format!("{left:?}\n{}", member.log())),
     });
@@ -136,7 +136,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     member.cluster.wait_until("dataset", "set", "/status/phase", |phase| phase == "NotBound");
     member.cluster.kubectl(&["delete", "dataset", "set"]).unwrap();
     member.cluster.kubectl(&["delete", "namespace", "team", "--wait=false"]).unwrap();
-    wait_for(DEADLINE, "the hub to let the dataset go", || match member.federation.api.get("dataset", "set") {
+    wait_for(DEADLINE, "the hub to delete the dataset", || match member.federation.api.get("dataset", "set") {
         None => Ok(()),
         Some(there) => Err(format!("{there}\n{}", member.log())),
     });
@@ -164,7 +164,11 @@ fn dataset_placed_by_the_hub_is_readable_by_pods() {
         rows.map(|row| row["name"].as_str().unwrap().to_owned()).collect()
     };
     let known = names(&api.query("select name from datasets").unwrap());
-    assert_eq!(known, BTreeSet::from(["models".to_owned(), "taken".to_owned()]), "none is offered back");
+    assert_eq!(
+        known,
+        BTreeSet::from(["models".to_owned(), "taken".to_owned()]),
+        "datasets from the hub must not be registered back with it"
+    );
 
     member.cluster.kubectl(&["delete", "pod", "pod"]).unwrap();
     api.kubectl(&["delete", "placement", "near"]).unwrap();
@@ -213,7 +217,7 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     assert_eq!(all(), before);
 
     let held = "select engine, cached_bytes from cache_locations where dataset = 'set' and cached_bytes > 0";
-    wait_for(DEADLINE, "the hub to hear of Fluid's cache", || match federation.api.query(held)? {
+    wait_for(DEADLINE, "Fluid's cache to be reported to the hub", || match federation.api.query(held)? {
         rows if rows == json!([{ "engine": "alluxio", "cached_bytes": 48 << 20 }]) => Ok(()),
         rows => Err(format!("{rows}\n{}", federation.log("member-k"))),
     });
@@ -221,7 +225,7 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     for (name, phase) in [("good", "Complete"), ("bad", "Failed")] {
         federation.api.fluvial(&["load", "set", "--name", name, "--path", "large"]).unwrap();
         let mut asked = Value::Null;
-        wait_for(DEADLINE, "Fluid to be asked for the load", || {
+        wait_for(DEADLINE, "a DataLoad to be created for Fluid", || {
             let loads = cluster.kubectl(&["get", "dataloads", "--output=json"])?;
             let loads: Value = serde_json::from_str(&loads).map_err(|error| error.to_string())?;
             asked = loads["items"][0].clone();
@@ -235,14 +239,14 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
         let ended = federation.api.wait_until("dataload", name, "/status/phase", |now| now == phase);
         let message = ended["status"]["message"].as_str().unwrap_or_default();
         assert_eq!(message.contains("as Fluid says"), phase == "Failed", "{ended}");
-        wait_for(DEADLINE, "the load to be taken away", || match cluster.get("dataload", load) {
+        wait_for(DEADLINE, "the DataLoad to be deleted", || match cluster.get("dataload", load) {
             None => Ok(()),
             Some(there) => Err(there.to_string()),
         });
     }
     assert_eq!(all(), before);
     federation.api.fluvial(&["cluster", "remove", "k"]).unwrap();
-    wait_for(DEADLINE, "the hub to let the dataset go", || match federation.api.get("dataset", "set") {
+    wait_for(DEADLINE, "the hub to delete the dataset", || match federation.api.get("dataset", "set") {
         None => Ok(()),
         Some(there) => Err(format!("{there}\n{}", federation.log("member-k"))),
     });
@@ -373,7 +377,7 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     });
 }
 
-/// The mishaps of an ordinary day: each shows in the status and as an event, and ends with its cause.
+/// Everyday failures: each appears in the status and as an event, and clears when its cause is fixed.
 fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
     let (folder, _) = source(federation.folder().join("source"));
     let kubectl = |line: &str| cluster.kubectl(&line.split(' ').collect::<Vec<_>>()).unwrap();
@@ -407,7 +411,7 @@ fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
     cluster.apply(&fluids("set", &folder).replace("AlluxioRuntime", "JindoRuntime")).unwrap();
     assert_eq!(reason("Served")["runtimes"][0]["type"], "JindoRuntime");
     is_bound();
-    wait_for(DEADLINE, "the old runtime to go", || cluster.get("alluxioruntime", "set").map_or(Ok(()), Err));
+    wait_for(DEADLINE, "the old runtime to be deleted", || cluster.get("alluxioruntime", "set").map_or(Ok(()), Err));
     until_reason(cluster, "jindoruntime", "alone", "NoDataset");
 }
 
@@ -442,7 +446,7 @@ fn new_pods_run_where_their_data_is() {
     let literal = format!("--from-literal=pluginsProfile={profile}");
     cluster.kubectl(&["create", "configmap", "webhook-plugins", "--namespace=fluid-system", &literal]).unwrap();
     let zone = BTreeSet::from(["fake-0", "fake-3", "fake-6", "fake-9"].map(str::to_owned));
-    wait_for(DEADLINE, "the profile to count", || {
+    wait_for(DEADLINE, "the profile to take effect", || {
         let nodes = land("required", &json!({ "fluid.io/dataset.models.sched": "required" }));
         assert!(nodes.keys().all(|node| zone.contains(node)), "{nodes:?}");
         if nodes.len() > 1 { Ok(()) } else { Err("it is the node that counts") }
@@ -462,7 +466,7 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     let (folder, _) = source(federation.folder().join("source"));
     cluster.apply(&fluids("set", &folder)).unwrap();
     let keep = |count: usize| {
-        wait_for(DEADLINE, "nodes to keep it", || {
+        wait_for(DEADLINE, "nodes to cache the dataset", || {
             let rows = api.query("select distinct node from cache_nodes where dataset = 'set' and cached_bytes > 0")?;
             if rows.as_array().map(Vec::len) == Some(count) { Ok(()) } else { Err(format!("{count}: {rows}")) }
         });
@@ -506,7 +510,7 @@ fn runtime_replicas_set_the_number_of_caching_nodes() {
     let there = cluster.wait_until("alluxioruntime", "set", "/status/workerPhase", |phase| phase == "PartialReady");
     assert_eq!(there["status"]["workerNumberReady"], 1, "{there}");
     load("three", "Complete");
-    wait_for(DEADLINE, "the node that may to keep it, and no other", || {
+    wait_for(DEADLINE, "only the eligible node to cache the dataset", || {
         let rows = api.query("select distinct node from cache_nodes where dataset = 'set' and cached_bytes > 0")?;
         if rows == json!([{ "node": "n2" }]) { Ok(()) } else { Err(rows.to_string()) }
     });

@@ -78,13 +78,17 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
         // Slack: one file ahead each, saved-up burst, and the full cap used until the second migration is accounted
         // for.
         let max = cap * u64::try_from(started.elapsed().as_millis()).unwrap() / 1000 + 6 * MIB;
-        assert!(one + two <= max, "{one} and {two} bytes are more than {max}");
+        assert!(one + two <= max, "{one} + {two} bytes exceed the limit of {max}");
         together |= [one, two].iter().all(|bytes| (1..FILES * MIB).contains(bytes));
         if one_ended && two_ended { Ok(()) } else { Err((one, two)) }
     });
     let min = 2.0 * 3.0 * 0.9;
-    assert!(started.elapsed().as_secs_f64() >= min, "{:?} for six seconds' worth of bytes", started.elapsed());
-    assert!(together, "both ran at the same time");
+    assert!(
+        started.elapsed().as_secs_f64() >= min,
+        "took only {:?} for a transfer that needs six seconds at the rate limit",
+        started.elapsed()
+    );
+    assert!(together, "both should have run concurrently");
     // Scheduling now finds a local copy in each cluster, with no transfer over the link.
     let suited = api.fluvial(&["schedule", "explain", "one", "-o", "json"]).unwrap();
     let suited: Value = serde_json::from_str(&suited).unwrap();
@@ -106,7 +110,7 @@ fn raising_link_bandwidth_speeds_up_running_migrations() {
     let started = Instant::now();
     api.begin_migration("one", "one", "s3");
     api.begin_migration("two", "two", "s3");
-    wait_for(DEADLINE, "both to have begun", || {
+    wait_for(DEADLINE, "both migrations to start", || {
         let done = copied(api);
         if done.iter().all(|(bytes, _)| *bytes > 0) { Ok(()) } else { Err(done) }
     });
@@ -115,7 +119,7 @@ fn raising_link_bandwidth_speeds_up_running_migrations() {
 
     api.complete("one");
     api.complete("two");
-    assert!(started.elapsed() < Duration::from_secs(60), "{:?}: nothing was sped up", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(60), "{:?}: raising the limit had no effect", started.elapsed());
     let starts = api.query("select count(*) as n from operations where phase = 'Complete'").unwrap();
     assert_eq!(starts, json!([{ "n": 2 }]));
 }

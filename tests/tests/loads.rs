@@ -24,7 +24,7 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
 /// Bytes of these files in the page cache, according to `fincore`.
 fn in_memory(files: &[PathBuf]) -> u64 {
     let output = Command::new("fincore").args(["--bytes", "--noheadings", "--output", "RES"]).args(files).output();
-    let output = output.expect("fincore is there");
+    let output = output.expect("failed to run fincore");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).split_whitespace().map(|number| number.parse::<u64>().unwrap()).sum()
 }
@@ -36,7 +36,7 @@ fn forget(files: &[PathBuf]) {
             .arg(format!("of={}", file.display()))
             .args(["oflag=nocache", "conv=notrunc,fdatasync", "count=0"])
             .output();
-        assert!(forgotten.expect("dd is there").status.success());
+        assert!(forgotten.expect("failed to run dd").status.success());
     }
 }
 
@@ -65,7 +65,10 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
     let held = api.wait_until("cachelocation", "set.a", "/status/cachedFiles", |files| *files == 2);
     assert_eq!(held["status"]["cachedBytes"], (20 << 20) + 1, "{held}");
     fs::remove_file(source.join("model/weights")).unwrap();
-    assert!(fs::read(mount.directory.join("model/weights")).unwrap() == tree::bytes(1, 20 << 20), "no source is left");
+    assert!(
+        fs::read(mount.directory.join("model/weights")).unwrap() == tree::bytes(1, 20 << 20),
+        "the file should be served from the cache, as the source is gone"
+    );
     let rows = api.query("select kind, dataset, phase, to_cluster, bytes_done, files_done from operations").unwrap();
     let expected: Value = serde_json::json!({
         "kind": "DataLoad", "dataset": "set", "phase": "Complete", "to_cluster": "a", "bytes_done": (20 << 20) + 1, "files_done": 2
@@ -86,7 +89,7 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
         assert!(seen.len() < 5, "bytes in memory after each load: {seen:?}");
         forget(&cache);
         let before = in_memory(&cache);
-        assert!(before < 10 << 20, "{before} bytes are in memory still");
+        assert!(before < 10 << 20, "{before} bytes are still in memory");
         let load = ["load", "set", "--path", "model", "--tier", "page-cache", "--wait", "--timeout", "60s"];
         let done = api.fluvial(&load).unwrap();
         assert!(done.contains("Complete"), "{done}");
@@ -130,7 +133,10 @@ fn fluid_dataload_is_accepted_and_unknown_fields_are_rejected() {
     apply("").unwrap();
     let done = api.wait_until("dataload", "warm", "/status/phase", |phase| phase == "Complete");
     let held = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
-    assert_eq!(done["status"]["progress"]["bytesDone"], held["status"]["totalBytes"], "the new file too: {done}");
+    assert_eq!(
+        done["status"]["progress"]["bytesDone"], held["status"]["totalBytes"],
+        "the new file should be loaded too: {done}"
+    );
     let seen = api.get("dataset", "set").unwrap();
     assert_eq!(done["status"]["progress"]["filesDone"], seen["status"]["files"], "{done}");
     assert_eq!(done["status"]["conditions"][0]["type"], "Complete", "{done}");
@@ -161,7 +167,7 @@ fn killed_agent_resumes_partial_downloads() {
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     proxy.set(Some(Plan { fault: Fault::Slow, every: 1 }));
     federation.api.fluvial(&["load", "set", "--name", "warm"]).unwrap();
-    let before = wait_for(DEADLINE, "a good part of the file to be noted", || {
+    let before = wait_for(DEADLINE, "a large part of the file to be recorded as fetched", || {
         let bytes = noted(&federation, "m");
         if bytes >= 24 << 20 { Ok(bytes) } else { Err(bytes) }
     });
@@ -181,10 +187,10 @@ fn killed_agent_resumes_partial_downloads() {
 
     let rest = contents.len() as u64 - before;
     let fetched = proxy.bytes() - read;
-    assert!(fetched <= rest, "{fetched} bytes were fetched after the kill, {rest} were not there");
+    assert!(fetched <= rest, "{fetched} bytes were fetched after the kill, but only {rest} were missing");
     assert!(fs::read(mount.directory.join("large")).unwrap() == contents);
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
-    wait_for(DEADLINE, "the mount process to end", || {
+    wait_for(DEADLINE, "the mount process to exit", || {
         let left = mount_processes(federation.folder());
         if left.is_empty() { Ok(()) } else { Err(left) }
     });
@@ -207,7 +213,7 @@ fn cancelled_load_stops_immediately_and_keeps_fetched_data() {
     api.fluvial(&["op", "cancel", "warm"]).unwrap();
     let refused = api.fluvial(&["op", "wait", "warm", "--timeout", "30s"]).unwrap_err();
     assert!(refused.contains("is Cancelled"), "{refused}");
-    wait_for(DEADLINE, "the source to be left alone", || {
+    wait_for(DEADLINE, "requests to the source to stop", || {
         let before = proxy.bytes();
         std::thread::sleep(std::time::Duration::from_millis(500));
         if proxy.bytes() == before { Ok(()) } else { Err(proxy.bytes()) }

@@ -27,7 +27,7 @@ fn demo_runs_on_any_folder_and_cleans_up() {
     assert!(text.contains("61 files") && text.contains("all the same"), "{text}");
     assert!(text.contains("[9/9]") && text.contains("done in"), "{text}");
     assert!(!errors.contains("ERROR"), "{errors}");
-    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo removes what it wrote");
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo should remove its files");
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn up_prints_one_line_serves_kubectl_and_goes_on_after_a_kill() {
     up.kill();
     up.run();
 
-    assert_eq!(up.ready["address"], address, "it is found where it was");
+    assert_eq!(up.ready["address"], address, "the address should be the same after a restart");
     assert_eq!(clusters(&up).lines().count(), 2);
     assert_eq!(up.api.get("dataset", "kept").unwrap()["status"]["root"], before);
     assert!(!before.is_null());

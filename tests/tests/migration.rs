@@ -13,7 +13,7 @@ use serde_json::json;
 
 /// The directory of a `file://` home.
 fn folder(uri: &str) -> PathBuf {
-    uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is no folder")).into()
+    uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
 #[test]
@@ -38,8 +38,8 @@ fn a_tree_goes_from_a_path_to_s3_to_s3_and_back_to_a_path() {
     }
 
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
-    assert_eq!(minio.keys("first"), Vec::<String>::new(), "what was moved on is not left behind");
-    assert_eq!(minio.keys("second"), Vec::<String>::new(), "what was moved on is not left behind");
+    assert_eq!(minio.keys("first"), Vec::<String>::new(), "a move should leave nothing in the previous storage");
+    assert_eq!(minio.keys("second"), Vec::<String>::new(), "a move should leave nothing in the previous storage");
     let rows = api.query("select phase, count(*) as n from operations group by phase").unwrap();
     assert_eq!(rows, serde_json::json!([{ "phase": "Complete", "n": 3 }]));
 }
@@ -60,8 +60,8 @@ fn dry_run_shows_route_and_bytes_without_copying() {
 
     let plan: serde_json::Value = serde_json::from_str(&plan).unwrap();
     let text = plan.to_string();
-    assert!(text.contains(&format!(":{bytes}")), "the bytes are named: {text}");
-    assert!(text.contains("push") && text.contains("onprem"), "only onprem has the folder: {text}");
+    assert!(text.contains(&format!(":{bytes}")), "the plan should state the byte count: {text}");
+    assert!(text.contains("push") && text.contains("onprem"), "only onprem can reach the directory: {text}");
     assert_eq!(minio.keys("bucket"), Vec::<String>::new());
     let homes = api.get("dataset", "tree").unwrap()["status"]["homes"].clone();
     assert!(homes.as_array().is_none_or(Vec::is_empty), "{homes}");
@@ -136,7 +136,11 @@ fn a_source_that_changes_in_mid_copy_is_noticed() {
 
     api.complete("out");
     api.fluvial(&["migrate", "tree", "--to", "disk", "--mode", "move", "--wait", "--timeout", "60s"]).unwrap();
-    assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "", "the last version arrived, whole");
+    assert_eq!(
+        tree::difference(&source, &folder(&api.home("tree", "disk"))),
+        "",
+        "the latest version should arrive complete"
+    );
 }
 
 #[test]
@@ -228,7 +232,7 @@ fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
     let found = api.wait_until("datamigrate", "refused", "/status/message", |message| {
         message.as_str().is_some_and(|message| message.contains("refused") && message.contains("AuthorizationFailure"))
     });
-    assert!(!found.to_string().contains("d3Jvbmctc2VjcmV0"), "a secret is shown: {found}");
+    assert!(!found.to_string().contains("d3Jvbmctc2VjcmV0"), "a secret was leaked: {found}");
     if found["status"]["phase"] != "Failed" {
         api.fluvial(&["op", "cancel", "refused"]).unwrap();
     }
@@ -245,7 +249,7 @@ fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
             let below = home.strip_prefix("azblob://container/").unwrap();
             assert!(inside.contains(&format!("{below}/large.bin")), "plain blobs below {below}: {inside:?}");
         } else {
-            assert_eq!(inside, Vec::<String>::new(), "what was moved on is not left behind");
+            assert_eq!(inside, Vec::<String>::new(), "a move should leave nothing in the previous storage");
         }
     }
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
@@ -306,7 +310,7 @@ fn a_migration_outlasts_its_credentials_and_the_next_one_sends_only_what_changed
     let (_, message) = api.ended("second");
     assert!(message.contains("4.00B transferred, 4.00MiB unchanged; the previous copy"), "{message}");
     api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
-    assert_eq!(minio.keys("bucket").len(), 18, "17 files and the marker of the private folder");
+    assert_eq!(minio.keys("bucket").len(), 18, "17 files and the private directory's marker");
 
     let mount = Mounted { directory: up.folder().join("mount") };
     api.fluvial(&["mount", "tree", mount.directory.to_str().unwrap(), "--cluster", "cloud", "--detach"]).unwrap();

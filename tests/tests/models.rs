@@ -68,7 +68,7 @@ fn tensors_are_correct_during_and_after_cache_fill() {
     let (name, size) = &sizes[0];
     let before = proxy.bytes();
     let open = File::open(mount.directory.join(name)).unwrap();
-    wait_for(DEADLINE, "the whole of an opened model file to be asked for", || {
+    wait_for(DEADLINE, "an opened model file to be requested in full", || {
         let read = proxy.bytes() - before;
         if read >= *size { Ok(()) } else { Err(read) }
     });
@@ -82,7 +82,7 @@ fn tensors_are_correct_during_and_after_cache_fill() {
     }
     assert!(proxy.hits() > 0);
     let total: u64 = sizes.iter().map(|(_, size)| size).sum();
-    assert_eq!(proxy.bytes() - before, total, "every byte came once");
+    assert_eq!(proxy.bytes() - before, total, "every byte should be fetched exactly once");
     proxy.set(None);
     let cache = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
     assert_eq!(cache["status"]["cachedBytes"], total, "{cache}");

@@ -49,8 +49,8 @@ fn readers_do_not_notice_a_source_that_fails_now_and_then() {
     let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
     for (name, plan) in faults {
         proxy.set(Some(plan));
-        assert!(fs::read(mount.directory.join(name)).unwrap() == contents, "wrong bytes under {name}");
-        assert!(proxy.hits() > 0, "{name} took no effect");
+        assert!(fs::read(mount.directory.join(name)).unwrap() == contents, "wrong bytes with fault {name}");
+        assert!(proxy.hits() > 0, "fault {name} was never injected");
     }
     up.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
@@ -109,7 +109,7 @@ fn killed_readers_and_writers_end_while_agent_and_store_are_away() {
     writable_dataset(&federation.api, HomeKind::Bucket, "ReadWriteMany", federation.folder(), Some(&minio));
     let mounts = [("read", "ro"), ("set", "rw")]
         .map(|(dataset, at)| Mounted::new(&federation.api, dataset, federation.folder().join(at)));
-    // What a shell does while all is well, and the call that it then hangs in.
+    // Each case is a shell setup command, run before the fault, and the call that then hangs.
     let cases = [
         (":", "exec cat ro/unopened", Signal::SIGKILL),
         (":", "exec cat ro/unopened", Signal::SIGTERM),
@@ -143,7 +143,7 @@ fn killed_readers_and_writers_end_while_agent_and_store_are_away() {
             signal(child.id(), fatal);
         }
         // It takes 0.2 s; the rest is for a busy machine.
-        let ended = wait_for(Duration::from_secs(10), call, || child.try_wait().unwrap().ok_or("it has not ended"));
+        let ended = wait_for(Duration::from_secs(10), call, || child.try_wait().unwrap().ok_or("it has not exited"));
         assert_eq!(ended.signal(), Some(fatal as i32), "{call}");
     }
 
@@ -178,7 +178,7 @@ fn corrupt_source_data_is_detected_by_digest() {
 
     let refused = fs::read(mount.directory.join("file"));
 
-    assert!(proxy.hits() > 0, "it was read from elsewhere");
+    assert!(proxy.hits() > 0, "the read did not go through the proxy");
     assert_eq!(refused.unwrap_err().raw_os_error(), Some(5));
     proxy.set(None);
     assert!(fs::read(mount.directory.join("file")).unwrap() == contents);
@@ -207,10 +207,10 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
     let read = |name: &str| fs::read(mount.directory.join(name)).unwrap();
 
     disk.set_read_only(true);
-    assert!(read("read-only") == contents, "read beside a read-only disk");
+    assert!(read("read-only") == contents, "read with a read-only cache disk");
     let rested = || federation.log("member-m").matches("the tier is skipped").count();
     let before = rested();
-    assert!(before > 0, "nothing was written to it");
+    assert!(before > 0, "no write to the cache disk was attempted");
     disk.set_read_only(false);
     // After a backoff, the tier is used again.
     let mut numbers = 0..300;
@@ -221,8 +221,8 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
         if found["status"]["cachedBytes"].as_u64() > Some(0) { Ok(()) } else { Err(found["status"].to_string()) }
     });
     disk.fill();
-    assert!(read("full") == contents, "read beside a full disk");
-    assert!(rested() > before, "nothing was written to it");
+    assert!(read("full") == contents, "read with a full cache disk");
+    assert!(rested() > before, "no write to the cache disk was attempted");
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
@@ -277,9 +277,9 @@ fn memory_of_64_readers(size: u64, capacity: &str) {
 
     let agent = peak(federation.member_process("m"));
     let mounts: Vec<u64> = mount_processes(federation.folder()).into_iter().map(peak).collect();
-    eprintln!("peak of the agent {} MiB, of the mount {} MiB", agent >> 20, mounts[0] >> 20);
-    assert!(agent < AGENT_PEAK, "the agent had {agent} bytes");
-    assert!(mounts.iter().all(|bytes| *bytes < MOUNT_PEAK), "the mount process had {mounts:?} bytes");
+    eprintln!("peak memory: agent {} MiB, mount {} MiB", agent >> 20, mounts[0] >> 20);
+    assert!(agent < AGENT_PEAK, "the agent's memory peaked at {agent} bytes");
+    assert!(mounts.iter().all(|bytes| *bytes < MOUNT_PEAK), "the mount process's memory peaked at {mounts:?} bytes");
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
@@ -338,7 +338,7 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
     for round in 0..3 {
         let killed = mount_processes(federation.folder());
         killed.iter().copied().for_each(kill);
-        wait_for(DEADLINE, "another mount process", || {
+        wait_for(DEADLINE, "a new mount process", || {
             let now = mount_processes(federation.folder());
             if now.iter().any(|process| !killed.contains(process)) { Ok(()) } else { Err(now) }
         });
@@ -357,7 +357,7 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
         }
     }
     // Open files stay linked, except those evicted while no process pinned them.
-    wait_for(DEADLINE, "nothing but what is open to be kept", || {
+    wait_for(DEADLINE, "only open files to be retained", || {
         let kept = disk.nameless_mib().saturating_sub(before);
         if kept <= 12 { Ok(()) } else { Err((kept, disk.use_of())) }
     });
@@ -365,7 +365,7 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
     let killed = mount_processes(federation.folder());
     killed.into_iter().for_each(kill);
     read_all(0..1);
-    wait_for(DEADLINE, "all room to be given back", || {
+    wait_for(DEADLINE, "all space to be released", || {
         let kept = disk.nameless_mib().saturating_sub(before);
         if kept <= 1 { Ok(()) } else { Err((kept, disk.use_of())) }
     });
@@ -376,7 +376,7 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
 fn whatever_dies_and_whenever_no_reader_sees_a_wrong_byte() {
     let kills = number("FLUVIAL_KILLS").unwrap_or(KILLS);
     let seed = seed();
-    println!("seed {seed}: FLUVIAL_SEED={seed} FLUVIAL_KILLS={kills} cargo nextest run -p fluvial-tests whatever_dies");
+    println!("seed {seed}: FLUVIAL_SEED={seed} FLUVIAL_KILLS={kills} cargo nextest run -p fluvial-tests wrong_byte");
     let mut random = Random::new(seed);
     let minio = Minio::start();
     minio.create_bucket("data");
@@ -422,7 +422,7 @@ fn whatever_dies_and_whenever_no_reader_sees_a_wrong_byte() {
             }
         }
         let aim = right.load(Ordering::Relaxed) + 20;
-        wait_for(DEADLINE, &format!("reads to be right again after round {round}, kind {kind}"), || {
+        wait_for(DEADLINE, &format!("reads to succeed again after round {round}, kind {kind}"), || {
             assert!(
                 !readers.iter().any(std::thread::JoinHandle::is_finished),
                 "a reader saw wrong bytes (seed {seed})"
@@ -437,7 +437,7 @@ fn whatever_dies_and_whenever_no_reader_sees_a_wrong_byte() {
         reader.join().expect("a reader saw wrong bytes");
     }
     let [mounts, agents, sources, power] = counts;
-    println!("killed: mount {mounts}, agent {agents}, source {sources}, power {power}; {right:?} reads were right");
+    println!("killed: mount {mounts}, agent {agents}, source {sources}, power {power}; {right:?} reads were correct");
     let unmounted = federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]);
     unmounted.unwrap_or_else(|error| {
         panic!("{error}: {:?} {:?}", federation.ended("m"), federation.last_log_lines("member-m"))

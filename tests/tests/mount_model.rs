@@ -87,7 +87,7 @@ impl Real {
                 let entry = entry.unwrap();
                 let path = [&directory[..], &[entry.file_name().into_string().unwrap()]].concat();
                 let (kind, found) = (entry.file_type().unwrap(), entry.metadata().unwrap());
-                assert_eq!(kind, found.file_type(), "{path:?}: the listing says another kind");
+                assert_eq!(kind, found.file_type(), "{path:?}: readdir and stat disagree on the file type");
                 let entry = if kind.is_dir() {
                     open.push(path.clone());
                     Shown::Directory
@@ -95,7 +95,7 @@ impl Real {
                     Shown::Link(fs::read_link(self.at(&path)).unwrap().to_str().unwrap().to_owned())
                 } else {
                     let contents = fs::read(self.at(&path)).unwrap();
-                    assert_eq!(found.len(), contents.len() as u64, "{path:?}: stat says another size");
+                    assert_eq!(found.len(), contents.len() as u64, "{path:?}: stat reports a different size");
                     Shown::File { contents, mode: found.permissions().mode() & 0o7777 }
                 };
                 shown.insert(path, entry);

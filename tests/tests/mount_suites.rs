@@ -92,7 +92,7 @@ fn expected(file: &str) -> BTreeMap<String, String> {
     let lines = file.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|line| {
-            let (name, reason) = line.split_once(' ').unwrap_or_else(|| panic!("{line}: without a reason"));
+            let (name, reason) = line.split_once(' ').unwrap_or_else(|| panic!("{line}: no reason is given"));
             (name.to_owned(), reason.trim().to_owned())
         })
         .collect()
@@ -136,7 +136,7 @@ fn pjdfstest_fails_where_it_is_expected_to_and_nowhere_else() {
         }
         let unused: Vec<&String> = list.keys().filter(|pattern| !used.contains(*pattern)).collect();
         assert!(unexpected.is_empty(), "{unexpected:#?}\n{output}");
-        assert!(unused.is_empty(), "these never fail: {unused:?}");
+        assert!(unused.is_empty(), "these expected failures never occurred: {unused:?}");
         eprintln!("{passed} passed, {} failed as expected", failed.len());
         assert!(passed > 170, "{output}");
     });

@@ -54,7 +54,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     file.sync_all().unwrap();
     assert_eq!(home("new").unwrap(), b"hello");
     file.write_all(b", world").unwrap();
-    assert_eq!(fs::read(at("new")).unwrap(), b"hello, world", "who opens it on the mount sees it");
+    assert_eq!(fs::read(at("new")).unwrap(), b"hello, world", "other readers on the mount should see the write");
     drop(file);
     assert_eq!(home("new").unwrap(), b"hello, world");
     assert_eq!(at("new").metadata().unwrap().mode() & 0o7777, 0o640);
@@ -132,7 +132,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let shown = reader.directory.to_str().unwrap();
     api.fluvial(&["mount", "set", shown, "--cluster", "b", "--read-only", "--detach"]).unwrap();
     fs::write(at("late"), "late").unwrap();
-    wait_for(DEADLINE, "the version to follow", || {
+    wait_for(DEADLINE, "the new version to include the write", || {
         let read = fs::read(reader.directory.join("late")).map_err(|error| error.to_string())?;
         if read == b"late" { Ok(()) } else { Err(String::from_utf8_lossy(&read).into_owned()) }
     });
@@ -187,13 +187,13 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
         assert_eq!(fs::read(reader.directory.join(&name)).unwrap(), b"replaced");
         let mut again = vec![0; text.len()];
         open.read_exact_at(&mut again, 0).unwrap();
-        assert!(again == text, "round {round}: it was open");
+        assert!(again == text, "round {round}: an open file should keep its contents");
         kept.push((open, text));
     }
     for (round, (open, text)) in kept.iter().enumerate() {
         let mut all = vec![0; text.len()];
         open.read_exact_at(&mut all, 0).unwrap();
-        assert!(all == *text, "round {round}: it was open all the time");
+        assert!(all == *text, "round {round}: a file that stayed open should keep its contents");
     }
     drop(kept);
     two.end(&up.api);
@@ -245,7 +245,7 @@ fn each_path_belongs_to_its_source() {
     assert_eq!(fs::read(at("kept/there")).unwrap(), b"there");
     assert_eq!(errno(fs::write(at("kept/new"), "x")), 30);
     assert_eq!(errno(fs::remove_file(at("kept/there"))), 30);
-    assert_eq!(errno(fs::write(at("in/new"), "x")), 30, "there is nobody to keep it");
+    assert_eq!(errno(fs::write(at("in/new"), "x")), 30, "no source backs this path");
     assert_eq!(errno(fs::rename(at("in/bucket/new"), at("in/folder/moved"))), 18);
     assert_eq!(errno(fs::remove_dir(at("in/folder"))), 16);
     let mut names: Vec<_> = fs::read_dir(at("in")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
@@ -290,7 +290,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
             }
             Ok::<_, std::io::Error>(())
         });
-        wait_for(DEADLINE, "the writer to be under way", || {
+        wait_for(DEADLINE, "the writer to start", || {
             let size = fs::metadata(at("under-way")).map_or(0, |found| found.len());
             if size > 1 << 20 { Ok(()) } else { Err(size) }
         });
@@ -313,7 +313,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         assert!(back < Duration::from_secs(5), "it took {back:?}");
         assert!(fs::read(at("closed")).unwrap() == closed);
         let size = home_size(kind, up.folder(), minio.as_ref(), &format!("open-{round}"));
-        assert_eq!(size, (kind == HomeKind::Folder).then_some(10), "what was written, and not closed");
+        assert_eq!(size, (kind == HomeKind::Folder).then_some(10), "size of a file that was written but not closed");
         if kind == HomeKind::Bucket {
             promised("writable-mounts/atomic-upload");
             let whole = home_size(kind, up.folder(), minio.as_ref(), "under-way");
@@ -321,7 +321,7 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         }
     }
     if let Some(minio) = &minio {
-        wait_for(DEADLINE, "unfinished uploads to be given up", || {
+        wait_for(DEADLINE, "unfinished uploads to be aborted", || {
             let left = minio.uploads();
             if left.is_empty() { Ok(()) } else { Err(left) }
         });
@@ -366,7 +366,7 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
     promised("writable-mounts/staging-limit");
     let block = vec![7; 1 << 20];
     let mut file = File::create(at("too-large")).unwrap();
-    let failed = (0..200).find_map(|_| file.write_all(&block).err()).expect("there is no room for it");
+    let failed = (0..200).find_map(|_| file.write_all(&block).err()).expect("the write should run out of space");
     assert_eq!(failed.raw_os_error(), Some(28));
     drop(file);
     fs::remove_file(at("too-large")).unwrap();
@@ -392,9 +392,9 @@ fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
     sparse.set_len(1 << 30).unwrap();
     sparse.write_all_at(b"end", (1 << 30) - 3).unwrap();
     sparse.sync_all().unwrap();
-    assert_eq!(process(federation.folder(), None), pid, "the process lives on");
+    assert_eq!(process(federation.folder(), None), pid, "the mount process should survive");
     let peak = peak(pid) >> 20;
-    assert!(peak < 160, "the mount process took {peak} MiB at its peak");
+    assert!(peak < 160, "the mount process's memory peaked at {peak} MiB");
     drop(sparse);
     mount.end(&federation.api);
 }

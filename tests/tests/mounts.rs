@@ -51,7 +51,9 @@ impl Readers {
                         &kept
                     } else {
                         let opened = File::open(&file);
-                        anew.insert(opened.unwrap_or_else(|error| panic!("reader {number} opens again: {error}")))
+                        anew.insert(
+                            opened.unwrap_or_else(|error| panic!("reader {number} failed to reopen the file: {error}")),
+                        )
                     };
                     from.read_exact_at(&mut buffer, offset)
                         .unwrap_or_else(|error| panic!("reader {number} at {offset}: {error}"));
@@ -69,7 +71,7 @@ impl Readers {
     #[track_caller]
     fn go_on(&self, more: u64) {
         let aim = self.rounds.load(Ordering::Relaxed) + more;
-        wait_for(DEADLINE, "the readers to read on", || {
+        wait_for(DEADLINE, "the readers to make progress", || {
             let now = self.rounds.load(Ordering::Relaxed);
             assert!(!self.threads.iter().any(std::thread::JoinHandle::is_finished), "a reader has failed");
             if now >= aim { Ok(()) } else { Err(now) }
@@ -79,7 +81,7 @@ impl Readers {
     fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads {
-            thread.join().expect("a reader saw what it should not");
+            thread.join().expect("a reader saw an error or wrong bytes");
         }
     }
 }
@@ -106,7 +108,7 @@ fn mount_matches_its_source_and_unmount_cleans_up() {
     let refused = fs::write(mount.directory.join("new"), "x").unwrap_err();
     assert_eq!(refused.raw_os_error(), Some(30), "read-only: {refused}");
     assert!(fs::read(mount.directory.join("no such file")).is_err());
-    let mode = stands(api, "how it is mounted", |status| status["phase"] == "Mounted");
+    let mode = stands(api, "the mount mode", |status| status["phase"] == "Mounted");
     assert_eq!(mode["mode"], "passthrough", "{mode}");
     // Everything was read, so the cache reports every byte.
     let cache = api.wait_until("cachelocation", "set.a", "/status/phase", |phase| phase == "Ready");
@@ -120,9 +122,9 @@ fn mount_matches_its_source_and_unmount_cleans_up() {
     assert_eq!(fs::read_dir(&mount.directory).unwrap().count(), 0);
     let mut text = String::new();
     (&open).read_to_string(&mut text).unwrap();
-    assert_eq!(text, "x", "who has a file open keeps it");
+    assert_eq!(text, "x", "an open file should stay readable");
     drop(open);
-    wait_for(DEADLINE, "the mount process to end", || {
+    wait_for(DEADLINE, "the mount process to exit", || {
         let left = mount_processes(up.folder());
         if left.is_empty() { Ok(()) } else { Err(left) }
     });
@@ -165,7 +167,7 @@ fn lookalike_names_stay_distinct_and_unsupported_entries_are_reported() {
     let refused = api
         .fluvial(&["dataset", "create", "odd", "--mount", odd.to_str().unwrap(), "--wait", "--timeout", "30s"])
         .unwrap_err();
-    assert!(refused.contains("pipe"), "it names what cannot be held: {refused}");
+    assert!(refused.contains("pipe"), "the error should name the unsupported entry: {refused}");
 }
 
 #[test]
@@ -195,19 +197,19 @@ fn a_source_that_is_changed_in_mid_read_is_an_error_and_never_two_versions() {
         for piece in 0..40 {
             let mut buffer = vec![0; 1 << 20];
             match file.read_exact_at(&mut buffer, piece << 20) {
-                Ok(()) => assert!(buffer.iter().all(|byte| *byte == b'1'), "{name}: other bytes in piece {piece}"),
+                Ok(()) => assert!(buffer.iter().all(|byte| *byte == b'1'), "{name}: wrong bytes in piece {piece}"),
                 Err(error) => {
                     assert_eq!(error.raw_os_error(), Some(5), "{error}");
                     failed += 1;
                 }
             }
         }
-        assert!(failed > 0, "{name}: what was not fetched before is gone");
+        assert!(failed > 0, "{name}: reads of uncached ranges should fail");
         let again = fs::read(mount.directory.join(name)).unwrap_err();
         assert_eq!(again.raw_os_error(), Some(5), "{again}");
     }
     api.fluvial(&["dataset", "rescan", "set"]).unwrap();
-    wait_for(DEADLINE, "what the source holds now", || {
+    wait_for(DEADLINE, "the source's current contents", || {
         let found = tree::difference(&source, &mount.directory);
         if found.is_empty() { Ok(()) } else { Err(found) }
     });
@@ -270,7 +272,7 @@ fn failed_mount_reports_why_and_shadows_no_files() {
     let message = api.wait_until("datasetmount", "z", "/status/phase", |phase| phase == "Failed");
     assert!(message["status"]["message"].as_str().unwrap().contains("has this directory already"), "{message}");
     api.fluvial(&["unmount", "z"]).unwrap();
-    assert_eq!(tree::difference(&source, &mount.directory), "", "the first one is not touched");
+    assert_eq!(tree::difference(&source, &mount.directory), "", "the first mount should be unaffected");
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
     let refused = api.fluvial(&["unmount", "/no/such/place"]).unwrap_err();
     assert!(refused.contains("nothing is mounted"), "{refused}");
@@ -326,7 +328,7 @@ fn readers_wait_for_an_agent_that_was_killed_and_its_successor_finds_the_mount()
     assert_eq!(fs::read(mount.directory.join("other")).unwrap(), b"other");
     readers.end();
     let now = stands(&federation.api, "its process", |status| status["phase"] == "Mounted")["process"].clone();
-    assert_eq!(now, process, "it was not replaced");
+    assert_eq!(now, process, "the mount process should not be replaced");
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
     assert!(!mount.is_there());
 }
@@ -347,7 +349,7 @@ fn mount_process_that_reconnects_late_is_not_replaced() {
     signal(process[0], Signal::SIGSTOP);
 
     federation.run_member("m");
-    let late = stands(&federation.api, "what is wrong", |status| {
+    let late = stands(&federation.api, "an error message", |status| {
         status["message"].as_str().is_some_and(|why| !why.is_empty())
     });
     signal(process[0], Signal::SIGCONT);
@@ -377,7 +379,7 @@ fn readers_wait_for_a_source_that_hangs() {
     let reader = std::thread::spawn(move || fs::read(file));
     wait_for(DEADLINE, "the reader to be stuck in a read", || {
         // The reader consumes the readahead, then blocks instead of failing.
-        assert!(!reader.is_finished(), "it should wait");
+        assert!(!reader.is_finished(), "the reader should block");
         let waits = fs::read_dir("/proc/self/task").unwrap().flatten().any(|task| {
             let state = fs::read_to_string(task.path().join("stack")).unwrap_or_default();
             state.contains("fuse") || state.contains("folio_wait")
@@ -435,7 +437,7 @@ fn mount_is_restored_after_both_process_and_agent_die() {
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     federation.kill_member("m");
     mount_processes(federation.folder()).into_iter().for_each(kill);
-    assert!(fs::read_dir(&mount.directory).is_err(), "nobody serves it");
+    assert!(fs::read_dir(&mount.directory).is_err(), "no process serves the mount");
 
     federation.run_member("m");
 
@@ -444,7 +446,7 @@ fn mount_is_restored_after_both_process_and_agent_die() {
         let found = tree::difference(&source, &mount.directory);
         if found.is_empty() { Ok(()) } else { Err(found) }
     });
-    eprintln!("it came back after {:?}", since.elapsed());
+    eprintln!("the mount came back after {:?}", since.elapsed());
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
@@ -516,11 +518,11 @@ fn many_files_are_found_by_name_and_cost_no_memory() {
         let file = mount.directory.join(format!("{:04}/{number:07}", number / 1000));
         assert_eq!(fs::read(file).unwrap(), number.to_le_bytes());
     }
-    eprintln!("read from in {:?}", since.elapsed());
+    eprintln!("reads took {:?}", since.elapsed());
     let agent = peak(federation.member_process("m"));
     let serving: Vec<u64> = mount_processes(federation.folder()).into_iter().map(peak).collect();
-    eprintln!("peak of the agent {} MiB, of the mount {} MiB", agent >> 20, serving[0] >> 20);
-    assert!(agent < PEAK, "the agent had {agent} bytes");
-    assert!(serving.iter().all(|bytes| *bytes < PEAK), "the mount process had {serving:?} bytes");
+    eprintln!("peak memory: agent {} MiB, mount {} MiB", agent >> 20, serving[0] >> 20);
+    assert!(agent < PEAK, "the agent's memory peaked at {agent} bytes");
+    assert!(serving.iter().all(|bytes| *bytes < PEAK), "the mount process's memory peaked at {serving:?} bytes");
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }

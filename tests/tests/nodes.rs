@@ -29,7 +29,7 @@ fn total(files: &Files) -> u64 {
     files.iter().map(|(_, contents)| contents.len() as u64).sum()
 }
 
-/// The cluster `a` with its agent and the nodes `n1` and `n2`, all of which know each other.
+/// The cluster `a` with its agent and the nodes `n1` and `n2`, which have all discovered each other.
 fn three(federation: &mut Federation) {
     federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
     federation.add_member("a");
@@ -64,7 +64,7 @@ fn read(directory: &Path, files: &Files, first: usize) {
         let (name, contents) = &files[(at + first) % files.len()];
         let found = fs::read(directory.join(name));
         let found = found.unwrap_or_else(|error| panic!("{name} in {}: {error}", directory.display()));
-        assert!(found == *contents, "wrong bytes of {name} in {}", directory.display());
+        assert!(found == *contents, "wrong bytes for {name} in {}", directory.display());
     }
 }
 
@@ -92,9 +92,9 @@ fn three_nodes_fetch_a_cold_dataset_from_the_source_once() {
 
     let (given, once) = (proxy.bytes(), total(&files));
     assert!(given >= once, "{given} of {once}");
-    assert!(given <= once + once / 10, "the source gave {given} bytes of a dataset of {once}");
+    assert!(given <= once + once / 10, "the source served {given} bytes for a dataset of {once} bytes");
     // Each node caches and reports exactly the bytes of the files opened on it.
-    wait_for(DEADLINE, "each node to say what it holds", || {
+    wait_for(DEADLINE, "each node to report its cached bytes", || {
         let rows = api.query("select node, sum(cached_bytes) as held from cache_nodes group by node order by node")?;
         let held: Vec<Option<u64>> = rows.as_array().into_iter().flatten().map(|row| row["held"].as_u64()).collect();
         if held == [Some(once); 3] { Ok(()) } else { Err(rows.to_string()) }
@@ -171,7 +171,7 @@ fn duplicate_or_removed_nodes_are_rejected() {
     command.args(["node", "run", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&other);
     let log = federation.folder().join("other.log");
     let process = fluvial_tests::federation::Process::start(&mut command, &log);
-    wait_for(DEADLINE, "the second one to be refused", || {
+    wait_for(DEADLINE, "the duplicate node to be refused", || {
         let log = fs::read_to_string(&log).unwrap_or_default();
         if log.contains("another machine is node \"n1\"") { Ok(()) } else { Err(log) }
     });
@@ -179,7 +179,7 @@ fn duplicate_or_removed_nodes_are_rejected() {
 
     // A removed node is disconnected, and can rejoin with a new token.
     api.fluvial(&["node", "remove", "a", "n1"]).unwrap();
-    wait_for(DEADLINE, "the node to be cut off", || {
+    wait_for(DEADLINE, "the node to be disconnected", || {
         let log = federation.log("node-n1");
         if log.contains("was revoked") { Ok(()) } else { Err(log) }
     });

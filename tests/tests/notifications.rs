@@ -33,10 +33,10 @@ fn bucket_notification_triggers_a_new_version() {
     let differs = api.fluvial(&["dataset", "diff", "set", root]).unwrap();
     assert!(differs.contains("set/später 7") || differs.contains("später 7"), "{differs}");
     let still = api.get("dataset", "outside").unwrap()["status"]["scannedTime"].clone();
-    assert_eq!(still, unconcerned, "nothing changed there");
+    assert_eq!(still, unconcerned, "an unaffected dataset must not be rescanned");
     let hook = api.get("sourcehook", "minio").unwrap();
     assert!(hook["status"]["message"].as_str().unwrap().contains("about "), "{hook}");
     let everything = api.kubectl(&["get", "sourcehooks,datasets,events", "-A", "-o", "yaml"]).unwrap()
         + &std::fs::read_to_string(up.folder().join("up.log")).unwrap();
-    assert!(!everything.contains(&text("token")), "the token is shown");
+    assert!(!everything.contains(&text("token")), "the token was leaked");
 }

@@ -64,7 +64,7 @@ impl World {
     fn apply(&mut self, object: &Value) {
         let file = self.federation.folder().join("object.json");
         fs::write(&file, object.to_string()).unwrap();
-        wait_for(LONG, "a hub to take an object", || {
+        wait_for(LONG, "a hub to accept an object", || {
             let apply = ["apply", "--request-timeout=10s", "-f", file.to_str().unwrap()];
             any(&self.federation.running(), |hub| self.federation.on(hub, &apply))
         });
@@ -166,7 +166,7 @@ impl World {
 
 /// The first successful answer from a hub, or else the last error.
 fn any<T>(hubs: &[usize], ask: impl Fn(usize) -> Result<T, String>) -> Result<T, String> {
-    let mut output = Err("no hub runs".to_owned());
+    let mut output = Err("no hub is running".to_owned());
     for hub in hubs {
         output = ask(*hub);
         if output.is_ok() {
@@ -180,7 +180,7 @@ fn any<T>(hubs: &[usize], ask: impl Fn(usize) -> Result<T, String>) -> Result<T,
 fn every_operation_ends_well_whoever_is_killed_meanwhile() {
     let seed = seed();
     let operations = usize::try_from(number("FLUVIAL_OPERATIONS").unwrap_or(OPERATIONS)).unwrap();
-    println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests every_operation_ends_well");
+    println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests every_operation_succeeds");
     let mut world = World::start(seed);
 
     let mut made: BTreeMap<String, &str> = BTreeMap::new();
@@ -201,7 +201,7 @@ fn every_operation_ends_well_whoever_is_killed_meanwhile() {
             std::thread::sleep(Duration::from_millis(world.random.below(2000)));
             world.kill();
         }
-        wait_for(LONG, "the operations to end", || {
+        wait_for(LONG, "the operations to finish", || {
             let phases = world.phases(&made)?;
             let is_over = |name: &String| {
                 let phase = phases.get(name).map_or(&Value::Null, |status| &status["phase"]);
@@ -213,7 +213,7 @@ fn every_operation_ends_well_whoever_is_killed_meanwhile() {
         });
     }
 
-    let phases = wait_for(LONG, "a hub to answer", || world.phases(&made));
+    let phases = wait_for(LONG, "a hub to respond", || world.phases(&made));
     let bad: Vec<_> = made.keys().filter(|name| phases[*name]["phase"] != "Complete").collect();
     let shown: Vec<_> = bad.iter().map(|name| format!("{name} {}: {}", made[*name], phases[*name])).collect();
     assert!(bad.is_empty(), "after {} kills:\n{}", world.killed, shown.join("\n"));

@@ -43,7 +43,7 @@ fn running(is_it: impl Fn(&str) -> bool) -> Vec<u32> {
 
 #[track_caller]
 fn until_gone(command: &str) {
-    wait_for(DEADLINE, "a process to be gone", || match running(|it| it.starts_with(command)) {
+    wait_for(DEADLINE, "a process to exit", || match running(|it| it.starts_with(command)) {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
     });
@@ -82,8 +82,8 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     assert_eq!(api.fluvial(&["op", "logs", "sums"]).unwrap(), say(&source, SUMS));
     let done = api.get("dataprocess", "sums").unwrap();
     assert_eq!((&done["status"]["executor"], &done["status"]["reason"]), (&"near".into(), &"Processed".into()));
-    assert_eq!(fs::read_dir(&seen).unwrap().count(), 0, "nobody else sees it there");
-    wait_for(DEADLINE, "its mount to be gone", || {
+    assert_eq!(fs::read_dir(&seen).unwrap().count(), 0, "the mount must not be visible to other processes");
+    wait_for(DEADLINE, "its mount to be removed", || {
         let mounts = api.kubectl(&["get", "datasetmounts", "-o", "name"])?;
         if mounts.is_empty() { Ok(()) } else { Err(mounts) }
     });
@@ -108,13 +108,13 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     api.fluvial(&["op", "pause", "resting"]).unwrap();
     api.wait_until("dataprocess", "resting", "/status/phase", |phase| phase == "Paused");
     let lines = || api.fluvial(&["op", "logs", "resting"]).unwrap().lines().count();
-    let rests = wait_for(DEADLINE, "it to rest", || {
+    let rests = wait_for(DEADLINE, "the process to pause", || {
         let before = lines();
         std::thread::sleep(Duration::from_millis(300));
         if lines() == before { Ok(before) } else { Err("it writes") }
     });
     api.fluvial(&["op", "resume", "resting"]).unwrap();
-    wait_for(DEADLINE, "it to go on", || if lines() > rests { Ok(()) } else { Err(rests) });
+    wait_for(DEADLINE, "the process to resume", || if lines() > rests { Ok(()) } else { Err(rests) });
     api.fluvial(&["op", "cancel", "resting"]).unwrap();
     api.wait_until("dataprocess", "resting", "/status/phase", |phase| phase == "Cancelled");
     begin(api, "deleted", &[], long);

@@ -18,7 +18,7 @@ use fluvial_tests::wait::wait_for;
 use self::client::{Settings, request};
 
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
-/// Several chunks and a bit.
+/// Slightly more than a few chunks.
 const LARGE: usize = (9 << 20) + 7;
 
 fn write(folder: &Path, path: &str, content: &[u8]) {
@@ -137,7 +137,7 @@ fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
     assert!(warm.get("set/large").unwrap() == large);
     assert!(cat(api, "set", "large") == large);
     assert!(warm.open("set/large", false).unwrap().unwrap().write(b"x").is_err());
-    assert_eq!(cold.with("url", warm.field("url")).get("set/empty"), Err(403), "a key is for one cluster");
+    assert_eq!(cold.with("url", warm.field("url")).get("set/empty"), Err(403), "a key is valid for only one cluster");
     api.fluvial(&["dataset", "rescan", "set"]).unwrap();
     until_status(&cold, "set/large", 200);
     assert_eq!(cold.get("set/large").unwrap(), b"replaced");

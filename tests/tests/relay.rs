@@ -13,7 +13,7 @@ use fluvial_tests::wait::wait_for;
 
 /// The directory of a `file://` home.
 fn folder(uri: &str) -> PathBuf {
-    uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is no folder")).into()
+    uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
 /// Two members with a disk each, the dataset `tree` on that of `a`, the Storage `there` on that of `b`.
@@ -60,7 +60,7 @@ fn either_agent_is_killed_in_mid_copy_and_the_copy_goes_on() {
     slow(&federation);
     api.begin_migration("over", "tree", "there");
     for killed in ["a", "b", "a"] {
-        assert_eq!(api.in_mid_copy("over"), "b", "the target's agent copies");
+        assert_eq!(api.in_mid_copy("over"), "b", "the target's agent should do the copy");
         federation.kill_member(killed);
         // The one that was killed comes back at another port.
         federation.run_member(killed);
@@ -88,7 +88,7 @@ fn non_listening_source_agent_dials_the_reader() {
     slow(&federation);
     api.begin_migration("over", "tree", "there");
     for killed in ["b", "a", "b"] {
-        assert_eq!(api.in_mid_copy("over"), "b", "the target's agent copies");
+        assert_eq!(api.in_mid_copy("over"), "b", "the target's agent should do the copy");
         federation.kill_member(killed);
         let arguments: &[&str] = if killed == "b" { &listen } else { &[] };
         federation.member_arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();

@@ -35,7 +35,7 @@ fn refused(outcome: Result<String, String>, what: &str) {
 fn can(api: &Api, question: &[&str], expected: bool) {
     let mut all = vec!["auth", "can-i", "-q"];
     all.extend(question);
-    wait_for(DEADLINE, "the right to be in force", || {
+    wait_for(DEADLINE, "the permission to take effect", || {
         let answer = api.kubectl(&all);
         if answer.is_ok() == expected { Ok(()) } else { Err(format!("{question:?}: {answer:?}")) }
     });
@@ -65,7 +65,7 @@ fn users_are_limited_to_their_roles() {
     }
     assert!(ann.kubectl(&["auth", "whoami"]).unwrap().contains("vision"));
 
-    // kubectl makes roles and bindings; they are in force at every hub.
+    // Roles and bindings created with kubectl take effect on every hub.
     kubectl(&["create", "rolebinding", "readers", "--clusterrole=view", "--group=vision", "-n", "default"]);
     kubectl(&[
         "create",
@@ -87,8 +87,8 @@ fn users_are_limited_to_their_roles() {
     assert!(
         admin.kubectl(&["auth", "can-i", "list", "datasets.data.fluid.io", "--as=ann", "--as-group=vision"]).is_ok()
     );
-    refused(admin.kubectl(&["get", "secrets", "--as=ann", "--as-group=vision"]), "ann may not");
-    refused(bob.kubectl(&["get", "datasets", "-n", "team", "--as=ann"]), "bob may not be ann");
+    refused(admin.kubectl(&["get", "secrets", "--as=ann", "--as-group=vision"]), "ann has no such permission");
+    refused(bob.kubectl(&["get", "datasets", "-n", "team", "--as=ann"]), "bob may not impersonate ann");
 
     assert!(ann.kubectl(&["get", "datasets"]).unwrap().contains('d'));
     refused(ann.kubectl(&["delete", "dataset", "d"]), "view only");
@@ -112,7 +112,7 @@ fn users_are_limited_to_their_roles() {
     assert_eq!(names(admin, "datasets"), ["d", "e"]);
 }
 
-/// A watch of a user's, line by line.
+/// A user's watch, read line by line.
 struct Watching {
     child: std::process::Child,
     lines: mpsc::Receiver<String>,
@@ -137,7 +137,7 @@ impl Watching {
             }
         });
         let watching = Self { child, lines, reader: Some(reader) };
-        watching.lines.recv_timeout(DEADLINE).expect("the watch shows what is there");
+        watching.lines.recv_timeout(DEADLINE).expect("the watch should list existing objects");
         watching
     }
 

@@ -62,7 +62,7 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
         follows(&federation, leader);
         leader = next;
     }
-    let often = wait_for(DEADLINE, "five runs that are complete", || {
+    let often = wait_for(DEADLINE, "five completed runs", || {
         let runs = runs(&listed(&federation, leader)?, "licenses-often");
         let done = runs.iter().take_while(|(_, phase)| phase == "Complete").count();
         if done >= 5 { Ok(runs) } else { Err(format!("{runs:?}")) }
@@ -73,7 +73,7 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
 
     let before = runs(&listed(&federation, leader).unwrap(), "licenses-changed").len();
     fs::write(source.join("new"), "as it is now").unwrap();
-    wait_for(DEADLINE, "a run because of the change", || {
+    wait_for(DEADLINE, "a run triggered by the change", || {
         let runs = runs(&listed(&federation, leader)?, "licenses-changed");
         if runs.len() == before + 1 { Ok(()) } else { Err(format!("{runs:?}, {before} before")) }
     });
@@ -109,7 +109,7 @@ fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
         .unwrap();
     api.wait_until("dataload", "often", "/status/lastSuccessfulTime", Value::is_string);
     api.fluvial(&["load", "tree", "--name", "first", "--wait", "--timeout", "60s"]).unwrap();
-    assert_eq!(complete(api, "second", 2).len(), 2, "it was stopped");
+    assert_eq!(complete(api, "second", 2).len(), 2, "a cancelled operation must not be triggered again");
 
     for (more, field) in [
         ("  policy: Cron\n  schedule: 61 * * * *\n", "spec.schedule"),

@@ -41,7 +41,7 @@ fn a_dataset_on_hdfs_goes_to_s3_and_to_a_path_and_is_mounted() {
     drop(mounted);
 
     api.fluvial(&["migrate", "tree", "--to", "s3", "--verify", "read-back", "--wait", "--timeout", "120s"]).unwrap();
-    // A home is nearer than the sources: this one comes from S3.
+    // A home is preferred over the sources, so this copy reads from S3.
     api.fluvial(&["migrate", "tree", "--to", "disk", "--wait", "--timeout", "120s"]).unwrap();
 
     let home = api.home("tree", "disk");

@@ -35,10 +35,10 @@ const NOBODY: u32 = 65534;
 const SKIPPED: [(&str, &str); 3] = [
     (
         " not supported",
-        "a dataset is not attached, expanded, cloned, changed or snapshotted as a volume, and has no free room",
+        "a dataset is not attached, expanded, cloned, modified or snapshotted as a volume, and has no free capacity",
     ),
     ("multi writer capability", "volumes are read-only"),
-    ("capacity of the volume is unknown", "a dataset is as large as it is"),
+    ("capacity of the volume is unknown", "a dataset has no provisioned capacity"),
 ];
 
 /// Starts a cluster that caches the dataset `set` (one `file` in `source`), and returns its CSI socket.
@@ -81,9 +81,9 @@ fn csi_sanity_finds_nothing_wrong_with_the_driver() {
     let text: BTreeSet<&str> = skipped.map(|spec| spec["Failure"]["Message"].as_str().unwrap_or_default()).collect();
     let unexplained: Vec<_> =
         text.iter().filter(|message| !SKIPPED.iter().any(|(known, _)| message.ends_with(known))).collect();
-    assert!(unexplained.is_empty(), "skipped without a reason of ours: {unexplained:#?}");
+    assert!(unexplained.is_empty(), "skipped without a known reason: {unexplained:#?}");
     // csi-sanity asks about a volume at the nonexistent `some/path`.
-    assert!(!Path::new("some").exists(), "who asks changes nothing");
+    assert!(!Path::new("some").exists(), "a query must not create the path");
 }
 
 /// The driver at a socket, as a kubelet calls it.
@@ -134,14 +134,14 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
     kill(processes[0]);
     assert!(read(), "after the mount process was killed");
     federation.api.kubectl(&["delete", "placement", "near"]).unwrap();
-    wait_for(DEADLINE, "the hub to take the dataset from the cluster", || {
+    wait_for(DEADLINE, "the hub to unassign the dataset from the cluster", || {
         match federation.api.get("cachelocation", "set.a") {
             None => Ok(()),
             Some(location) => Err(location),
         }
     });
     fs::remove_dir_all(folder.join("source")).unwrap();
-    assert!(read(), "after the placement has gone");
+    assert!(read(), "after the placement was deleted");
 
     node.node_unpublish_volume(NodeUnpublishVolumeRequest { volume_id: volume_id.clone(), target_path }).await.unwrap();
     assert!(!target.exists());
@@ -198,7 +198,7 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     assert_eq!(minio.get_object("home", "set/run/result"), b"one\n");
     assert_eq!(as_nobody(&format!("cat {other}/run/result {reader}/first")), "one\nfirst");
     promised("writable-mounts/rescan");
-    wait_for(DEADLINE, "the version to have what was written", || {
+    wait_for(DEADLINE, "the new version to include the writes", || {
         fs::read_to_string(format!("{reader}/run/result")).map_err(|error| error.to_string())
     });
     assert_eq!(fs::write(format!("{reader}/run/result"), "x").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
@@ -227,7 +227,7 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     let NodeStageVolumeRequest { volume_id, staging_target_path, .. } = request;
     node.node_unstage_volume(NodeUnstageVolumeRequest { volume_id, staging_target_path }).await.unwrap();
     assert!(!federation.folder().join("writable").exists());
-    wait_for(DEADLINE, "the mount processes to end", || match mount_processes(federation.folder()) {
+    wait_for(DEADLINE, "the mount processes to exit", || match mount_processes(federation.folder()) {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
     });
@@ -247,7 +247,7 @@ async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
     api.fluvial(&["dataset", "rescan", "set"]).unwrap();
     let total = (40 << 20) + 1;
     let held = "select c.cached_bytes from cache_locations c, datasets d where c.root = d.root and d.total_bytes > 1";
-    wait_for(DEADLINE, "the new version to be wanted", || match api.query(held)? {
+    wait_for(DEADLINE, "the new version to be assigned", || match api.query(held)? {
         rows if rows == serde_json::json!([{ "cached_bytes": 1 }]) => Ok(()),
         rows => Err(rows.to_string()),
     });

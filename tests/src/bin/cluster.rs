@@ -1,7 +1,7 @@
 //! `cluster`: a real Kubernetes cluster with a real node on this machine, joined to a hub, until Ctrl-C (`just cluster`).
 //!
-//! It is what the tests of Kubernetes members run on. Everything is gone when it ends.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "the lines are what this program is for")]
+//! It is the same setup that the Kubernetes member tests use. Everything is removed on exit.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "this program reports on stdout")]
 
 use std::path::{Path, PathBuf};
 
@@ -30,16 +30,18 @@ fn main() -> Result<()> {
     let Arguments { output } = Arguments::parse();
     std::fs::create_dir_all(&output).with_context(|| format!("making {}", output.display()))?;
     let (cluster, hub) = (output.join("kubeconfig"), output.join("hub-kubeconfig"));
-    eprintln!("starting a cluster, a node and a hub, and installing an agent: a minute");
+    eprintln!("starting a cluster, a node and a hub, and installing an agent; this takes about a minute");
     let bed = Installation::prepare();
     hand_out(&bed.cluster.kubeconfig, &cluster)?;
     hand_out(&bed.federation.api.kubeconfig, &hub)?;
-    bed.join("k").map_err(anyhow::Error::msg).context("making the cluster a member")?;
+    bed.join("k").map_err(anyhow::Error::msg).context("joining the cluster to the hub")?;
     fill(&bed.node.path(SHOWN))?;
     println!("{}", json!({ "cluster": cluster, "hub": hub }));
-    eprintln!("kubectl --kubeconfig {} get nodes; it ends with Ctrl-C", cluster.display());
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().context("preparing for signals")?;
+    eprintln!("try `kubectl --kubeconfig {} get nodes`; press Ctrl-C to stop", cluster.display());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("starting the runtime for signal handling")?;
     runtime.block_on(tokio::signal::ctrl_c()).context("waiting for a signal")?;
     drop(bed);
     std::fs::remove_dir_all(&output).with_context(|| format!("removing {}", output.display()))
@@ -55,5 +57,5 @@ fn fill(folder: &Path) -> Result<()> {
         }
         Ok::<_, std::io::Error>(())
     };
-    copy().with_context(|| format!("filling {SHOWN} of the node"))
+    copy().with_context(|| format!("populating {SHOWN} on the node"))
 }

@@ -5,7 +5,7 @@
 //! ineffective fault counts as a failure.
 //!
 //! Invariant: the table contains only results from this run.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "the lines are what this program is for")]
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "this program reports on stdout")]
 
 use std::collections::BTreeSet;
 use std::process::{Command, ExitCode};
@@ -18,7 +18,7 @@ use serde_json::Value;
 const TESTS: &str = "package(fluvial-tests) & test(/^hub_(clocks|damage|disks|faults|members)::/)";
 
 #[derive(Debug, Parser)]
-#[command(name = "faults", about = "Runs all tests of hubs under faults and prints their figures")]
+#[command(name = "faults", about = "Runs all hub fault-injection tests and prints their statistics")]
 struct Arguments {
     /// Random seeds; a fresh one is used if none is given.
     seeds: Vec<u64>,
@@ -42,14 +42,14 @@ fn names() -> Result<BTreeSet<String>> {
 }
 
 fn run(seed: Option<u64>, names: &BTreeSet<String>) -> Result<(Vec<Value>, bool)> {
-    let file = tempfile::NamedTempFile::new().context("making a file for the figures")?;
+    let file = tempfile::NamedTempFile::new().context("creating the statistics file")?;
     let mut command = nextest("run");
     command.arg("--no-fail-fast").env("FLUVIAL_FIGURES", file.path());
     if let Some(seed) = seed {
         command.env("FLUVIAL_SEED", seed.to_string());
     }
     let passed = command.status().context("starting cargo nextest")?.success();
-    let text = std::fs::read_to_string(file.path()).context("reading the figures")?;
+    let text = std::fs::read_to_string(file.path()).context("reading the statistics")?;
     let lines: Vec<Value> =
         text.lines().map(serde_json::from_str).collect::<Result<_, _>>().context("reading a line")?;
     let reported: BTreeSet<&str> = lines.iter().filter_map(|line| line["test"].as_str()).collect();
@@ -80,7 +80,7 @@ fn table(lines: &[Value]) {
 fn main() -> Result<ExitCode> {
     let Arguments { seeds } = Arguments::parse();
     let names = names()?;
-    ensure!(!names.is_empty(), "there are no tests of hubs under faults");
+    ensure!(!names.is_empty(), "no hub fault-injection tests were found");
     let seeds: Vec<Option<u64>> = if seeds.is_empty() { vec![None] } else { seeds.into_iter().map(Some).collect() };
     let (mut all, mut good) = (Vec::new(), true);
     for seed in seeds {

@@ -19,8 +19,8 @@ impl Authority {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, "kubernetes");
-        let key = KeyPair::generate().expect("a key can be made");
-        Self(CertifiedIssuer::self_signed(params, key).expect("an authority can be made"))
+        let key = KeyPair::generate().expect("failed to generate a key");
+        Self(CertifiedIssuer::self_signed(params, key).expect("failed to create a CA"))
     }
 
     /// Its certificate, in PEM.
@@ -31,12 +31,12 @@ impl Authority {
     /// Issues a client certificate for a user and group, also valid as a server certificate for `hosts`.
     pub fn issue(&self, user: &str, group: &str, hosts: &[&str]) -> Identity {
         let hosts: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
-        let mut params = CertificateParams::new(hosts).expect("usual names");
+        let mut params = CertificateParams::new(hosts).expect("the names are valid");
         params.distinguished_name.push(DnType::CommonName, user);
         params.distinguished_name.push(DnType::OrganizationName, group);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().expect("a key can be made");
-        let certificate = params.signed_by(&key, &self.0).expect("a certificate can be made");
+        let key = KeyPair::generate().expect("failed to generate a key");
+        let certificate = params.signed_by(&key, &self.0).expect("failed to create a certificate");
         Identity { certificate: certificate.pem(), key: key.serialize_pem() }
     }
 

@@ -61,10 +61,11 @@ fn pods_of(machine: usize) -> String {
 }
 
 impl Cluster {
-    /// Starts one without nodes.
+    /// Starts a cluster without nodes.
     #[track_caller]
     pub fn start() -> Self {
-        let folder = tempfile::Builder::new().prefix("kubernetes-").tempdir().expect("a temporary folder can be made");
+        let folder =
+            tempfile::Builder::new().prefix("kubernetes-").tempdir().expect("failed to create a temporary directory");
         let network = Network::new(1);
         let api = Api { kubeconfig: folder.path().join("kubeconfig") };
         let authority = Authority::new();
@@ -77,7 +78,7 @@ impl Cluster {
         cluster.run_api_server(&[]);
         cluster.until_it_answers();
         cluster.run_controllers();
-        wait_for(DEADLINE, "the controllers to work", || {
+        wait_for(DEADLINE, "the controllers to be running", || {
             let output = cluster.kubectl(&["get", "serviceaccount", "default"]);
             output.map_err(|error| [error, cluster.log("kube-controller-manager")].join("\n"))
         });
@@ -87,7 +88,7 @@ impl Cluster {
     /// Writes the control plane's certificates, keys and configuration.
     fn write_files(&self) {
         let write = |name: &str, text: String| {
-            std::fs::write(self.folder.path().join(name), text).expect("a file can be written");
+            std::fs::write(self.folder.path().join(name), text).expect("failed to write a file");
         };
         let host = self.network.address(SERVERS);
         let names = ["kubernetes", "kubernetes.default", "kubernetes.default.svc"];
@@ -158,10 +159,10 @@ impl Cluster {
     /// Restarts the API server with extra flags, and waits until it is ready.
     #[track_caller]
     pub fn restart_api_server(&mut self, flags: &[(&str, &str)]) {
-        wait_for(DEADLINE, "the API server to be gone", || {
+        wait_for(DEADLINE, "the API server to exit", || {
             let mut kill = self.machine.command("pkill");
             let killed =
-                kill.args(["--signal=KILL", "--exact", "kube-apiserver"]).status().expect("pkill is installed");
+                kill.args(["--signal=KILL", "--exact", "kube-apiserver"]).status().expect("failed to run pkill");
             if killed.success() { Err("it runs".to_owned()) } else { Ok(()) }
         });
         self.run_api_server(flags);
@@ -276,7 +277,7 @@ impl Cluster {
             let options = json!({ "nodePlayStageParallelism": AT_A_TIME, "podPlayStageParallelism": AT_A_TIME });
             let (version, kind) = ("config.kwok.x-k8s.io/v1alpha1", "KwokConfiguration");
             let options = json!({ "apiVersion": version, "kind": kind, "options": options });
-            std::fs::write(&config, options.to_string()).expect("a file can be written");
+            std::fs::write(&config, options.to_string()).expect("failed to write a file");
             self.run_with(
                 "kwok",
                 &[
@@ -299,7 +300,7 @@ impl Cluster {
             })
         });
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": nodes.collect::<Vec<_>>() });
-        self.create(&list.to_string()).expect("nodes can be made");
+        self.create(&list.to_string()).expect("failed to create nodes");
         self.fake += count;
         wait_for(DEADLINE + TIMEOUT_PER_NODE * count as u32, "the fake nodes to be ready", || {
             // Use server-side table output: 10,000 full node objects take 30 MB.

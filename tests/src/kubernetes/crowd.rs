@@ -28,9 +28,9 @@ impl Cluster {
                 "parallelism": count, "completions": count, "template": { "metadata": { "labels": labels }, "spec": spec },
             },
         });
-        self.create(&job.to_string()).expect("the job is made");
+        self.create(&job.to_string()).expect("failed to create the job");
         let mut nodes = BTreeMap::new();
-        wait_for(DEADLINE + TIMEOUT_PER_POD * count as u32, "the pods to have nodes", || {
+        wait_for(DEADLINE + TIMEOUT_PER_POD * count as u32, "the pods to be scheduled", || {
             let selector = format!("--selector=job-name={name}");
             let found = self.kubectl(&["get", "pods", &selector, "--output=jsonpath={.items[*].spec.nodeName}"])?;
             nodes.clear();
@@ -39,7 +39,7 @@ impl Cluster {
             }
             if nodes.values().sum::<usize>() == count { Ok(()) } else { Err(format!("{nodes:?}")) }
         });
-        self.kubectl(&["delete", "job", name]).expect("the job can be deleted");
+        self.kubectl(&["delete", "job", name]).expect("failed to delete the job");
         eprintln!("{name}: {nodes:?}");
         nodes
     }

@@ -40,8 +40,8 @@ impl Image {
     /// An image with one host program as its entrypoint, plus its shared libraries.
     #[track_caller]
     pub fn of(program: &Path) -> Self {
-        let name = program.file_name().expect("a program has a name").to_str().expect("a UTF-8 name");
-        let root = tempfile::tempdir().expect("a temporary folder can be made");
+        let name = program.file_name().expect("a program path has a file name").to_str().expect("a UTF-8 name");
+        let root = tempfile::tempdir().expect("failed to create a temporary directory");
         let image = Self { root, entrypoint: vec![format!("/bin/{name}")] };
         image.add(program, &format!("bin/{name}"));
         image.add_libraries(program);
@@ -54,20 +54,20 @@ impl Image {
         let where_it_is = "import os, sys, sysconfig\n\
                            print(os.path.realpath(sys.executable), sysconfig.get_paths()['stdlib'], sep='\\n')";
         let output = succeed(Command::new(bed_bin("python-models")).args(["-c", where_it_is]));
-        let (program, modules) = output.trim_end().split_once('\n').expect("it says two paths");
+        let (program, modules) = output.trim_end().split_once('\n').expect("Python should print two paths");
         let (program, modules) = (Path::new(program), Path::new(modules));
         let image = Self::of(program);
         let root = image.root.path();
-        symlink(program.file_name().expect("a program has a name"), root.join("bin/python3"))
-            .expect("a link can be made");
+        symlink(program.file_name().expect("a program path has a file name"), root.join("bin/python3"))
+            .expect("failed to create a link");
         // Python falls back to this path if it finds no standard library near the executable.
         let to = root.join(modules.strip_prefix("/").expect("the path is absolute"));
-        std::fs::create_dir_all(&to).expect("a folder can be made");
+        std::fs::create_dir_all(&to).expect("failed to create a directory");
         let archive = root.join("modules.tar");
         let without = ["site-packages", "dist-packages", "test", "__pycache__"].map(|name| format!("--exclude={name}"));
         succeed(Command::new("tar").args(without).arg("-cf").arg(&archive).arg("-C").arg(modules).arg("."));
         succeed(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(to));
-        std::fs::remove_file(archive).expect("the archive can be removed");
+        std::fs::remove_file(archive).expect("failed to remove the archive");
         image.add(Path::new("/bin/busybox"), "bin/sh");
         for extension in modules.join("lib-dynload").read_dir().into_iter().flatten().flatten() {
             if ["_ssl.", "zlib.", "_ctypes."]
@@ -79,7 +79,9 @@ impl Image {
         }
         let packages = ["-c", "import site; print(site.getsitepackages()[0])"];
         let packages = succeed(Command::new(bed_bin("python-sdk")).args(packages));
-        for entry in Path::new(packages.trim()).read_dir().expect("the SDK's dependencies are installed").flatten() {
+        for entry in
+            Path::new(packages.trim()).read_dir().expect("the SDK's dependencies should be installed").flatten()
+        {
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.split(['-', '.']).next().is_some_and(|package| SDK_DEPENDENCIES.contains(&package)) {
                 image.add_tree(&entry.path(), &format!("sdk/{name}"));
@@ -94,7 +96,7 @@ impl Image {
     pub fn busybox() -> Self {
         let mut image = Self::of(Path::new("/bin/busybox"));
         for program in succeed(Command::new("/bin/busybox").arg("--list")).lines().filter(|name| *name != "busybox") {
-            symlink("busybox", image.root.path().join("bin").join(program)).expect("a link can be made");
+            symlink("busybox", image.root.path().join("bin").join(program)).expect("failed to create a link");
         }
         let wait = "trap 'exit 0' TERM; while :; do sleep 1000000 & wait $!; done";
         image.entrypoint = ["/bin/sh", "-c", wait].map(str::to_owned).into();
@@ -123,16 +125,16 @@ impl Image {
         let home = java.ancestors().nth(2).expect("java is in bin");
         image.add(&java, "opt/java/bin/java");
         image.add_libraries(&home.join("lib/server/libjvm.so"));
-        symlink("/opt/java/bin/java", root.join("bin/java")).expect("a link can be made");
+        symlink("/opt/java/bin/java", root.join("bin/java")).expect("failed to create a link");
         image.add_tree(&home.join("lib"), "opt/java/lib");
         image.add_tree(&home.join("conf"), "opt/java/conf");
         image.add_tree(&real(&bed_bin("alluxio")).with_file_name("assembly"), "opt/alluxio/assembly");
         image.add_tree(Path::new("/usr/lib/locale/C.utf8"), "usr/lib/locale/C.utf8");
         for folder in ["etc", "tmp"] {
-            std::fs::create_dir_all(root.join(folder)).expect("a folder can be made");
+            std::fs::create_dir_all(root.join(folder)).expect("failed to create a directory");
         }
         for (file, line) in [("etc/passwd", "root:x:0:0::/tmp:/bin/sh\n"), ("etc/group", "root:x:0:\n")] {
-            std::fs::write(root.join(file), line).expect("a file can be written");
+            std::fs::write(root.join(file), line).expect("failed to write a file");
         }
         image
     }
@@ -151,8 +153,8 @@ impl Image {
     #[track_caller]
     fn add_libraries(&self, program: &Path) {
         // `ldd` fails for static binaries, so ignore its status.
-        let libraries = Command::new("ldd").arg(program).output().expect("ldd is installed").stdout;
-        let libraries = String::from_utf8(libraries).expect("it is text");
+        let libraries = Command::new("ldd").arg(program).output().expect("failed to run ldd").stdout;
+        let libraries = String::from_utf8(libraries).expect("the output should be UTF-8");
         for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
             self.add(Path::new(library), library.trim_start_matches('/'));
         }
@@ -162,14 +164,15 @@ impl Image {
     #[track_caller]
     fn add(&self, file: &Path, at: &str) {
         let at = self.root.path().join(at);
-        std::fs::create_dir_all(at.parent().expect("it is in the root")).expect("a folder can be made");
+        std::fs::create_dir_all(at.parent().expect("the path is under the image root"))
+            .expect("failed to create a directory");
         std::fs::copy(file, at).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     }
 
     /// Saves the image in `folder`. `name` includes the registry and tag, like [`BUSYBOX`].
     #[track_caller]
     pub fn save(&self, name: &str, folder: &Path) -> PathBuf {
-        let work = tempfile::tempdir().expect("a temporary folder can be made");
+        let work = tempfile::tempdir().expect("failed to create a temporary directory");
         let layer = work.path().join("layer.tar");
         succeed(
             Command::new("tar")
@@ -178,7 +181,7 @@ impl Image {
                 .arg("-C")
                 .args([self.root.path(), Path::new(".")]),
         );
-        let digest = Sha256::digest(std::fs::read(&layer).expect("it was just made"));
+        let digest = Sha256::digest(std::fs::read(&layer).expect("the file was just created"));
         let architecture = match std::env::consts::ARCH {
             "x86_64" => "amd64",
             "aarch64" => "arm64",
@@ -191,7 +194,7 @@ impl Image {
         });
         let manifest = json!([{ "Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"] }]);
         for (file, content) in [("config.json", config), ("manifest.json", manifest)] {
-            std::fs::write(work.path().join(file), content.to_string()).expect("a file can be written");
+            std::fs::write(work.path().join(file), content.to_string()).expect("failed to write a file");
         }
         let archive = folder.join("image.tar");
         succeed(Command::new("tar").arg("-cf").arg(&archive).arg("-C").arg(work.path()).args([

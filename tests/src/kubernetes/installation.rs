@@ -59,7 +59,7 @@ impl Installation {
         let mut join = Command::new(fluvial_bin());
         join.args(["member", "join", "--platform=kubernetes", "--image", IMAGE, "--timeout=1m"]).args(options);
         join.args(["--hub", &self.federation.urls[0], "--token", &token, "--kubeconfig"]);
-        stdout_of(join.arg(&self.cluster.kubeconfig).output().expect("the program can be run"))
+        stdout_of(join.arg(&self.cluster.kubeconfig).output().expect("failed to run fluvial"))
     }
 
     /// See [`Cluster::until_read_again`].

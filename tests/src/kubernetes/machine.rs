@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use crate::federation::DEADLINE;
 use crate::wait::wait_for;
 
-/// A machine that runs.
+/// A running machine.
 #[derive(Debug)]
 pub struct Machine {
     /// The machine's init process.
@@ -29,17 +29,17 @@ impl Machine {
     #[track_caller]
     pub fn start(mut unshare: Command, folder: &Path, setup: &[&Path]) -> Self {
         let script = folder.join("machine.sh");
-        std::fs::write(&script, include_str!("machine.sh")).expect("a file can be written");
-        let log = File::create(folder.join("machine.log")).expect("a file can be written");
+        std::fs::write(&script, include_str!("machine.sh")).expect("failed to write a file");
+        let log = File::create(folder.join("machine.log")).expect("failed to write a file");
         // Slave propagation lets host unmounts, such as other tests' disks, take effect here.
         unshare
             .args(["--pid", "--mount", "--propagation=slave", "--mount-proc", "--fork", "sh"])
             .arg(script)
             .args(setup);
-        unshare.stdin(Stdio::piped()).stdout(log.try_clone().expect("a handle can be doubled")).stderr(log);
-        let starter = unshare.spawn().expect("nsenter can be started");
+        unshare.stdin(Stdio::piped()).stdout(log.try_clone().expect("failed to clone the file handle")).stderr(log);
+        let starter = unshare.spawn().expect("failed to start nsenter");
         let children = format!("/proc/{0}/task/{0}/children", starter.id());
-        let first = wait_for(DEADLINE, "the machine's first process", || {
+        let first = wait_for(DEADLINE, "the machine's init process", || {
             let listed = std::fs::read_to_string(&children).map_err(|error| error.to_string())?;
             listed.trim().parse().map_err(|_| listed)
         });

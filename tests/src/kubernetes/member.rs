@@ -26,9 +26,9 @@ impl Cluster {
     #[track_caller]
     pub fn define_kinds(&self) {
         let definitions = deployed("crds");
-        self.kubectl(&["apply", "--server-side", "--filename", &definitions]).expect("the definitions are accepted");
+        self.kubectl(&["apply", "--server-side", "--filename", &definitions]).expect("failed to apply the CRDs");
         let established = ["wait", "--for=condition=Established", "--timeout=60s", "--filename", &definitions];
-        self.kubectl(&established).expect("the kinds are there");
+        self.kubectl(&established).expect("the CRDs should become established");
     }
 
     /// Starts a hub and a cluster agent with these arguments and no kubelet. The cluster joins as `name`.
@@ -52,10 +52,10 @@ impl Member {
         cluster.define_kinds();
         cluster
             .kubectl(&["apply", "--filename", &deployed("chart/templates/cluster.yaml")])
-            .expect("the driver is made known");
+            .expect("failed to register the CSI driver");
         let federation = Federation::start(1, &[]);
         let token = federation.token(&["--cluster", "k"]);
-        federation.join_member("k", &token).expect("the cluster joins");
+        federation.join_member("k", &token).expect("the cluster failed to join");
         let mut member = Self { agent: None, federation, node, cluster };
         member.run_agent();
         member.federation.api.wait_until("cluster", "k", "/status/state", |state| state == "Ready");
@@ -87,7 +87,8 @@ impl Member {
     /// may include those of concurrent tests.
     pub fn mounts(&self) -> (Vec<String>, usize) {
         let run = |program: &str, arguments: &[&str]| {
-            let output = self.node.command(program).args(arguments).output().expect("the node has the program");
+            let output =
+                self.node.command(program).args(arguments).output().expect("failed to run the program on the node");
             String::from_utf8_lossy(&output.stdout).into_owned()
         };
         let processes = run("pgrep", &["--full", "serve-mount"]).lines().map(str::to_owned).collect();
@@ -99,7 +100,7 @@ impl Member {
     /// Waits until an object of the cluster is gone.
     #[track_caller]
     pub fn until_gone(&self, kind: &str, name: &str) {
-        wait_for(DEADLINE, &format!("{kind} {name} to be gone"), || match self.cluster.get(kind, name) {
+        wait_for(DEADLINE, &format!("{kind} {name} to be deleted"), || match self.cluster.get(kind, name) {
             None => Ok(()),
             Some(there) => Err(format!("{there}\n{}", self.log())),
         });

@@ -1,7 +1,7 @@
 //! A real node of a cluster: containerd, the kubelet and kube-proxy on a machine of its own (`node.sh`).
 //!
-//! Invariant: nothing of it is left when it is dropped. If its test is killed, only empty control groups and a folder are. The
-//! settings of the whole machine stay as they are.
+//! Invariant: dropping it removes everything. If its test is killed, only empty cgroups and a directory remain.
+//! Host-wide settings are not changed.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ fn folders_of(group: &str) -> Vec<PathBuf> {
     if root.join("cgroup.controllers").exists() {
         return vec![root.join(group)];
     }
-    let hierarchies = std::fs::read_dir(root).expect("there are control groups").filter_map(Result::ok);
+    let hierarchies = std::fs::read_dir(root).expect("failed to list cgroup hierarchies").filter_map(Result::ok);
     hierarchies.map(|entry| entry.path()).filter(|path| path.is_dir()).map(|path| path.join(group)).collect()
 }
 
@@ -129,9 +129,10 @@ impl Node {
     /// Starts a node. `unshare` is that command in the node's network namespace.
     #[track_caller]
     pub(super) fn start(plan: Plan<'_>, unshare: Command) -> Self {
-        let folder = tempfile::Builder::new().prefix("node-").tempdir().expect("a temporary folder can be made");
+        let folder =
+            tempfile::Builder::new().prefix("node-").tempdir().expect("failed to create a temporary directory");
         let path = folder.path();
-        std::fs::create_dir(path.join("cni")).expect("a folder can be made");
+        std::fs::create_dir(path.join("cni")).expect("failed to create a directory");
         let settings = [
             ("node.sh", include_str!("node.sh").to_owned()),
             ("name", plan.name.to_owned()),
@@ -142,13 +143,13 @@ impl Node {
             ("cni/pods.conflist", network_settings(plan.pods).to_string()),
         ];
         for (name, text) in settings.iter().chain(&plan.files) {
-            std::fs::write(path.join(name), text).expect("a file can be written");
+            std::fs::write(path.join(name), text).expect("failed to write a file");
         }
         Image::busybox().save(BUSYBOX, path);
         let programs = ["kubelet", "kube-proxy"].map(bed_bin);
         let groups = Groups::new(plan.group);
 
-        let programs = programs[0].parent().expect("a program is in a folder");
+        let programs = programs[0].parent().expect("a program path has a parent directory");
         let machine = Machine::start(unshare, path, &[&path.join("node.sh"), path, programs]);
         Self { name: plan.name.to_owned(), address: plan.address.to_owned(), machine, _groups: groups, folder }
     }

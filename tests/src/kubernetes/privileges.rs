@@ -68,7 +68,7 @@ impl Cluster {
 
     #[track_caller]
     fn audit_log(&self) -> String {
-        std::fs::read_to_string(self.file("audit.log")).expect("the API server has a log")
+        std::fs::read_to_string(self.file("audit.log")).expect("failed to read the API server's audit log")
     }
 
     /// The requests made so far by a namespace's service accounts.

@@ -11,7 +11,7 @@ use crate::wait::wait_for;
 /// Timeout for a pod to start and read twice.
 const DEADLINE: Duration = Duration::from_secs(90);
 
-/// A pod that runs a command of a shell; `/data` is the claim.
+/// A pod that runs a shell command, with the PVC mounted at `/data`.
 #[must_use]
 pub fn with_claim(name: &str, claim: &str, command: &str) -> Value {
     json!({
@@ -34,7 +34,7 @@ impl Cluster {
         // Most reads are not hashed, which would take a whole core.
         let read = format!("dd if=/data/{path} of=/dev/null bs=1M status=none || exit 1");
         let sum = format!("while sha256sum /data/{path}; do for _ in 1 2 3 4 5; do sleep 0.2; {read}; done; done");
-        self.create(&with_claim(name, claim, &sum).to_string()).expect("the pod is made");
+        self.create(&with_claim(name, claim, &sum).to_string()).expect("failed to create the pod");
     }
 
     /// Waits for two more reads by a pod, so that one started after this call. Every logged line must equal `expected`;

@@ -156,7 +156,7 @@ impl Fleet {
         fs::read_to_string(self.federation.member_dir("a").join(file)).ok()?.split(' ').next()?.parse().ok()
     }
 
-    /// Kills a component, and waits until another process has its place.
+    /// Kills a component, and waits until another process replaces it.
     #[track_caller]
     pub fn kill(&self, name: &str, role: &str) {
         let pid = self.pid(name, role).unwrap();

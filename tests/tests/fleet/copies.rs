@@ -63,7 +63,7 @@ fn a_deletion_says_which_copies_stay_or_removes_them_and_a_new_storage_starts_em
     api.path_storage("disk", "a", &disk);
     api.wait_until("dataset", "f", "/status/conditions", |conditions| conditions.to_string().contains(&second));
     let last = migrate("f");
-    assert_ne!(second, last, "a Storage of the same name has none of the old one's copies");
+    assert_ne!(second, last, "a recreated Storage must not reuse the old one's copies");
     fluvial("cluster remove a --no-wait --remove-copies");
     assert!(!folder(&last).exists());
     for kept in [first, second] {

@@ -26,7 +26,10 @@ fn the_reference_page_is_generated_from_the_code_and_names_follow_the_convention
         for Family { name, kind, labels, help } in families {
             assert_eq!(name.ends_with("_total"), *kind == Kind::Counter, "{name}");
             assert!(name.starts_with("fluvial_") || name.starts_with("process_"), "{name}");
-            assert!(labels.iter().all(|label| BOUNDED.contains(label)), "a label of {name} may grow with datasets");
+            assert!(
+                labels.iter().all(|label| BOUNDED.contains(label)),
+                "a label of {name} may have unbounded cardinality"
+            );
             writeln!(expected, "| `{name}` | {} | {} | {help} |", kind.as_str(), labels.join(", ")).unwrap();
         }
     }
@@ -41,7 +44,7 @@ fn the_reference_page_is_generated_from_the_code_and_names_follow_the_convention
 fn shows(scrape: impl Fn() -> Result<String, String>, families: &[Family], lines: &[&str]) {
     wait_for(DEADLINE, "the expected metrics", || {
         let text = scrape()?;
-        assert!(!text.contains("photos"), "a dataset is named: {text}");
+        assert!(!text.contains("photos"), "a dataset name appears in the metrics: {text}");
         let complete = families.iter().all(|family| text.matches(&format!("# TYPE {} ", family.name)).count() == 1)
             && lines.iter().all(|expected| text.lines().any(|line| line == *expected));
         if complete { Ok(()) } else { Err(text) }

@@ -46,7 +46,7 @@ fn restart(federation: &mut Federation, clock: &Clock, days: i64, text: &str) ->
     let offsets = ["member-a", "node-n"].map(|process| (process, federation.log(process).len()));
     clock.shift(days * DAY);
     (1..=2).for_each(|hub| federation.run_hub(hub));
-    wait_for(DEADLINE, "the hubs to answer", || fluvial(&federation.api, clock, &["get", "cluster", "a"]));
+    wait_for(DEADLINE, "the hubs to respond", || fluvial(&federation.api, clock, &["get", "cluster", "a"]));
     federation.run_member("a");
     federation.run_node("n");
     offsets.map(|(process, offset)| logged(federation, process, offset, text))

@@ -1,7 +1,7 @@
-//! The area `backup`: a first backup of a tree into an empty repository, on a disk and in a bucket, against restic.
+//! The `backup` benchmark: a first backup of a tree into an empty repository, on disk and in S3, against restic.
 //!
-//! Ours is the agent's backup with its defaults: the source is listed before and after, every file's BLAKE3 digest is taken
-//! beside restic's own hashes, and what is written is synced. Both make a repository of format 2, with compression.
+//! Fluvial runs the agent's backup with its defaults: the source is listed before and after, BLAKE3 digests are
+//! computed besides restic's hashes, and writes are synced. Both create a repository of format 2, with compression.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub(crate) struct Arguments {
     create: bool,
 }
 
-/// One backup, or an empty repository.
+/// Runs one backup, or creates an empty repository.
 pub(crate) async fn once(arguments: Arguments) -> Result<()> {
     let Arguments { repository, source, state, create } = arguments;
     let repository = Target { location: location(repository)?, password: PASSWORD.into() };
@@ -69,7 +69,7 @@ pub(crate) async fn once(arguments: Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Where a repository is.
+/// A repository's location.
 #[derive(Debug, Clone, Copy)]
 enum Place {
     Disk,
@@ -119,7 +119,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
             peer: &speed(&peer),
             peer_name: "restic",
             bar: Some(2.0),
-            note: format!("{version}; ours also takes BLAKE3 digests and lists the source again at the end"),
+            note: format!("{version}; Fluvial also computes BLAKE3 digests and lists the source again at the end"),
         })?;
         report.add(Case {
             area: AREA,
@@ -175,7 +175,7 @@ impl Bench {
         };
         measured::run(command(true), &self.path("ours.log")).await?;
         let usage = measured::run(command(false), &self.path("ours.log")).await?;
-        std::fs::remove_dir_all(&state).context("removing the state folder")?;
+        std::fs::remove_dir_all(&state).context("removing the state directory")?;
         self.clean(&name, backend).await?;
         Ok(usage)
     }

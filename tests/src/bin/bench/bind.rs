@@ -59,7 +59,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     for number in 0..SINGLE {
         times.extend(bed.bind(&format!("single-{number}"), 1).await?);
     }
-    let note = "one after the other: from when a Dataset is there until it is Bound";
+    let note = "sequential: time from creating a Dataset until it is Bound";
     let [half, max] = spread(times);
     add("single-p50", Unit::Milliseconds, half, LIMIT, note)?;
     add("single-p99", Unit::Milliseconds, max, LIMIT, note)?;
@@ -68,25 +68,25 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let (processor, requests, started) = (cpu_seconds(agent)?, bed.cluster.audited_requests(), Instant::now());
     let [half, max] = spread(bed.bind("many", datasets).await?);
     let took = started.elapsed().as_secs_f64();
-    let note = format!("{datasets} at once, with their runtimes, made by {MAKERS} kubectl");
+    let note = format!("{datasets} Datasets and their runtimes, created concurrently by {MAKERS} kubectl processes");
     add("many-p50", Unit::Milliseconds, half, LIMIT, &note)?;
     add("many-p99", Unit::Milliseconds, max, LIMIT, &note)?;
     add("many", Unit::Seconds, took, None, "until all are Bound")?;
     let each = |whole: f64| whole / datasets as f64;
     let asked = each((bed.cluster.audited_requests() - requests) as f64);
-    add("requests", Unit::RequestsPerObject, asked, None, "of the agent to the API server, for a Dataset")?;
+    add("requests", Unit::RequestsPerObject, asked, None, "agent requests to the API server per Dataset")?;
     let processor = 1000.0 * each(cpu_seconds(agent)? - processor);
-    add("cpu", Unit::Milliseconds, processor, None, "processor time of the agent for a Dataset")?;
-    add("rss", Unit::Mib, resident_kib(agent)? as f64 / 1024.0, None, "the agent afterwards")?;
+    add("cpu", Unit::Milliseconds, processor, None, "agent CPU time per Dataset")?;
+    add("rss", Unit::Mib, resident_kib(agent)? as f64 / 1024.0, None, "agent resident memory after the run")?;
 
     block_in_place(|| bed.cluster.restart_api_server(&SCARCE));
     let started = Instant::now();
     // The restart broke the watch too.
     bed.watch = watch(&bed.cluster)?;
     let [_, max] = spread(bed.bind("scarce", datasets / 10).await?);
-    let note = "after the API server was started anew, with 12 requests at a time";
+    let note = "after restarting the API server with a limit of 12 in-flight requests";
     add("scarce-p99", Unit::Milliseconds, max, LIMIT, note)?;
-    add("scarce", Unit::Seconds, started.elapsed().as_secs_f64(), None, "until all of a tenth more are Bound")
+    add("scarce", Unit::Seconds, started.elapsed().as_secs_f64(), None, "until 10% more Datasets are all Bound")
 }
 
 /// Returns p50 and p99 in milliseconds.
@@ -137,7 +137,7 @@ impl Bed {
         while times.len() < count {
             let line = tokio::time::timeout(TIMEOUT, self.watch.1.next_line()).await;
             let Some(line) = line.with_context(|| format!("{} of {count} are Bound", times.len()))?? else {
-                bail!("kubectl watches no more");
+                bail!("the kubectl watch ended");
             };
             let Some((dataset, phase)) = line.split_once(' ').filter(|(dataset, _)| dataset.starts_with(name)) else {
                 continue;
@@ -149,7 +149,7 @@ impl Bed {
             }
         }
         for mut maker in makers {
-            ensure!(maker.wait().await?.success(), "kubectl could not make them");
+            ensure!(maker.wait().await?.success(), "kubectl failed to create the Datasets");
         }
         Ok(times)
     }
@@ -161,6 +161,6 @@ fn watch(cluster: &Cluster) -> Result<Watch> {
     watch.arg("--kubeconfig").arg(&cluster.kubeconfig).args(["get", "datasets", "--watch"]);
     watch.arg("--output=jsonpath={.metadata.name} {.status.phase}{\"\\n\"}");
     let mut watcher = watch.stdout(Stdio::piped()).kill_on_drop(true).spawn().context("starting kubectl")?;
-    let output = watcher.stdout.take().context("kubectl has an output")?;
+    let output = watcher.stdout.take().context("kubectl's stdout is not piped")?;
     Ok((watcher, BufReader::new(output).lines()))
 }

@@ -1,4 +1,4 @@
-//! The area `catalog`: a hub with as many as a million datasets, each cached somewhere, and PostgreSQL with the same tables.
+//! The `catalog` benchmark: a hub with up to a million cached datasets, against PostgreSQL with the same tables.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -61,7 +61,7 @@ fn fill(data_dir: PathBuf, datasets: usize) -> Result<()> {
     let started = Instant::now();
     let mut fill = Command::new(std::env::current_exe()?);
     fill.args(["fill", "--datasets", &datasets.to_string(), "--data-dir"]).arg(data_dir).stdin(Stdio::null());
-    ensure!(fill.status()?.success(), "the catalog could not be filled");
+    ensure!(fill.status()?.success(), "failed to populate the catalog");
     eprintln!("filled in {:.0?}", started.elapsed());
     Ok(())
 }
@@ -73,7 +73,7 @@ impl Catalog<'_> {
     }
 
     fn resident(&self) -> Result<u64> {
-        resident_kib(self.hubs.process(0).context("the hub runs")?)
+        resident_kib(self.hubs.process(0).context("the hub is not running")?)
     }
 
     fn add(
@@ -107,13 +107,13 @@ impl Catalog<'_> {
             waits.push(milliseconds(self.planned(&format!("first-{}", waits.len())).await?));
         }
         let all = started.elapsed().as_secs_f64();
-        let note = "from the start until the planner has looked at all datasets";
+        let note = "from startup until the planner has reconciled all datasets";
         self.add("first-round", Unit::Seconds, &[all], (&[60.0], DESIGN), None, note)?;
-        let note = "until a new dataset is planned, from the first answer of the hub on: the planner reads the store";
+        let note = "from the hub's first response until a new dataset is planned, while the planner loads the store";
         self.add("plan-at-start", Unit::Milliseconds, &waits[..1], (&[60_000.0], DESIGN), None, note)?;
         let meanwhile = waits.get(1..).unwrap_or_default().iter().copied().fold(0.001, f64::max);
         let note = format!(
-            "the longest of {} that were made one after the other before all others were looked at",
+            "the slowest of {} datasets created sequentially before the initial reconciliation finished",
             waits.len() - 1
         );
         self.add("plan-meanwhile", Unit::Milliseconds, &[meanwhile], (&[2000.0], DESIGN), None, &note)?;
@@ -124,11 +124,11 @@ impl Catalog<'_> {
         let path = "/apis/fluvial.io/v1alpha1/clusters/c-07";
         api.succeed(call(Method::PATCH, path, "application/merge-patch+json", &patch)).await?;
         let after = milliseconds(self.planned("third").await?);
-        let note = "until one more dataset is planned, after a cluster has changed that holds a fiftieth of them";
+        let note = "until one more dataset is planned, after a change to a cluster that holds 2% of the datasets";
         self.add("plan-after-cluster", Unit::Milliseconds, &[after], (&[2000.0], DESIGN), None, note)?;
         let held = self.resident()? as f64 / 1024.0;
         let each = format!(
-            "{:.2} KiB for each dataset with its assignment, report and location",
+            "{:.2} KiB per dataset, including its assignment, report and location",
             held * 1024.0 / self.datasets as f64
         );
         self.add("rss", Unit::Mib, &[held], (&[held], "itself"), None, &each)
@@ -195,8 +195,8 @@ impl Catalog<'_> {
                 }
             }
         }
-        let note = "points by name and pages of 50, one client; ours over HTTP and TLS, each with a linearizable read first; \
-                    theirs over TCP without TLS, by pgbench";
+        let note = "point lookups by name and pages of 50, one client; Fluvial over HTTP and TLS, with a \
+                    linearizable read before each query; PostgreSQL through pgbench, over TCP without TLS";
         for (case, percent, bar) in [("indexed-p99", 99, Some(1.0)), ("indexed-p50", 50, None)] {
             let (ours, theirs) = (at(&ours, percent), at(&theirs, percent));
             self.add(case, Unit::Milliseconds, &[ours], (&[theirs], &peer), bar, note)?;
@@ -245,7 +245,7 @@ impl Catalog<'_> {
             let text = std::str::from_utf8(&page)?;
             // Namespace and name come first in both tables, and hold no commas.
             let Some(last) = text.lines().skip(1).last() else { break };
-            after = last.split(',').nth(1).context("a second column")?.to_owned();
+            after = last.split(',').nth(1).context("the row has no second column")?.to_owned();
         }
         postgres.index(table)
     }
@@ -267,7 +267,7 @@ impl Catalog<'_> {
                 break;
             }
         }
-        ensure!(items >= self.datasets, "{items} datasets were listed");
+        ensure!(items >= self.datasets, "only {items} datasets were listed");
         pages.sort_unstable();
         let p99 = milliseconds(percentile(&pages, 99));
         self.add(
@@ -303,7 +303,7 @@ impl Catalog<'_> {
         let frame = tokio::time::timeout(LIMIT, body.frame()).await?.context("the watch ended")??;
         ensure!(
             frame.data_ref().is_some_and(|data| String::from_utf8_lossy(data).contains(&name(7))),
-            "another event came first"
+            "the first event is not the expected one"
         );
         self.add(
             "watch",
@@ -311,7 +311,7 @@ impl Catalog<'_> {
             &[milliseconds(started.elapsed())],
             (&[1000.0], DESIGN),
             None,
-            "from opening it to the first event",
+            "from opening the watch to its first event",
         )
     }
 }

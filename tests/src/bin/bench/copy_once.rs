@@ -1,6 +1,6 @@
-//! One copy with the transfer crate as the agent makes it: default streams and parts, its journal and blocks on disk.
+//! Runs one copy as the agent does: default streams and part size, with the journal and blocks on disk.
 //!
-//! It runs in a process of its own, like the peer, so that memory and processor time are the copy's alone.
+//! It runs in its own process, like the peer, so that memory and CPU time are measured for the copy alone.
 
 use std::path::PathBuf;
 
@@ -42,7 +42,7 @@ pub(crate) fn location(uri: String) -> Result<Location> {
 
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let Arguments { source, target, state } = arguments;
-    std::fs::create_dir_all(&state).context("making the state folder")?;
+    std::fs::create_dir_all(&state).context("creating the state directory")?;
     let sources = vec![SourceMount { path: RelativePath::root(), location: location(source)? }];
     let job = CopyJob::new("bench", sources, location(target)?);
     let journal = Journal::open(state.join("journal.db"))?;

@@ -50,7 +50,7 @@ pub(crate) async fn serve(arguments: Arguments) -> Result<()> {
             ("flap", _) => crowd.flap(true),
             ("calm", _) => crowd.flap(false),
             ("look", _) => {}
-            (word, _) => bail!("members do not know \"{word}\""),
+            (word, _) => bail!("unknown command for simulated members: \"{word}\""),
         }
         let mut answer = serde_json::to_string(&crowd.count())?;
         answer.push('\n');
@@ -86,7 +86,8 @@ impl MemberProcesses {
                 .stdout(Stdio::piped())
                 .kill_on_drop(true)
                 .spawn()?;
-            let (words, answers) = child.stdin.take().zip(child.stdout.take()).context("a child without pipes")?;
+            let (words, answers) =
+                child.stdin.take().zip(child.stdout.take()).context("the child's stdin or stdout is not piped")?;
             processes.push(Process { _child: child, words, answers: BufReader::new(answers).lines() });
         }
         let mut crowds = Self { processes };
@@ -101,10 +102,11 @@ impl MemberProcesses {
         }
         let mut sum = Count::default();
         for process in &mut self.processes {
-            let line =
-                tokio::time::timeout(ANSWER, process.answers.next_line()).await.context("members do not answer")?;
+            let line = tokio::time::timeout(ANSWER, process.answers.next_line())
+                .await
+                .context("the simulated members did not respond")?;
             let Count { connected, welcomes, stored, seen } =
-                serde_json::from_str(&line?.context("a process of members has ended")?)?;
+                serde_json::from_str(&line?.context("a process of simulated members exited")?)?;
             sum.connected += connected;
             sum.welcomes += welcomes;
             sum.stored += stored;

@@ -16,7 +16,7 @@ use crate::side::{Api, Side};
 
 const MEMBERS: usize = 3;
 
-/// Three members that run. Killed, and their data removed, on drop.
+/// Three running etcd members. Killed, and their data removed, on drop.
 pub(crate) struct Etcd {
     members: fluvial_tests::etcd::Etcd,
     tls: Arc<ClientConfig>,
@@ -34,7 +34,7 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// Starts a member again.
+    /// Restarts a member.
     pub(crate) fn run(&mut self, member: usize) {
         self.members.run(member);
     }
@@ -53,7 +53,7 @@ impl Etcd {
                     leader = Some(member);
                 }
             }
-            leader.ok_or_else(|| "nobody leads".to_owned())
+            leader.ok_or_else(|| "no leader".to_owned())
         })
         .await
     }

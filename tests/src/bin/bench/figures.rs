@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-/// What a case's number counts, and whether more of it is better.
+/// The unit of a case's result, and whether higher is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
     WritesPerSecond,
@@ -85,7 +85,7 @@ pub(crate) struct Line {
     ours: f64,
     peer: f64,
     peer_name: String,
-    /// How many times better we are, whatever the unit.
+    /// Fluvial's improvement factor over the peer, whatever the unit.
     ratio: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     bar: Option<f64>,

@@ -63,7 +63,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let mut config = HubConfig::new(&arguments.data_dir);
     config.plans = false;
     let hub = Hub::start(config).await?;
-    ensure!(hub.ready(Duration::from_secs(60)).await, "the hub does not answer");
+    ensure!(hub.ready(Duration::from_secs(60)).await, "the hub did not become ready");
     let mut filler = Filler {
         hub,
         clusters: BTreeMap::new(),
@@ -126,7 +126,7 @@ impl Filler {
         Ok(())
     }
 
-    /// Datasets with everything that belongs to them.
+    /// Builds datasets with their related objects.
     fn batch(&self, numbers: std::ops::Range<usize>) -> Result<Txn> {
         let mut txn = Txn::default();
         for number in numbers {

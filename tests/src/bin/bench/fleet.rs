@@ -1,5 +1,5 @@
-//! The area `fleet`: thousands of members, each a session over TLS with a certificate of its own, with one hub and with
-//! three, each a process. `docs/benchmarks.md` says what the cases are.
+//! The `fleet` benchmark: thousands of members, each with its own TLS session and certificate, against one hub process
+//! and against three. `docs/benchmarks.md` describes the cases.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ const MERGE: &str = "application/merge-patch+json";
 const CLUSTERS: &str = "/apis/fluvial.io/v1alpha1/clusters";
 const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
 const PLACEMENTS: &str = "/apis/fluvial.io/v1alpha1/namespaces/default/placements";
-/// Clients that make the Cluster objects.
+/// Number of clients that create the Cluster objects.
 const MAKERS: usize = 64;
 /// Timeout for each step.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -47,7 +47,7 @@ pub(crate) struct Arguments {
 struct Plan {
     members: usize,
     changes: usize,
-    /// For how long processor time is measured.
+    /// Duration of the CPU measurement.
     idle: Duration,
     flapping: Duration,
 }
@@ -75,7 +75,7 @@ pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -
     Ok(())
 }
 
-/// A fleet that runs.
+/// A running fleet.
 struct Fleet<'a> {
     hubs: Hubs,
     crowds: MemberProcesses,
@@ -100,12 +100,18 @@ impl<'a> Fleet<'a> {
 
     async fn measure(mut self) -> Result<()> {
         let idle = self.empty_kib.iter().max().copied().unwrap_or_default() as f64 / 1024.0;
-        self.add("hub-idle-rss", Unit::Mib, idle, 40.0, "the largest hub, before it had a member")?;
+        self.add(
+            "hub-idle-rss",
+            Unit::Mib,
+            idle,
+            40.0,
+            "the hub with the highest resident memory, before any member joined",
+        )?;
         self.make_clusters().await?;
         self.connect().await?;
         self.rest().await?;
         self.place().await?;
-        self.changes("change", "until the member has acknowledged what a changed Placement asks of it").await?;
+        self.changes("change", "from a Placement change until the member acknowledges its assignment").await?;
         self.memory("rss-after-changes")?;
         self.kill_all().await?;
         self.changes("change-after-kill", "").await?;
@@ -157,7 +163,7 @@ impl<'a> Fleet<'a> {
         self.all_connected().await?;
         let connected = started.elapsed();
         self.all_ready().await?;
-        self.add("connect", Unit::Seconds, connected.as_secs_f64(), 60.0, "first connections of all, at once")?;
+        self.add("connect", Unit::Seconds, connected.as_secs_f64(), 60.0, "initial connection of all members at once")?;
         self.add("connect-ready", Unit::Seconds, started.elapsed().as_secs_f64(), 60.0, "until every Cluster is Ready")
     }
 
@@ -174,7 +180,7 @@ impl<'a> Fleet<'a> {
                 reported = Instant::now();
             }
             if started.elapsed() > LIMIT {
-                bail!("{connected} of {members} members connected within {LIMIT:?}");
+                bail!("only {connected} of {members} members connected within {LIMIT:?}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -219,7 +225,13 @@ impl<'a> Fleet<'a> {
         let more = now.iter().zip(&self.empty_kib).map(|(now, before)| now.saturating_sub(*before));
         let each = self.plan.members as f64 / self.hubs.count() as f64;
         let max = more.max().unwrap_or_default() as f64 / each;
-        self.add(case, Unit::KibPerMember, max, 50.0, &format!("hubs hold {now:?} KiB, empty {:?} KiB", self.empty_kib))
+        self.add(
+            case,
+            Unit::KibPerMember,
+            max,
+            50.0,
+            &format!("hub resident memory: {now:?} KiB, without members {:?} KiB", self.empty_kib),
+        )
     }
 
     /// Places a dataset in every cluster.
@@ -251,7 +263,7 @@ impl<'a> Fleet<'a> {
                 return Ok(seen);
             }
             if started.elapsed() > LIMIT {
-                bail!("{} of {members} members have heard of the change within {LIMIT:?}", seen.len());
+                bail!("only {} of {members} members received the change within {LIMIT:?}", seen.len());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -327,13 +339,13 @@ impl<'a> Fleet<'a> {
             Unit::Seconds,
             connected.as_secs_f64(),
             60.0,
-            "SIGKILL of all hubs at once, started again at once, until all members have sessions",
+            "SIGKILL and immediate restart of all hubs, until all members have sessions",
         )?;
         self.add("kill-all-ready", Unit::Seconds, ready.as_secs_f64(), 60.0, "until every Cluster is Ready too")?;
         // Allow time for any further leader changes to show.
         tokio::time::sleep(Duration::from_secs(10)).await;
         let leads = (self.leads() - leads) as f64;
-        self.add("kill-all-leaders", Unit::Leaders, leads, 1.0, "leaders after the kill; one is necessary")
+        self.add("kill-all-leaders", Unit::Leaders, leads, 1.0, "leaders after the kill; the minimum is one")
     }
 
     /// Measures change propagation while 10% of members keep reconnecting.
@@ -352,7 +364,10 @@ impl<'a> Fleet<'a> {
         }
         let returns = self.crowds.send("calm").await?.welcomes - welcomes;
         let seconds = started.elapsed().as_secs_f64();
-        let note = format!("a tenth drops and comes back: {:.0} a second; the others", returns as f64 / seconds);
+        let note = format!(
+            "10% of members keep reconnecting ({:.0} per second); measured on the others",
+            returns as f64 / seconds
+        );
         self.percentiles("flap-change", times, &note)?;
         let after = resident(&self.hubs)?;
         let middle = middle.context("flapping was too short to be measured")?;

@@ -8,14 +8,15 @@ use nix::unistd::{SysconfVar, sysconf};
 /// Resident memory of a process, in KiB.
 pub(crate) fn resident_kib(process: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("a process without memory")?;
+    let line =
+        status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("the process status has no VmRSS")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }
 
-/// Processor time of a process since it began, in seconds.
+/// A process's total CPU time, in seconds.
 pub(crate) fn cpu_seconds(process: u32) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let per_second = sysconf(SysconfVar::CLK_TCK)?.context("a system without clock ticks")?;
+    let per_second = sysconf(SysconfVar::CLK_TCK)?.context("sysconf has no CLK_TCK")?;
     Ok(ticks(&text).context("reading /proc/PID/stat")? as f64 / per_second as f64)
 }
 

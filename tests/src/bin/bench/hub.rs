@@ -1,4 +1,4 @@
-//! The area `hub`: three hubs and three etcd members, each a process, on one disk, over TLS with client certificates.
+//! The `hub` benchmark: three hub processes against three etcd processes, on one disk, with mutual TLS.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{outage, programs, watchers};
 
 const AREA: &str = "hub";
 
-/// How much is measured.
+/// The benchmark's parameters.
 struct Plan {
     clients: &'static [usize],
     rounds: usize,
@@ -56,7 +56,7 @@ fn bar(kind: Kind, clients: usize) -> Option<f64> {
 pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let folder = std::env::temp_dir();
     let tmpfs = statfs(&folder)?.filesystem_type() == TMPFS_MAGIC;
-    ensure!(!tmpfs, "{} is in memory, where a sync costs nothing: set TMPDIR to a folder on a disk", folder.display());
+    ensure!(!tmpfs, "{} is on tmpfs, where fsync is free: set TMPDIR to a directory on a disk", folder.display());
     // A thousand watchers are a thousand open files here and as many at the servers, which inherit the limit.
     let (_, max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, max, max)?;
@@ -112,7 +112,7 @@ async fn loads(
     let case = format!("{what}-{clients}");
     let json = (Api::EtcdJson, json.as_slice());
     add(case.clone(), unit, json, rate, bar, format!("{does}; etcd {version}: the same JSON through its gateway"))?;
-    let native = format!("the same figure of ours against etcd {version}'s own protocol: gRPC, not JSON");
+    let native = format!("the same Fluvial measurement against etcd {version}'s native protocol: gRPC, not JSON");
     add(format!("{case}-grpc"), unit, (Api::EtcdGrpc, &grpc), rate, bar, native)?;
     add(format!("{case}-p50"), Unit::Milliseconds, json, |round| round.p50_ms, None, String::new())?;
     add(format!("{case}-p99"), Unit::Milliseconds, json, |round| round.p99_ms, None, String::new())
@@ -130,7 +130,7 @@ async fn watches(plan: &Plan, (hubs, etcd): (&Hubs, &Etcd), report: &mut Report)
         }
     }
     for (at, name) in ["watch-p50", "watch-p99"].into_iter().enumerate() {
-        let note = format!("from sending a write until each of {} watchers has its line", plan.watchers);
+        let note = format!("from sending a write until each of {} watchers has received the event", plan.watchers);
         let bar = (name == "watch-p99").then_some(1.0);
         let (ours, peer) = (&ours[at], &theirs[at]);
         let peer_name = Api::EtcdJson.name();

@@ -1,4 +1,4 @@
-//! Hubs as processes, made as their users make them: `hub init`, `hub join`, `hub run`.
+//! Hub processes, set up as users do it: `hub init`, `hub join`, `hub run`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::side::{Api, Side};
 
-/// Hubs that run. Killed, and their data removed, on drop.
+/// Running hubs. Killed, and their data removed, on drop.
 pub(crate) struct Hubs {
     program: PathBuf,
     hubs: BTreeMap<usize, Process>,
@@ -63,7 +63,7 @@ impl Hubs {
         Ok(hubs)
     }
 
-    /// Starts a hub again.
+    /// Restarts a hub.
     pub(crate) fn run(&mut self, hub: usize) {
         self.hubs.insert(hub, start_hub(&self.program, self.folder.path(), hub));
     }
@@ -84,7 +84,7 @@ impl Hubs {
         self.addresses.iter().position(|address| *address == leader).unwrap_or_default()
     }
 
-    /// How many there are.
+    /// The number of hubs.
     pub(crate) fn count(&self) -> usize {
         self.addresses.len()
     }

@@ -7,7 +7,7 @@
 //! Invariants: a ratio above 1 always means that Fluvial is better; all processes and files are cleaned up on exit,
 //! including Ctrl-C. Deliberately absent: pass/fail verdicts. Targets are shown but never enforced, so no test depends
 //! on timing.
-#![allow(clippy::print_stdout, reason = "the lines are what this program is for")]
+#![allow(clippy::print_stdout, reason = "this program reports on stdout")]
 
 mod backup;
 mod bind;
@@ -121,7 +121,7 @@ async fn run() -> Result<()> {
         Ok(())
     };
     tokio::select! {
-        // Dropping the area ends its processes and removes its files.
+        // Dropping the benchmark's future kills its processes and removes its files.
         _ = tokio::signal::ctrl_c() => anyhow::bail!("interrupted"),
         ended = Box::pin(area) => ended,
     }

@@ -36,7 +36,7 @@ impl Usage {
 
 /// Runs a program that must succeed; it is killed if this is dropped. Its output goes to `log`.
 ///
-/// Processor time is that of every child that ended meanwhile: callers run one at a time.
+/// CPU time includes every child that exited meanwhile, so callers must run one at a time.
 pub(crate) async fn run(mut command: Command, log: &Path) -> Result<Usage> {
     let name = command.as_std().get_program().display().to_string();
     let output = || File::create(log).with_context(|| format!("writing {}", log.display()));
@@ -44,7 +44,8 @@ pub(crate) async fn run(mut command: Command, log: &Path) -> Result<Usage> {
     let before = children_cpu()?;
     let started = Instant::now();
     let mut child = command.spawn().with_context(|| format!("starting {name}"))?;
-    let status = Path::new("/proc").join(child.id().context("a child that runs has an id")?.to_string()).join("status");
+    let status =
+        Path::new("/proc").join(child.id().context("a running child has a process id")?.to_string()).join("status");
     let mut peak_kib = 0;
     let exit = loop {
         tokio::select! {
@@ -52,7 +53,7 @@ pub(crate) async fn run(mut command: Command, log: &Path) -> Result<Usage> {
             () = tokio::time::sleep(POLL_INTERVAL) => {
                 let text = std::fs::read_to_string(&status).unwrap_or_default();
                 peak_kib = peak_kib.max(high_water_kib(&text).unwrap_or_default());
-                ensure!(started.elapsed() < LIMIT, "{name} did not end within {LIMIT:?}");
+                ensure!(started.elapsed() < LIMIT, "{name} did not exit within {LIMIT:?}");
             }
         }
     };

@@ -1,8 +1,8 @@
-//! The area `mount`: a dataset of S3 as a directory. Warm, everything cached, against the same files on the disk itself;
-//! cold, nothing cached, against the other ways to mount a bucket.
+//! The `mount` benchmark: an S3 dataset mounted as a directory. Warm reads are compared with the same files on the
+//! local disk, and cold reads with other tools that mount a bucket.
 //!
-//! Warm figures are fio's, on files in the page cache on both sides. Cold ones are read by this program, after the page
-//! cache was dropped, through a mount that was never read before.
+//! Warm reads are measured by fio, with the files in the page cache on both sides. Cold reads are measured by this
+//! program, through a fresh mount, after dropping the page cache.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -24,10 +24,10 @@ pub(crate) const BUCKET: &str = "bench";
 pub(crate) const JUICEFS_BUCKET: &str = "juicefs";
 const MIB: f64 = (1 << 20) as f64;
 const SMALL_BYTES: usize = 16 << 10;
-/// Readers of the cases with four of them, and the files that they read.
+/// The number of readers, and of files, in the parallel cases.
 const READERS: usize = 4;
 
-/// How much is measured.
+/// The benchmark's parameters.
 pub(crate) struct Plan {
     large_bytes: usize,
     small_files: usize,
@@ -82,7 +82,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let mounted = world.mount(Kind::Fluvial, plan.rounds)?;
     // Read everything, so that every file is fully cached.
     let difference = tree::difference(&source, &mounted.directory);
-    ensure!(difference.is_empty(), "the mount is not the source: {difference}");
+    ensure!(difference.is_empty(), "the mount differs from the source: {difference}");
     let peak = server.mount_peak_mib()?;
     warm(report, &plan, &mounted.directory, &source)?;
     report.add(Case {
@@ -99,7 +99,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
 }
 
 pub(crate) fn make(source: &Path, plan: &Plan) -> Result<()> {
-    eprintln!("making the files");
+    eprintln!("creating the files");
     fs::create_dir_all(source.join("small"))?;
     fs::write(source.join("large"), tree::bytes(1, plan.large_bytes))?;
     for number in 0..READERS {
@@ -118,7 +118,7 @@ pub(crate) fn upload(minio: &Minio, source: &Path) -> Result<()> {
     }
     for entry in fs::read_dir(source.join("small"))? {
         let entry = entry?;
-        let name = entry.file_name().into_string().ok().context("a name of ours is UTF-8")?;
+        let name = entry.file_name().into_string().ok().context("a generated file name is not UTF-8")?;
         minio.put_object(BUCKET, &format!("small/{name}"), &fs::read(entry.path())?);
     }
     Ok(())
@@ -147,7 +147,7 @@ pub(crate) fn read_cold(directory: &Path, plan: &Plan, reached: &mut Cold) -> Re
     drop_page_cache()?;
     let started = Instant::now();
     let bytes = read_through(&directory.join("large"))?;
-    ensure!(bytes == plan.large_bytes as u64, "{bytes} bytes of the large file");
+    ensure!(bytes == plan.large_bytes as u64, "read {bytes} bytes, which is not the size of the large file");
     reached.sequential.push(bytes as f64 / MIB / started.elapsed().as_secs_f64());
 
     drop_page_cache()?;
@@ -158,7 +158,7 @@ pub(crate) fn read_cold(directory: &Path, plan: &Plan, reached: &mut Cold) -> Re
         .collect();
     let mut bytes = 0;
     for reader in readers {
-        bytes += reader.join().map_err(|_| anyhow::anyhow!("a reader broke down"))??;
+        bytes += reader.join().map_err(|_| anyhow::anyhow!("a reader thread panicked"))??;
     }
     reached.four.push(bytes as f64 / MIB / started.elapsed().as_secs_f64());
 
@@ -167,13 +167,13 @@ pub(crate) fn read_cold(directory: &Path, plan: &Plan, reached: &mut Cold) -> Re
     Ok(())
 }
 
-/// Reads every small file, one after the other; files per second.
+/// Reads every small file sequentially, and returns files per second.
 fn small(directory: &Path, plan: &Plan) -> Result<f64> {
     let paths: Vec<PathBuf> =
         (0..plan.small_files).map(|number| directory.join(format!("small/{number:05}"))).collect();
     let started = Instant::now();
     for path in &paths {
-        ensure!(read_through(path)? == SMALL_BYTES as u64, "{} is not as long as it should be", path.display());
+        ensure!(read_through(path)? == SMALL_BYTES as u64, "{} has the wrong length", path.display());
     }
     Ok(paths.len() as f64 / started.elapsed().as_secs_f64())
 }
@@ -185,12 +185,12 @@ fn cold_lines(report: &mut Report, cold: &[(Kind, Cold)]) -> Result<()> {
         ("cold-4t", Unit::MibPerSecond, 1.0, |cold| &cold.four),
         ("small-first", Unit::FilesPerSecond, 4.0, |cold| &cold.small),
     ];
-    let (ours, peers) = cold.split_first().context("ours is measured first")?;
+    let (ours, peers) = cold.split_first().context("no result for Fluvial")?;
     for (case, unit, bar, of) in cases {
         let (best, reached) = peers
             .iter()
             .max_by(|one, other| median(of(&one.1)).total_cmp(&median(of(&other.1))))
-            .context("there are peers")?;
+            .context("no results for peers")?;
         let others: Vec<String> =
             peers.iter().map(|(kind, cold)| format!("{} {:.0}", kind.name(), median(of(cold)))).collect();
         report.add(Case {
@@ -201,7 +201,7 @@ fn cold_lines(report: &mut Report, cold: &[(Kind, Cold)]) -> Result<()> {
             peer: of(reached),
             peer_name: best.name(),
             bar: Some(bar),
-            note: format!("nothing cached anywhere; the best of {}", others.join(", ")),
+            note: format!("cold caches; the best of {}", others.join(", ")),
         })?;
     }
     Ok(())
@@ -250,7 +250,7 @@ fn warm(report: &mut Report, plan: &Plan, mount: &Path, source: &Path) -> Result
         peer: &native,
         peer_name: "the disk",
         bar: Some(0.8),
-        note: "opened, read and closed one after the other, in the page cache on both sides".into(),
+        note: "files opened, read and closed sequentially, in the page cache on both sides".into(),
     })
 }
 
@@ -263,7 +263,7 @@ pub(crate) fn fio(file: &Path, arguments: &[&str], seconds: u32) -> Result<f64> 
         .args(arguments)
         .output()
         .context("starting fio: `tests/bed/install benches` installs it")?;
-    ensure!(output.status.success(), "fio ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "fio exited with {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
     // The seventh field of its terse output: KiB/s of all reads.
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let kib: f64 = text.split(';').nth(6).and_then(|field| field.parse().ok()).context("reading fio's output")?;

@@ -1,4 +1,4 @@
-//! The file systems that are compared: each shows a bucket, or what was copied from it, as a directory.
+//! The file systems under comparison. Each exposes a bucket, or a copy of it, as a directory.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
@@ -39,7 +39,7 @@ impl Kind {
     }
 }
 
-/// `fluvial up` with one member, ended when dropped.
+/// `fluvial up` with one member, stopped on drop.
 pub(crate) struct Server {
     program: PathBuf,
     kubeconfig: PathBuf,
@@ -62,7 +62,7 @@ impl Server {
             .spawn()
             .context("starting fluvial")?;
         let mut line = String::new();
-        BufReader::new(child.stdout.take().context("its output is a pipe")?).read_line(&mut line)?;
+        BufReader::new(child.stdout.take().context("the child's stdout is not piped")?).read_line(&mut line)?;
         ensure!(line.contains("kubeconfig"), "`fluvial up` said {line:?}");
         Ok(Self { program, kubeconfig: data.join("kubeconfig"), child })
     }
@@ -98,7 +98,7 @@ impl Drop for Server {
     }
 }
 
-/// A mount that is ended when dropped.
+/// A mount, unmounted on drop.
 pub(crate) struct Mounted {
     pub(crate) directory: PathBuf,
     child: Option<Child>,
@@ -223,7 +223,7 @@ impl Mounted {
         let deadline = Instant::now() + LIMIT;
         while self.is_there() != there {
             if Instant::now() >= deadline {
-                bail!("{} is not mounted or unmounted after {LIMIT:?}", self.directory.display());
+                bail!("mounting or unmounting {} did not finish within {LIMIT:?}", self.directory.display());
             }
             std::thread::sleep(Duration::from_millis(20));
         }

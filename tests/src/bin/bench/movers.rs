@@ -1,4 +1,4 @@
-//! The programs that a copy of a tree is compared with, and the settings of each; the fastest one is the peer.
+//! The copy tools to compare against, and their settings. The fastest one is the baseline.
 
 use std::path::{Path, PathBuf};
 

@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// The time until one of the survivors, all but the first of the side's addresses, acknowledges a write.
 ///
-/// `kill` ends the leader, which is the first.
+/// `kill` kills the leader, which has the first address.
 pub(crate) async fn measure(side: &Side, kill: impl FnOnce()) -> Result<Duration> {
     kill();
     let killed = Instant::now();
@@ -42,9 +42,9 @@ pub(crate) async fn measure(side: &Side, kill: impl FnOnce()) -> Result<Duration
             }
         }
     };
-    timeout(LIMIT, written)
-        .await
-        .with_context(|| format!("{} took no write within {LIMIT:?} after its leader was killed", side.api.name()))?
+    timeout(LIMIT, written).await.with_context(|| {
+        format!("{} accepted no write within {LIMIT:?} after its leader was killed", side.api.name())
+    })?
 }
 
 async fn write(side: &Side, survivor: usize) -> Result<()> {

@@ -32,12 +32,17 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let [with, without] =
         [json!({}), json!({ LEFT_ALONE: "false" })].map(|labels| block_in_place(|| measure(nodes, &labels)));
     let (with, without) = (with?, without?);
-    let cases = [("on-holders", "that hold the dataset"), ("in-zone", "of the holders' zone, the holders among them")];
+    let cases = [
+        ("on-holders", "that cache the dataset"),
+        ("in-zone", "in the same zone as the caching nodes, including those"),
+    ];
     for ((case, which), (ours, peer)) in cases.into_iter().zip(with.into_iter().zip(without)) {
-        let note =
-            format!("of {PODS} pods, on those of {nodes} nodes {which}; the holders have room for 384 at a time");
+        let note = format!(
+            "how many of {PODS} pods ran on those of the {nodes} nodes {which}; the caching nodes \
+             fit 384 pods at a time"
+        );
         let (ours, peer) = (&[ours as f64][..], &[peer as f64][..]);
-        let (case, peer_name) = (case.to_owned(), "the scheduler alone");
+        let (case, peer_name) = (case.to_owned(), "the scheduler without Fluvial");
         report.add(Case { area: AREA, case, unit: Unit::Pods, ours, peer, peer_name, bar: None, note })?;
     }
     Ok(())
@@ -77,7 +82,8 @@ fn measure(nodes: usize, labels: &Value) -> Result<[usize; 2]> {
 fn near(landed: &BTreeMap<String, usize>) -> Result<[usize; 2]> {
     let [mut holders, mut zone] = [0; 2];
     for (node, pods) in landed {
-        let number: usize = node.strip_prefix("fake-").context("a node is none of ours")?.parse()?;
+        let number: usize =
+            node.strip_prefix("fake-").context("a pod ran on a node that is not a fake node")?.parse()?;
         zone += if number.is_multiple_of(ZONES.len()) { *pods } else { 0 };
         holders += if HOLDERS.contains(&node.as_str()) { *pods } else { 0 };
     }

@@ -1,4 +1,4 @@
-//! The two sides of a comparison, and how each is asked to write, read and watch the same small object.
+//! The two sides of a comparison, and the requests that write, read and watch the same small object on each.
 //!
 //! The object is a core Event with 100 bytes of message: a few hundred bytes of JSON. Fluvial gets it by `POST`, etcd as
 //! the value of a key. Every write makes a new object, which each side acknowledges when a majority has it on disk.
@@ -34,7 +34,7 @@ pub(crate) enum Api {
     EtcdGrpc,
 }
 
-/// Three servers that run, and how to reach them.
+/// Three running servers and their connection settings.
 #[derive(Debug, Clone)]
 pub(crate) struct Side {
     pub(crate) api: Api,
@@ -65,7 +65,7 @@ struct RangeRequest {
     key: Bytes,
 }
 
-/// The part of a range's answer that shows that the key was found.
+/// The part of a range response that shows whether the key was found.
 #[derive(Clone, PartialEq, Message)]
 struct RangeResponse {
     #[prost(int64, tag = "4")]
@@ -77,8 +77,8 @@ fn grpc(path: &str, message: &impl Message) -> Call {
     let length = message.encoded_len();
     let mut body = BytesMut::with_capacity(5 + length);
     body.put_u8(0);
-    body.put_u32(u32::try_from(length).expect("a small message"));
-    message.encode(&mut body).expect("a BytesMut grows");
+    body.put_u32(u32::try_from(length).expect("the message length fits in u32"));
+    message.encode(&mut body).expect("a BytesMut grows as needed");
     Call { method: Method::POST, path: path.into(), content_type: GRPC, body: body.freeze() }
 }
 
@@ -124,7 +124,7 @@ impl Api {
         }
     }
 
-    /// Makes the object of that name.
+    /// Builds the request that creates the named object.
     pub(crate) fn write(self, name: &str) -> Call {
         let value = object(name);
         match self {
@@ -139,7 +139,7 @@ impl Api {
         }
     }
 
-    /// Reads it, linearizably: the default of all three.
+    /// Builds a linearizable read, which is the default in all three protocols.
     pub(crate) fn read(self, name: &str) -> Call {
         match self {
             Self::Fluvial => get(format!("{EVENTS}/{name}")),
@@ -148,10 +148,10 @@ impl Api {
         }
     }
 
-    /// Whether the answer to a read has the object.
+    /// Whether a read response contains the object.
     pub(crate) fn found(self, body: &Bytes) -> Result<()> {
         let found = match self {
-            // Absent is 404, which is an error already.
+            // A missing object gives 404, which is already an error.
             Self::Fluvial => !body.is_empty(),
             Self::EtcdJson => serde_json::from_slice::<Value>(body)?["count"] == "1",
             Self::EtcdGrpc => RangeResponse::decode(body.get(5..).unwrap_or_default())?.count == 1,
@@ -160,7 +160,7 @@ impl Api {
         Ok(())
     }
 
-    /// Watches every object from now on; the connection's answer goes on with a JSON line for each.
+    /// Watches every object from now on. The response streams one JSON line per event.
     pub(crate) async fn watch(self, connection: &mut Connection) -> Result<Call> {
         if self == Self::Fluvial {
             let list: Value = serde_json::from_slice(&connection.succeed(get(format!("{EVENTS}?limit=1"))).await?)?;
@@ -176,7 +176,7 @@ impl Api {
 
     /// Extracts the object names from a watch event line.
     pub(crate) fn names(self, line: &[u8]) -> Result<Vec<String>> {
-        let line: Value = serde_json::from_slice(line).context("a line of a watch")?;
+        let line: Value = serde_json::from_slice(line).context("parsing a watch event")?;
         if self == Self::Fluvial {
             ensure!(line["type"] != "ERROR", "the watch ended: {line}");
             return Ok(line["object"]["metadata"]["name"].as_str().map(str::to_owned).into_iter().collect());
@@ -190,7 +190,7 @@ impl Api {
         events.iter().map(name).collect()
     }
 
-    /// Whether the first line of a watch only says that it has begun.
+    /// Whether a watch's first line only confirms that it was created.
     pub(crate) fn confirms_watch(self) -> bool {
         self != Self::Fluvial
     }

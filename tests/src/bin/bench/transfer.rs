@@ -1,7 +1,7 @@
-//! The area `transfer`: whole trees from a path to S3, from S3 to a path and from S3 to S3, against the
+//! The `transfer` benchmark: whole trees from a path to S3, from S3 to a path and from S3 to S3, against the
 //! fastest of rclone, s5cmd and juicefs sync.
 //!
-//! Ours is the agent's copy with everything that belongs to it: every byte has a BLAKE3 digest, the store compares
+//! Fluvial runs the agent's copy with all its checks: every byte has a BLAKE3 digest, the store compares
 //! checksums or is read back, the manifest's root must equal the source's, and progress is durable.
 
 use std::fs;
@@ -23,7 +23,8 @@ use crate::{copy_once, programs};
 const AREA: &str = "transfer";
 const BUCKET: &str = "bench";
 const MIB: f64 = (1 << 20) as f64;
-const OURS_VERIFIES: &str = "ours has S3 compare a CRC-64/NVME of what it sends, and reads paths back with BLAKE3";
+const OURS_VERIFIES: &str =
+    "Fluvial has S3 verify a CRC-64/NVME of each upload, and reads local files back with BLAKE3";
 
 /// A workload's file count and size range.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +43,7 @@ struct Tree {
     bytes: u64,
 }
 
-/// How much is measured.
+/// The benchmark's parameters.
 struct Plan {
     shapes: [Shape; 2],
     rounds: usize,
@@ -153,8 +154,8 @@ fn add_lines(report: &mut Report, tree: &Tree, route: Route, rounds: &Rounds, mo
     if !both_ends {
         return Ok(());
     }
-    let note = "both have read every byte at the target when they end: the peer is rclone copy --checksum, then rclone \
-                check --download";
+    let note = "both read every byte back from the target: the peer is rclone copy --checksum, then \
+                rclone check --download";
     add(format!("{name}-checked"), unit, &ours, &speed(&rounds.checked), "rclone copy + check", None, note.to_owned())?;
     let cpu = |runs: &[Usage]| {
         runs.iter().map(|run| run.cpu_seconds / (tree.bytes as f64 / MIB / 1024.0)).collect::<Vec<_>>()
@@ -243,7 +244,7 @@ impl Bench {
         command.env(copy_once::ACCESS_KEY, &self.minio.access_key);
         command.env(copy_once::SECRET_KEY, &self.minio.secret_key);
         let usage = measured::run(command, &self.path("ours.log")).await?;
-        fs::remove_dir_all(&state).context("removing the state folder")?;
+        fs::remove_dir_all(&state).context("removing the state directory")?;
         self.clean(&target, route).await?;
         Ok(usage)
     }

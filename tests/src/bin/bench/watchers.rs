@@ -32,11 +32,11 @@ impl Watcher {
         let mut connection = side.connect(number).await?;
         let call = side.api.watch(&mut connection).await?;
         let answer = connection.begin(call).await?;
-        ensure!(answer.status().is_success(), "a watch of {} was answered with {}", side.api.name(), answer.status());
+        ensure!(answer.status().is_success(), "a watch on {} returned {}", side.api.name(), answer.status());
         let body = answer.into_body();
         let mut watcher = Self { api: side.api, _connection: connection, body, buffer: Vec::new() };
         if side.api.confirms_watch() {
-            let (line, _) = timeout(DELIVERY_LIMIT, watcher.line()).await.context("a watch did not begin")??;
+            let (line, _) = timeout(DELIVERY_LIMIT, watcher.line()).await.context("a watch did not start")??;
             side.api.names(&line)?;
         }
         Ok(watcher)
@@ -72,7 +72,7 @@ impl Watcher {
 /// Every delivery's time, sorted.
 pub(crate) async fn round(side: &Side, watchers: usize, writes: usize) -> Result<Vec<Duration>> {
     let mut tasks = JoinSet::new();
-    // A report of each watcher for one write, as there is one write at a time.
+    // One report per watcher, since only one write is in flight at a time.
     let (heard, mut hearing) = mpsc::channel(watchers);
     for number in 0..watchers {
         tasks.spawn(Watcher::begin(side, number).await?.forward(heard.clone()));
