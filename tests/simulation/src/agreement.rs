@@ -46,7 +46,7 @@ pub async fn agree(objects: Objects, cluster: String, ledger: Ledger) -> Result<
     let reported: BTreeMap<String, StoredReport> = reported.collect();
     same(&cluster, "reported", &reported, "stored", &stored)?;
     if reported.len() < wanted.len() {
-        return Err(format!("{cluster}: not everything is reported on"));
+        return Err(format!("{cluster}: some assignments have no report"));
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ const DATASETS: u64 = 5;
 /// The name and key of the Secret that some datasets use.
 pub const SECRET: (&str, &str) = ("opens", "word");
 
-/// The piece of work that holds a dataset in a cluster, at a version.
+/// The assignment that caches a version of a dataset in a cluster.
 #[must_use]
 pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
     let (name, key) = SECRET;
@@ -137,7 +137,7 @@ impl Assigner {
         assigned: Option<(Revision, u64)>,
     ) -> Option<BTreeMap<String, (Revision, u64)>> {
         let key = assignment_key(&self.cluster, &desired.id());
-        let value = serde_json::to_vec(desired).expect("work is JSON");
+        let value = serde_json::to_vec(desired).expect("an assignment serializes to JSON");
         let txn = match assigned {
             Some((revision, _)) => Txn::replace(key, revision, value),
             None => Txn::create(key, value),
@@ -180,8 +180,8 @@ impl Assigner {
         (secret.metadata.namespace, secret.metadata.name) = (self.cluster.clone(), SECRET.0.to_owned());
         secret.data.insert(SECRET.1.to_owned(), STANDARD.encode(self.stage.value().to_string()));
         let key = secret_key(&self.cluster);
-        let plain = serde_json::to_vec(&secret).expect("a Secret is JSON");
-        let value = self.vault.seal(&key, &plain).expect("a Secret is sealed");
+        let plain = serde_json::to_vec(&secret).expect("a Secret serializes to JSON");
+        let value = self.vault.seal(&key, &plain).expect("failed to encrypt the Secret");
         let txn = Txn { ops: vec![Op::Put { key, value }], ..Txn::default() };
         let revision = self.write(seat, txn).await?;
         self.promises().written.insert(revision.0);

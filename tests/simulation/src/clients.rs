@@ -40,7 +40,7 @@ fn number(bytes: &[u8]) -> u64 {
 pub struct Client {
     pub stage: Arc<Stage>,
     pub me: usize,
-    /// What it saw last of each register: the value, and the revision that wrote it.
+    /// The last observed value of each register, and the revision that wrote it.
     known: BTreeMap<String, (u64, Revision)>,
 }
 
@@ -68,7 +68,7 @@ impl Client {
         }
     }
 
-    /// A last read of every register, at `seat`. Returns whether all were answered.
+    /// Reads every register a final time, at `seat`. Returns whether all reads succeeded.
     pub async fn read_all(&mut self, seat: &Seat) -> bool {
         let mut all = self.read_pair(seat).await;
         for register in 0..REGISTERS {
@@ -100,7 +100,7 @@ impl Client {
                 Ok(None)
             }
             Some(Err(error)) => {
-                self.stage.violated(format!("a write was answered {error}"));
+                self.stage.violated(format!("a write failed unexpectedly: {error}"));
                 Err(())
             }
         }
@@ -130,7 +130,7 @@ impl Client {
                 self.keep(register, kind, called, true, Some(revision));
                 self.known.insert(register.to_owned(), (value, revision));
             }
-            Some(TxnOutcome::Conflict { .. }) => self.stage.violated("a write without a condition conflicted".into()),
+            Some(TxnOutcome::Conflict { .. }) => self.stage.violated("an unconditional write conflicted".into()),
             None => self.keep(register, kind, called, false, None),
         }
     }
@@ -181,7 +181,7 @@ impl Client {
                 self.known.insert(key.to_owned(), (value, revision.unwrap_or_default()));
                 return true;
             }
-            Some(Err(StoreError::Corrupt { what })) => self.stage.violated(format!("a read found damage: {what}")),
+            Some(Err(StoreError::Corrupt { what })) => self.stage.violated(format!("a read found corruption: {what}")),
             _ => self.stage.figures.count("reads refused"),
         }
         false
@@ -201,7 +201,7 @@ impl Client {
             [] => (0, None),
             [one, other] if one == other => (one.0, Some(one.1)),
             _ => {
-                self.stage.violated(format!("what was written together is not read together: {found:?}"));
+                self.stage.violated(format!("a transaction's writes were not read atomically: {found:?}"));
                 return false;
             }
         };
@@ -219,7 +219,7 @@ impl Client {
             let revision = listing.revision.0;
             if revision < shown {
                 let node = seat.node;
-                return self.stage.violated(format!("node {node} showed revision {shown}, then {revision}"));
+                return self.stage.violated(format!("node {node} returned revision {shown}, then {revision}"));
             }
             self.stage.figures.count("stale reads");
             let mut records = self.stage.records();
@@ -229,7 +229,7 @@ impl Client {
     }
 }
 
-/// Watches all registers, at one node after the other, from where the last one ended.
+/// Watches all registers, moving from node to node and resuming where the previous watch ended.
 pub async fn watch(stage: Arc<Stage>) {
     let mut at = 0;
     while !stage.stopping() {
@@ -288,7 +288,9 @@ async fn follow(stage: Arc<Stage>, store: fluvial_raft::RaftStore, watched: usiz
             watched.notifications[before..].iter().find(|notifications| notifications.0 <= watched.upto).cloned();
         let upto = watch.revision().0;
         let fault = match early {
-            Some(early) => Some(format!("{early:?} was told to who had everything up to {}", watched.upto)),
+            Some(early) => {
+                Some(format!("{early:?} was delivered to a watcher that had already reached revision {}", watched.upto))
+            }
             None if upto < watched.upto => Some(format!("a watch went back from {} to {upto}", watched.upto)),
             None => None,
         };

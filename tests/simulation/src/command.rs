@@ -3,7 +3,7 @@
 //! Runs the given seeds or, with `--minutes`, fresh ones for that long. A failing seed is printed with its error and
 //! the end of its trace; `simulate SEED --trace` prints the whole, reproducible trace. `simulate bugs` injects each
 //! known bug and checks that it is detected. Statistics are printed last.
-#![allow(clippy::print_stdout, reason = "the figures are what this program is for")]
+#![allow(clippy::print_stdout, reason = "this program reports on stdout")]
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -38,7 +38,7 @@ struct Seeds {
     /// About how many virtual seconds faults last in each.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// Switch this known bug on.
+    /// Inject this known bug.
     #[arg(long, value_parser = runner::bug)]
     bug: Option<Bug>,
     /// Print everything that happened.
@@ -48,7 +48,7 @@ struct Seeds {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Switch each known bug on, and prove that it is found.
+    /// Inject each known bug, and check that it is detected.
     Bugs {
         /// The maximum number of seeds to try per bug.
         #[arg(long, default_value_t = 60)]
@@ -78,7 +78,7 @@ enum Command {
 #[must_use]
 pub fn main() -> ExitCode {
     let Arguments { command, seeds } = Arguments::parse();
-    let runner = || Runner::new(&std::env::current_exe().expect("this program has a path"));
+    let runner = || Runner::new(&std::env::current_exe().expect("failed to get this executable's path"));
     let well = match command {
         Some(Command::One { seed, seconds, disk, bug, trace }) => {
             runner::serve(Options { seed, seconds, bug }, &disk, trace);
@@ -146,7 +146,7 @@ fn show(runner: &Runner, options: Options, report: &Report) {
     for line in &lines[lines.len().saturating_sub(TAIL)..] {
         println!("  {line}");
     }
-    println!("again: just simulate {} --seconds {} --trace", options.seed, options.seconds);
+    println!("to reproduce: just simulate {} --seconds {} --trace", options.seed, options.seconds);
 }
 
 /// Whether some seed finds the bug.

@@ -37,10 +37,12 @@ impl Disk {
 
     fn ask(&self, order: &str) -> Vec<u64> {
         let control = self.root.join("control");
-        let mut file = fs::OpenOptions::new().write(true).open(&control).expect("the disk takes orders");
-        file.write_all(order.as_bytes()).expect("the disk takes an order");
-        let answer = fs::read_to_string(&control).expect("the disk answers");
-        let numbers = answer.strip_prefix("ok").unwrap_or_else(|| panic!("the disk did not obey {order}: {answer:?}"));
+        let mut file =
+            fs::OpenOptions::new().write(true).open(&control).expect("failed to open the disk's control file");
+        file.write_all(order.as_bytes()).expect("failed to write the disk's control file");
+        let answer = fs::read_to_string(&control).expect("failed to read the disk's control file");
+        let numbers =
+            answer.strip_prefix("ok").unwrap_or_else(|| panic!("the disk rejected the command {order}: {answer:?}"));
         numbers.split_whitespace().filter_map(|number| number.parse().ok()).collect()
     }
 
@@ -54,16 +56,16 @@ impl Disk {
         self.ask(&format!("fail {} {write} {sync}", dir.display())).first().copied().unwrap_or(0)
     }
 
-    /// What a power cut leaves of `dir` is put into `new`.
+    /// Writes the contents of `dir` that survive a power cut to `new`.
     pub fn power_cut(&self, dir: &Path, new: &Path, seed: u64) -> Lost {
-        fs::create_dir_all(new).expect("a directory for what is left");
+        fs::create_dir_all(new).expect("failed to create a directory for the surviving files");
         let lost = self.ask(&format!("power {} {} {}", dir.display(), new.display(), seed >> 1));
         Lost { writes: lost.first().copied().unwrap_or(0), names: lost.get(1).copied().unwrap_or(0) }
     }
 
-    /// What a killed process leaves of `dir` is put into `new`.
+    /// Writes the contents of `dir` that survive a process kill to `new`.
     pub fn kill(&self, dir: &Path, new: &Path) {
-        fs::create_dir_all(new).expect("a directory for what is left");
+        fs::create_dir_all(new).expect("failed to create a directory for the surviving files");
         self.ask(&format!("kill {} {}", dir.display(), new.display()));
     }
 }

@@ -31,7 +31,7 @@ impl Fleet {
     /// A new fleet with its hubs' data directories below `root`.
     #[must_use]
     pub fn new(root: &Path) -> Self {
-        let domain = TrustDomain::new(DOMAIN).expect("a trust domain");
+        let domain = TrustDomain::new(DOMAIN).expect("the trust domain is valid");
         let authority = Authority::generate(domain, Timestamp::now()).expect("an authority");
         let data_key = DataKey::new([7; _]);
         let vault = Arc::new(Vault::new(&data_key));
@@ -44,9 +44,9 @@ impl Fleet {
         let path = self.root.join(format!("home-{id}"));
         let home = DataDirectory::new(&path);
         if !home.exists() {
-            home.prepare().expect("a new home");
-            home.write_authority(&self.authority, &self.authority.cert_pem()).expect("the authority is kept");
-            home.write_data_key(&self.data_key).expect("the key is kept");
+            home.prepare().expect("failed to create the hub's data directory");
+            home.write_authority(&self.authority, &self.authority.cert_pem()).expect("failed to write the CA");
+            home.write_data_key(&self.data_key).expect("failed to write the data key");
             let record = HubRecord {
                 node_id: id,
                 cluster_id: DOMAIN.into(),
@@ -55,10 +55,10 @@ impl Fleet {
                 first: false,
                 etcd: None,
             };
-            home.write_record(&record).expect("the record is kept");
+            home.write_record(&record).expect("failed to write the hub record");
         }
         let _ = std::fs::remove_file(home.store());
-        symlink(disk, home.store()).expect("a way to the store");
+        symlink(disk, home.store()).expect("failed to link the store directory");
         path
     }
 
@@ -74,11 +74,12 @@ impl Fleet {
             reads: None,
             claims_of: None,
         };
-        let dir = DataDir::open(dir).expect("a data directory");
+        let dir = DataDir::open(dir).expect("failed to open the data directory");
         let key = dir.key().expect("a key");
         let leaf = self.authority.issue_for_key(&key, &agent.identity(), &[], Timestamp::now(), LEAF_LIFETIME);
         let leaf = leaf.expect("a certificate");
-        dir.set_certificate(&agent, &leaf.cert_pem, &self.authority.cert_pem()).expect("the certificate is kept");
-        dir.set_agent(&agent).expect("who it is, is kept");
+        dir.set_certificate(&agent, &leaf.cert_pem, &self.authority.cert_pem())
+            .expect("failed to write the certificate");
+        dir.set_agent(&agent).expect("failed to write the agent's identity");
     }
 }

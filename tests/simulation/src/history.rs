@@ -23,7 +23,7 @@ pub enum Kind {
     Read { value: u64 },
 }
 
-/// One operation, from the call until the answer.
+/// One operation, from invocation to response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Operation {
     pub client: usize,
@@ -33,12 +33,12 @@ pub struct Operation {
     /// `None` if the outcome is unknown; the operation may then take effect at any time after its call. Unanswered
     /// reads are not recorded.
     pub answered: Option<Duration>,
-    /// The revision that the answer gave to the value, if it gave one.
+    /// The value's revision according to the response, if it had one.
     pub revision: Option<u64>,
 }
 
 impl Operation {
-    /// The value that it gave the register, if it is known to have done so.
+    /// The value that the operation is known to have written.
     pub fn wrote(&self) -> Option<u64> {
         match (self.kind, self.answered) {
             (Kind::Write { value } | Kind::Swap { value, done: Some(true), .. }, Some(_)) => Some(value),

@@ -49,7 +49,7 @@ impl Host {
         Some(started.as_ref()?.clone().and_then(|hub| match hub.store() {
             HubStore::Raft(store) => Ok((store.clone(), hub.objects().clone())),
             #[allow(unreachable_patterns, reason = "the hub may be built with another store")]
-            _ => Err("the hub has no store of its own".into()),
+            _ => Err("the hub does not use the Raft store".into()),
         }))
     }
 }

@@ -74,7 +74,7 @@ impl Invariants {
             Seen::Flushed { at } => log.flushed = Some(*at),
             Seen::Voted { vote } => {
                 if log.vote.is_some_and(|last| last > *vote) {
-                    return Err(format!("votes go back: node {node} voted {:?}, then {vote:?}", log.vote));
+                    return Err(format!("vote regressed: node {node} voted {:?}, then {vote:?}", log.vote));
                 }
                 log.vote = Some(*vote);
             }
@@ -93,17 +93,20 @@ impl Invariants {
                     return Err(format!("node {node} applied {at:?} after index {:?}", log.applied));
                 }
                 if *revision < log.revision {
-                    return Err(format!("revisions go back: node {node}, {} to {revision}", log.revision));
+                    return Err(format!("revision regressed: node {node}, {} to {revision}", log.revision));
                 }
                 (log.applied, log.revision) = (Some(at.index), *revision);
                 let under = log.vote.map_or((at.term, at.node), |vote| (vote.term, vote.node));
                 let outcome = Outcome { at: *at, revision: *revision, digest: *digest, under };
                 let first = self.outcomes.entry(at.index).or_insert(outcome);
                 if first.at != outcome.at {
-                    return Err(format!("committed changes: node {node} applied {at:?}, another one {:?}", first.at));
+                    return Err(format!(
+                        "a committed entry changed: node {node} applied {at:?}, another node {:?}",
+                        first.at
+                    ));
                 }
                 if (first.revision, first.digest) != (outcome.revision, outcome.digest) {
-                    return Err(format!("replicas differ: node {node} at {at:?}: {outcome:?}, another one {first:?}"));
+                    return Err(format!("replicas differ: node {node} at {at:?}: {outcome:?}, another node {first:?}"));
                 }
             }
             Seen::Built { .. } => {}
@@ -116,13 +119,13 @@ impl Invariants {
         if first == known {
             return Ok(());
         }
-        Err(format!("logs do not match: node {node} has at {at:?} {known:?}, another one {first:?}"))
+        Err(format!("logs do not match: at {at:?}, node {node} has {known:?}, another node {first:?}"))
     }
 
     fn opened(&mut self, node: u64, vote: Option<Ballot>, purged: Option<At>, entries: &[(At, u32)]) -> Verdict {
         let log = self.logs.entry(node).or_default();
         if log.vote > vote {
-            return Err(format!("a vote was lost: node {node} had voted {:?} and knows {vote:?}", log.vote));
+            return Err(format!("a vote was lost: node {node} had voted {:?} and recovered {vote:?}", log.vote));
         }
         let last = entries.last().map(|(at, _)| *at).or(purged);
         if let Some(flushed) = log.flushed
@@ -149,13 +152,13 @@ impl Invariants {
         (log.applied, log.revision) = (applied.map(|at| at.index), revision);
         let Some(at) = applied else { return Ok(()) };
         match self.outcomes.get(&at.index) {
-            None => Err(format!("the catalog of node {node} is at {at:?}, which nobody applied")),
+            None => Err(format!("the catalog of node {node} is at {at:?}, which no node applied")),
             Some(first) if first.at != at => Err(format!(
-                "committed changes: the catalog of node {node} is at {at:?}, another one at {:?}",
+                "a committed entry changed: the catalog of node {node} is at {at:?}, another node's at {:?}",
                 first.at
             )),
             Some(first) if first.revision != revision => Err(format!(
-                "replicas differ: the catalog of node {node} is at {at:?} and revision {revision}, another one at {}",
+                "replicas differ: the catalog of node {node} is at {at:?} and revision {revision}, another at {}",
                 first.revision
             )),
             Some(_) => Ok(()),
@@ -172,12 +175,14 @@ impl Invariants {
         let order =
             [index(probe.purged), index(probe.snapshot), index(probe.applied), index(probe.committed), probe.last];
         if !order.is_sorted() {
-            return Err(format!("cut ≤ snapshot ≤ applied ≤ committed ≤ last does not hold on node {node}: {order:?}"));
+            return Err(format!(
+                "purged ≤ snapshot ≤ applied ≤ committed ≤ last does not hold on node {node}: {order:?}"
+            ));
         }
         if let Some(before) = &log.reported
             && (before.vote > probe.vote || before.applied > probe.applied || before.committed > probe.committed)
         {
-            return Err(format!("node {node} goes back: from {before:?} to {probe:?}"));
+            return Err(format!("node {node} regressed: from {before:?} to {probe:?}"));
         }
         log.reported = Some(probe.clone());
         let vote = (probe.vote.term, probe.vote.node);
@@ -190,8 +195,8 @@ impl Invariants {
         for (index, outcome) in self.outcomes.range(cut..) {
             if outcome.under < vote && log.entries.get(index) != Some(&outcome.at) {
                 return Err(format!(
-                    "who leads lacks what was committed: node {node} leads in {vote:?} and has at {index} {:?}, \
-                     committed was {:?}",
+                    "leader completeness violated: node {node} leads in {vote:?} and has {:?} at {index}, \
+                     but {:?} was committed",
                     log.entries.get(index),
                     outcome.at
                 ));

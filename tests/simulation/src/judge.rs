@@ -29,14 +29,14 @@ pub fn judge(records: &Records) -> Result<(), String> {
 fn refused(records: &Records) -> Result<(), String> {
     let notifications = records.watched.iter().flat_map(|watched| &watched.notifications);
     if let Some(notifications) = notifications.clone().find(|(_, _, value)| records.refused.contains(value)) {
-        return Err(format!("a write of which it was said that it did not happen was watched: {notifications:?}"));
+        return Err(format!("a write reported as failed was delivered to a watcher: {notifications:?}"));
     }
     let read = records
         .operations
         .values()
         .flatten()
         .find(|operation| matches!(operation.kind, Kind::Read { value } if records.refused.contains(&value)));
-    read.map_or(Ok(()), |read| Err(format!("a write of which it was said that it did not happen was read: {read}")))
+    read.map_or(Ok(()), |read| Err(format!("a write reported as failed was read: {read}")))
 }
 
 /// All watchers received the same events, in order, once and without gaps.
@@ -46,21 +46,23 @@ fn watched(records: &Records) -> Result<(), String> {
     let mut revisions: BTreeMap<(&str, u64), u64> = BTreeMap::new();
     for (revision, key, value) in all.iter().copied() {
         if let Some(other) = revisions.insert((key, *value), *revision).filter(|other| other != revision) {
-            return Err(format!("{key} was written to {value} once, and is so at revisions {other} and {revision}"));
+            return Err(format!(
+                "{key} was set to {value} once, but has that value at revisions {other} and {revision}"
+            ));
         }
     }
     for watched in &records.watched {
         if let Some(pair) =
             watched.notifications.windows(2).find(|pair| (pair[1].0, &pair[1].1) <= (pair[0].0, &pair[0].1))
         {
-            return Err(format!("{:?} was told after {:?}", pair[1], pair[0]));
+            return Err(format!("{:?} was delivered after {:?}", pair[1], pair[0]));
         }
         let notifications: BTreeSet<_> = watched.notifications.iter().collect();
         let within =
             all.iter().filter(|notifications| watched.from < notifications.0 && notifications.0 <= watched.upto);
         if let Some(missing) = within.copied().find(|one| !notifications.contains(one)) {
             return Err(format!(
-                "{missing:?} was told to others, and not to who watched from {} to {}",
+                "{missing:?} was delivered to other watchers, but not to the watch from {} to {}",
                 watched.from, watched.upto
             ));
         }
@@ -82,7 +84,7 @@ fn watched(records: &Records) -> Result<(), String> {
                 acknowledged.clone().find(|one| one.revision.is_some_and(|at| !notifications.contains(&at)))
             {
                 return Err(format!(
-                    "{register}: not told to who watched from {} to {}: {missing}",
+                    "{register}: not delivered to the watch from {} to {}: {missing}",
                     watched.from, watched.upto
                 ));
             }

@@ -11,7 +11,7 @@
 //! [`runner`] starts one process per seed, which runs a [`world`]. [`invariants`] checks each step of the store,
 //! [`judge`] the client histories, and [`promises`] and [`agreement`] the sessions. [`assignments`] replaces the planner and
 //! [`agent`] the reconciler.
-#![allow(clippy::expect_used, clippy::panic, reason = "a simulation that cannot go on ends with its reason")]
+#![allow(clippy::expect_used, clippy::panic, reason = "the simulation panics with a reason when it cannot continue")]
 
 #[cfg(debug_assertions)]
 pub mod agent;

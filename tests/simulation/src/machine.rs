@@ -29,7 +29,7 @@ impl Machine {
     #[must_use]
     pub fn new(id: u64, root: &Path, clock: u64) -> Self {
         let dir = root.join(format!("{id}-0"));
-        std::fs::create_dir_all(&dir).expect("a directory for a machine");
+        std::fs::create_dir_all(&dir).expect("failed to create a machine's directory");
         Self { id, dir, boots: 0, runtime: None, asleep_until: 0, owed: 0, clock, hurt: false }
     }
 

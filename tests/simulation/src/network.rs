@@ -23,7 +23,7 @@ use crate::random::Random;
 
 /// Bytes that a stream holds before its writer has to wait: a socket's buffers.
 const BUFFERED: usize = 1 << 20;
-/// Where every machine listens that does.
+/// The port that every server listens on.
 const PORT: u16 = 7443;
 
 /// One direction of a stream.
@@ -33,7 +33,7 @@ struct Way {
     flying: VecDeque<(u64, Vec<u8>)>,
     arrived: VecDeque<u8>,
     bytes: usize,
-    /// The writer has ended the stream; the reader is told after the last byte.
+    /// The writer has closed the stream; the reader gets EOF after the last byte.
     ended: bool,
     end_arrived: bool,
     reader: Option<Waker>,
@@ -170,7 +170,7 @@ impl Network {
         inner.break_streams(node);
     }
 
-    /// The node runs again and knows none of its former streams.
+    /// The node has rebooted and lost its former streams.
     pub fn power_on(&self, node: u64) {
         let mut inner = lock(&self.0);
         inner.silent.remove(&node);

@@ -10,11 +10,11 @@ use crate::random::Random;
 /// Fault types. Each seed enables a subset, because one fault can mask bugs that another would expose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A node loses its power, and what it had not synced.
+    /// A node loses power and its unsynced data.
     PowerCut,
     /// All nodes lose their power within a few milliseconds.
     PowerCutOfAll,
-    /// A process is killed; what it had written stays.
+    /// A process is killed; its written data survives.
     Kill,
     /// The nodes are partitioned into two groups.
     Partition,
@@ -83,7 +83,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// What this seed decides, for a run of about `seconds` virtual seconds.
+    /// The plan for this seed, for a run of about `seconds` virtual seconds.
     #[must_use]
     pub fn new(random: &mut Random, seconds: u64) -> Self {
         let mut faults: Vec<Fault> = Fault::ALL.into_iter().filter(|_| random.below(10) < 6).collect();

@@ -26,13 +26,13 @@ pub struct Promises {
     pub cluster: String,
     /// Revisions that wrote an assignment, or a Secret that assignments name.
     pub written: BTreeSet<u64>,
-    /// The newest version of each assignment that somebody asked to remove.
+    /// The newest version of each assignment whose removal was requested.
     pub removing: BTreeMap<String, u64>,
     /// Known changes to each assignment, by revision.
     pub changes: BTreeMap<String, BTreeMap<u64, Change>>,
     /// Generations acknowledged to a hub. Acknowledged removals are included but ignored.
     pub acknowledged: BTreeMap<String, BTreeSet<u64>>,
-    /// The newest generation of each assignment that the agent was to forget.
+    /// The newest generation of each assignment that the agent was told to delete.
     pub forgotten: BTreeMap<String, u64>,
     /// The latest report on each assignment that was confirmed as stored: see [`crate::stored`].
     pub stored: BTreeMap<String, (u64, u64)>,
@@ -65,16 +65,18 @@ impl Promises {
         for Assignment { id, generation, work, unassigned, .. } in ledger {
             let (before, forgotten) = (upto(&self.held, id), upto(&self.forgotten, id));
             if work.dataset().namespace != *cluster {
-                return Err(format!("the agent of {cluster} holds {id}, which is not for it"));
+                return Err(format!("the agent of {cluster} holds {id}, which belongs to another cluster"));
             }
             if *generation < before {
                 return Err(format!("{cluster}: {id} went back from generation {before} to {generation}"));
             }
             if !unassigned && *generation <= forgotten {
-                return Err(format!("{cluster}: {id} is taken up again at {generation}, and was gone at {forgotten}"));
+                return Err(format!(
+                    "{cluster}: {id} was resurrected at generation {generation} after its removal at {forgotten}"
+                ));
             }
             if *unassigned && version(work) > upto(&self.removing, id) {
-                return Err(format!("{cluster}: {id} at {generation} is taken back, and nobody asked for that"));
+                return Err(format!("{cluster}: {id} at generation {generation} was unassigned without a request"));
             }
         }
         self.held = ledger.iter().map(|held| (held.id.clone(), held.generation)).collect();
@@ -111,7 +113,7 @@ impl Promises {
             };
             if missed {
                 return Err(format!(
-                    "{}: the agent knows everything up to {cursor}, but not this of {id} at {revision}: {change:?}",
+                    "{}: the agent's cursor is {cursor}, but it missed a change to {id} at {revision}: {change:?}",
                     self.cluster
                 ));
             }
@@ -138,18 +140,18 @@ mod tests {
         let first = held("a", 5, false);
         promises.look(std::slice::from_ref(&first), 5).unwrap();
         change(&mut promises, &first.id);
-        promises.look(then, 10).expect_err("a broken promise")
+        promises.look(then, 10).expect_err("a violation should be detected")
     }
 
     #[test]
     fn every_violation_is_detected() {
-        assert!(broken(|_, _| {}, &[held("b", 6, false)]).contains("not for it"));
+        assert!(broken(|_, _| {}, &[held("b", 6, false)]).contains("belongs to another cluster"));
         assert!(broken(|_, _| {}, &[held("a", 4, false)]).contains("went back"));
-        assert!(broken(|_, _| {}, &[held("a", 5, true)]).contains("nobody asked"));
+        assert!(broken(|_, _| {}, &[held("a", 5, true)]).contains("without a request"));
         let forgets = |promises: &mut Promises, id: &str| {
             promises.forgotten.insert(id.into(), 5);
         };
-        assert!(broken(forgets, &[held("a", 5, false)]).contains("taken up again"));
+        assert!(broken(forgets, &[held("a", 5, false)]).contains("resurrected"));
         let acknowledges = |promises: &mut Promises, id: &str| {
             promises.written.insert(7);
             promises.acknowledged.insert(id.into(), [7, 9].into());

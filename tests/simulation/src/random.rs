@@ -16,7 +16,8 @@ pub fn number(variable: &str) -> Option<u64> {
 /// # Panics
 /// Never on a machine whose clock is after 1970.
 pub fn seed() -> u64 {
-    let clock = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970").subsec_nanos();
+    let clock =
+        || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("the clock is after 1970").subsec_nanos();
     number("FLUVIAL_SEED").unwrap_or_else(|| u64::from(clock()))
 }
 

@@ -53,25 +53,27 @@ impl Runner {
         let memory = Path::new("/dev/shm");
         // Prefer an in-memory file system: durability is simulated anyway.
         let scratch = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-        let scratch = scratch.expect("a directory for the simulated disks");
+        let scratch = scratch.expect("failed to create a directory for the simulated disks");
         let source = scratch.path().join("preload.c");
-        std::fs::write(&source, include_str!("preload.c")).expect("the source of the preloaded library");
+        std::fs::write(&source, include_str!("preload.c"))
+            .expect("failed to write the source of the preloaded library");
         let built = Command::new("cc")
             .args(["-O2", "-shared", "-fPIC", "-o"])
             .arg(scratch.path().join("preload.so"))
             .arg(&source)
             .arg("-ldl")
             .status()
-            .expect("a C compiler, which Rust links with");
-        assert!(built.success(), "the preloaded library is built");
+            .expect("failed to run the C compiler");
+        assert!(built.success(), "failed to build the preloaded library");
         Self { program: program.to_owned(), scratch }
     }
 
     /// Runs one seed; `trace` keeps everything that happened.
     #[must_use]
     pub fn run(&self, options: Options, trace: bool) -> Report {
-        let disk = tempfile::tempdir_in(self.scratch.path()).expect("a directory for one seed's disks");
-        std::fs::write(disk.path().join("control"), b"").expect("the disk's control file");
+        let disk =
+            tempfile::tempdir_in(self.scratch.path()).expect("failed to create a directory for the seed's disks");
+        std::fs::write(disk.path().join("control"), b"").expect("failed to create the disk's control file");
         let mut command = Command::new(&self.program);
         command
             .args(["one", &options.seed.to_string(), "--seconds", &options.seconds.to_string(), "--disk"])
@@ -89,7 +91,7 @@ impl Runner {
         if trace {
             command.arg("--trace");
         }
-        let mut child = command.spawn().expect("a process for one seed");
+        let mut child = command.spawn().expect("failed to start the seed's process");
         let mut stdout = child.stdout.take().expect("its output");
         let mut stderr = child.stderr.take().expect("its errors");
         let text = std::thread::spawn(move || {
@@ -104,12 +106,12 @@ impl Runner {
         });
         let deadline = Instant::now() + LIMIT;
         let status = loop {
-            if let Some(status) = child.try_wait().expect("the process can be waited for") {
+            if let Some(status) = child.try_wait().expect("failed to poll the seed's process") {
                 break Some(status);
             }
             if Instant::now() > deadline {
-                child.kill().expect("the process can be killed");
-                child.wait().expect("the process ends");
+                child.kill().expect("failed to kill the seed's process");
+                child.wait().expect("failed to wait for the seed's process");
                 break None;
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -119,8 +121,8 @@ impl Runner {
         let mut report = serde_json::from_str(last).unwrap_or_else(|_| Report {
             seed: options.seed,
             fault: Some(match status {
-                None => format!("undecided after {} s", LIMIT.as_secs()),
-                Some(status) => format!("the process ended with {status}: {}", errors.trim()),
+                None => format!("timed out after {} s", LIMIT.as_secs()),
+                Some(status) => format!("the process exited with {status}: {}", errors.trim()),
             }),
             idle: None,
             figures: BTreeMap::new(),
@@ -157,7 +159,7 @@ impl Runner {
 }
 
 /// The child process: runs one seed and prints the trace, if requested, and the result.
-#[allow(clippy::print_stdout, reason = "the output is what this process is for")]
+#[allow(clippy::print_stdout, reason = "this process reports on stdout")]
 pub fn serve(options: Options, disk: &Path, trace: bool) {
     let outcome = world::run(options, Disk::new(disk));
     if trace {
@@ -165,7 +167,7 @@ pub fn serve(options: Options, disk: &Path, trace: bool) {
     }
     let world::Outcome { fault, idle, figures, .. } = outcome;
     let report = Report { seed: options.seed, fault, idle, figures, trace: String::new() };
-    println!("{}", serde_json::to_string(&report).expect("a report is JSON"));
+    println!("{}", serde_json::to_string(&report).expect("a report serializes to JSON"));
 }
 
 /// Parses the name of a known bug.

@@ -90,7 +90,7 @@ impl World {
                 match self.wait(comparing)?.flatten() {
                     Some(Ok(())) => break,
                     Some(Err(difference)) if self.now > deadline => {
-                        return Err(format!("{AGREED} ms later there is a difference: {difference}"));
+                        return Err(format!("state has not converged after {AGREED} ms: {difference}"));
                     }
                     _ => {}
                 }

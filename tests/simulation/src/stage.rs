@@ -49,7 +49,7 @@ pub struct Seat {
 pub struct Watched {
     /// The watch started after this revision.
     pub from: u64,
-    /// Complete up to here, as the watch says.
+    /// The revision up to which the watch reports that it is complete.
     pub upto: u64,
     /// Revision, key and value.
     pub notifications: Vec<(u64, String, u64)>,
@@ -69,7 +69,7 @@ pub struct Records {
     pub violation: Option<String>,
 }
 
-/// Shared by all that run on the one thread.
+/// Shared by all tasks on the simulation's single thread.
 pub struct Stage {
     pub seats: Mutex<BTreeMap<u64, Seat>>,
     pub records: Mutex<Records>,

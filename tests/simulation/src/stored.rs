@@ -56,7 +56,7 @@ async fn missing(
         let concerned = assigned.is_some_and(|kv| kv.create_revision.0 <= reported.0);
         if concerned && found.is_none_or(|found| found < reported) {
             return Ok(Some(format!(
-                "{cluster}: the report {reported:?} on {id} is not stored as was said: {found:?} is"
+                "{cluster}: the report {reported:?} on {id} was acknowledged as stored, but the store has {found:?}"
             )));
         }
     }

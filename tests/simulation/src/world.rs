@@ -133,7 +133,7 @@ pub(crate) enum Later {
     CallsKind,
 }
 
-/// A change of members that runs at a hub.
+/// A membership change running on a hub.
 pub(crate) struct Change {
     pub(crate) node: u64,
     pub(crate) joins: bool,
@@ -212,7 +212,7 @@ pub fn run(options: Options, disk: Disk) -> Outcome {
     Outcome { fault, idle, figures: figures.all(), trace: trace.take() }
 }
 
-/// Why a run has tested nothing, if so: nobody was served, or nothing went wrong.
+/// Why a run tested nothing, if so: no request was served, or no fault took effect.
 fn idle(figures: &Figures) -> Option<String> {
     let none = |names: &[&str]| names.iter().any(|name| figures.number(name) == 0);
     let what = if none(&["operations", "events watched"]) {
@@ -272,7 +272,7 @@ impl World {
         first.runtime.spawn(async move { first.store.initialize(members).await });
         while self.leader().is_none() {
             if self.now > FORMED {
-                return Err("no cluster is formed".into());
+                return Err("the Raft cluster did not form".into());
             }
             self.tick()?;
         }
@@ -286,15 +286,16 @@ impl World {
         let mut first = Txn::create(EPOCH_KEY, b"1".to_vec());
         for name in &clusters {
             let cluster = Cluster::new("", name, ClusterSpec::default());
-            first
-                .ops
-                .push(Op::Put { key: cluster.key(), value: serde_json::to_vec(&cluster).expect("an object is JSON") });
+            first.ops.push(Op::Put {
+                key: cluster.key(),
+                value: serde_json::to_vec(&cluster).expect("an object serializes to JSON"),
+            });
         }
         let seat = self.stage.seat().ok_or("the hubs are gone")?;
         let store = seat.store.clone();
         let writing = self.clients.spawn(async move { ask(&seat, async move { store.txn(first).await }).await });
         if !matches!(self.wait(writing)?, Some(Some(Ok(_)))) {
-            return Err("the clusters cannot be written down".into());
+            return Err("failed to create the Cluster objects".into());
         }
         for (id, cluster) in (AGENTS..).zip(clusters) {
             let agent = Agent::new(&cluster);
@@ -313,14 +314,14 @@ impl World {
         let deadline = self.now + FORMED;
         while self.agents.values().any(|agent| agent.promises().stored.is_empty()) {
             if self.now > deadline {
-                return Err("an agent that nothing disturbs is not served".into());
+                return Err("an agent was not served although no fault was injected".into());
             }
             self.tick()?;
         }
         Ok(())
     }
 
-    /// Lets time pass until a client is done; nothing if it died.
+    /// Advances time until a client task finishes; `None` if it died.
     pub(crate) fn wait<T>(&mut self, running: JoinHandle<T>) -> Result<Option<T>, String> {
         while !running.is_finished() {
             self.tick()?;
@@ -385,7 +386,7 @@ impl World {
         for (cluster, id, generation) in self.within.acknowledged.take() {
             self.figures.count("assignments acknowledged");
             let agent = self.agents.values().find(|agent| agent.promises().cluster == cluster);
-            let agent = agent.ok_or_else(|| format!("somebody speaks for {cluster}, which is nobody"))?;
+            let agent = agent.ok_or_else(|| format!("a request was made for unknown cluster {cluster}"))?;
             agent.promises().acknowledged.entry(id).or_default().insert(generation);
         }
         let mut fallen = Vec::new();

@@ -32,7 +32,7 @@ fn a_seed_replays_exactly() {
         (run(), second.join().unwrap())
     });
     assert_eq!(first.failure(), None, "seed {seed}");
-    assert!(first.trace.lines().count() > 1000, "seed {seed} has a story");
+    assert!(first.trace.lines().count() > 1000, "seed {seed} should produce a substantial trace");
     if let Some((at, (one, other))) =
         first.trace.lines().zip(second.trace.lines()).enumerate().find(|(_, (one, other))| one != other)
     {
@@ -109,8 +109,8 @@ fn fixed_seeds_violate_no_invariant() {
         },
     );
     println!("{} seeds: {:#?}", tally.done, tally.totals);
-    assert_eq!(tally.failed, Vec::<String>::new(), "again: just simulate SEED --seconds {SECONDS}");
-    assert_eq!(tally.missing(), Vec::<&str>::new(), "what never happened in {} seeds", tally.done);
+    assert_eq!(tally.failed, Vec::<String>::new(), "to reproduce: just simulate SEED --seconds {SECONDS}");
+    assert_eq!(tally.missing(), Vec::<&str>::new(), "events that never occurred in {} seeds", tally.done);
 }
 
 /// A seed that finds each known bug.

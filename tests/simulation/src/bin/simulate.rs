@@ -9,6 +9,6 @@ fn main() -> ExitCode {
 
 #[cfg(not(debug_assertions))]
 fn main() -> ExitCode {
-    eprintln!("error: this build has no simulation, like all that are shipped: `just simulate` makes one that has");
+    eprintln!("error: this build, like all release builds, does not include the simulation: use `just simulate`");
     ExitCode::FAILURE
 }

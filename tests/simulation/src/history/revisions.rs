@@ -26,7 +26,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
         }
         if wrote.is_some() {
             if let Some(other) = entry.1 {
-                return Err(format!("two writes have one revision: {other}; {operation}"));
+                return Err(format!("two writes have the same revision: {other}; {operation}"));
             }
             entry.1 = Some(operation);
         }
@@ -44,7 +44,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
             may_write && Some(other.called) <= refused.answered && other.revision.is_none_or(|other| other > *seen)
         };
         if !operations.iter().any(|other| in_its_way(&other)) {
-            return Err(format!("refused, though nobody was in its way: {refused}"));
+            return Err(format!("a swap failed without a conflicting write: {refused}"));
         }
     }
     // If A returns before B is called, A's revision is at most B's, and lower if B writes.
@@ -64,7 +64,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
         let Some(earlier) = latest else { continue };
         let stale = earlier.revision > later.revision;
         if stale || (later.wrote().is_some() && earlier.revision == later.revision) {
-            return Err(format!("an earlier answer has the later revision: {earlier}; then {later}"));
+            return Err(format!("an earlier response has a later revision: {earlier}; then {later}"));
         }
     }
     Ok(())

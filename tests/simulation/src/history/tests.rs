@@ -44,14 +44,14 @@ fn a_stale_read_is_found() {
 fn a_lost_write_is_found() {
     let (first, second) = (at(0, write(1), 0, 10), at(1, write(2), 20, 30));
     assert!(fits(&[first, second, at(0, read(2), 40, 50)]));
-    assert!(!fits(&[first, second, at(0, read(1), 40, 50)]), "2 was acknowledged, and is gone");
+    assert!(!fits(&[first, second, at(0, read(1), 40, 50)]), "2 was acknowledged, then lost");
 }
 
 #[test]
 fn reads_that_go_back_are_found() {
     let write = at(0, write(1), 0, 100);
     assert!(fits(&[write, at(1, read(0), 10, 20), at(2, read(1), 30, 40)]));
-    assert!(!fits(&[write, at(1, read(1), 10, 20), at(2, read(0), 30, 40)]), "seen, and unseen");
+    assert!(!fits(&[write, at(1, read(1), 10, 20), at(2, read(0), 30, 40)]), "a write was visible, then invisible");
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn two_swaps_of_one_value_are_found() {
     let (one, other) = (at(0, swap(0, 1, true), 0, 50), at(1, swap(0, 2, true), 0, 50));
     assert!(!fits(&[one, other]));
     assert!(fits(&[one, at(1, swap(0, 2, false), 0, 50)]));
-    assert!(!fits(&[at(0, swap(0, 1, false), 0, 50)]), "nobody was in its way");
+    assert!(!fits(&[at(0, swap(0, 1, false), 0, 50)]), "without a conflicting write");
 }
 
 #[test]
@@ -68,9 +68,9 @@ fn an_unanswered_write_may_apply_at_any_time_or_never() {
     assert!(fits(&[lost, at(1, read(0), 50, 60)]));
     assert!(fits(&[lost, at(1, read(0), 50, 60), at(1, read(1), 70, 80)]));
     assert!(!fits(&[lost, at(1, read(1), 50, 60), at(1, read(0), 70, 80)]));
-    assert!(!fits(&[open(0, write(1), 20), at(1, read(1), 5, 10)]), "not before it was called");
+    assert!(!fits(&[open(0, write(1), 20), at(1, read(1), 5, 10)]), "a write cannot be visible before it is invoked");
     let maybe = open(0, Kind::Swap { expected: 0, value: 5, done: None }, 0);
-    assert!(fits(&[maybe, at(1, swap(0, 6, false), 10, 20)]), "it was in the way");
+    assert!(fits(&[maybe, at(1, swap(0, 6, false), 10, 20)]), "the swap with an unknown outcome may have conflicted");
 }
 
 fn revised(operation: Operation, revision: u64) -> Operation {
@@ -96,12 +96,12 @@ fn revisions_that_contradict_the_clock_or_each_other_are_found() {
     assert!(revisions::check(&other).unwrap_err().contains("both"), "one revision, two values");
     let mut refused = good.to_vec();
     refused.push(at(1, swap(2, 7, false), 31, 40));
-    assert!(revisions::check(&refused).unwrap_err().contains("nobody was in its way"));
+    assert!(revisions::check(&refused).unwrap_err().contains("without a conflicting write"));
     refused.push(open(0, write(8), 35));
-    assert_eq!(revisions::check(&refused), Ok(()), "this one may have been");
+    assert_eq!(revisions::check(&refused), Ok(()), "the write with an unknown outcome may have conflicted");
     let mut again = good.to_vec();
     again.push(revised(at(1, write(3), 31, 40), 6));
-    assert!(revisions::check(&again).is_err(), "a write does not take a revision that was there");
+    assert!(revisions::check(&again).is_err(), "a write must not reuse a revision");
 }
 
 #[test]
@@ -111,11 +111,11 @@ fn skipped_repeated_reordered_and_invented_watch_events_are_found() {
     let all = [notifications(101), notifications(102), notifications(103), notifications(104)];
     assert_eq!(watches::check(&writes, 100, &all), Ok(()));
     assert_eq!(watches::check(&writes, 102, &all[2..]), Ok(()));
-    assert_eq!(watches::check(&writes, 100, &all[..2]), Ok(()), "it ended early");
-    assert!(watches::check(&writes, 100, &[all[0], all[2]]).unwrap_err().contains("not told"));
+    assert_eq!(watches::check(&writes, 100, &all[..2]), Ok(()), "a watch may end early");
+    assert!(watches::check(&writes, 100, &[all[0], all[2]]).unwrap_err().contains("not delivered"));
     assert!(watches::check(&writes, 100, &[all[0], all[1], all[1]]).is_err());
     assert!(watches::check(&writes, 100, &[all[1], all[0]]).is_err());
-    assert!(watches::check(&writes, 102, &all).is_err(), "what was before");
+    assert!(watches::check(&writes, 102, &all).is_err(), "events from before the start revision");
     assert!(watches::check(&writes, 100, &[Notification { revision: 101, value: 9 }]).is_err());
 }
 

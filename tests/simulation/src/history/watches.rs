@@ -16,11 +16,11 @@ pub struct Notification {
 pub fn check(operations: &[Operation], from: u64, notifications: &[Notification]) -> Result<(), String> {
     for pair in notifications.windows(2) {
         if pair[1].revision <= pair[0].revision {
-            return Err(format!("{:?} was told after {:?}", pair[1], pair[0]));
+            return Err(format!("{:?} was delivered after {:?}", pair[1], pair[0]));
         }
     }
     if let Some(early) = notifications.first().filter(|first| first.revision <= from) {
-        return Err(format!("{early:?} was told to who watches from {from} on"));
+        return Err(format!("{early:?} was delivered to a watch that started at revision {from}"));
     }
     let last = notifications.last().map_or(from, |notifications| notifications.revision);
     for operation in operations {
@@ -29,7 +29,7 @@ pub fn check(operations: &[Operation], from: u64, notifications: &[Notification]
             continue;
         }
         match notifications.binary_search_by_key(&revision, |notifications| notifications.revision) {
-            Err(_) => return Err(format!("not told: {operation}")),
+            Err(_) => return Err(format!("not delivered: {operation}")),
             Ok(at) if notifications[at].value != value => {
                 return Err(format!("told {:?} of {operation}", notifications[at]));
             }
