@@ -248,7 +248,7 @@ fn replaced_credentials_are_presented_at_the_next_connection() {
         (outcome.seen_by_client[0].clone(), outcome.seen_by_server[0].clone())
     };
     let first = presented();
-    assert_eq!(first, presented(), "nothing changes by itself");
+    assert_eq!(first, presented(), "certificates must not change without a reload");
     assert_eq!(hub_side.replace(site.bundle(&hub(1))).unwrap(), 2);
     let second = presented();
     assert_ne!(first.0, second.0);

@@ -1,6 +1,6 @@
 //! Whole commands against one real hub: what they print, what they change, and how they fail.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's")]
+#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 mod support;
 
@@ -26,7 +26,7 @@ impl Bed {
         let folder = tempfile::tempdir().unwrap();
         let (hub, kubeconfig) = first_hub(folder.path());
         let bed = Self { folder, hub, kubeconfig };
-        wait_for(DEADLINE, "a hub that answers", || bed.run(&["get", "namespace", "default"]));
+        wait_for(DEADLINE, "the hub to respond", || bed.run(&["get", "namespace", "default"]));
         bed
     }
 
@@ -206,7 +206,7 @@ fn watch_resumes_after_its_hub_is_killed() {
     bed.apply(DATASET).unwrap();
     seen("ADDED", "d");
     bed.hub = bed.hub.killed_and_run_again();
-    wait_for(DEADLINE, "the hub again", || bed.apply(&DATASET.replace("name: d", "name: e")));
+    wait_for(DEADLINE, "the restarted hub to respond", || bed.apply(&DATASET.replace("name: d", "name: e")));
     seen("ADDED", "e");
     bed.run(&["delete", "dataset", "d"]).unwrap();
     let text = seen("DELETED", "d");
@@ -287,9 +287,11 @@ fn options_secret_is_never_printed_and_is_deleted_with_its_owner() {
         assert_eq!(output.status.code(), Some(2));
     }
     bed.run(&["delete", "storage", "s", "--wait"]).unwrap();
-    wait_for(DEADLINE, "the Secret goes with its owner", || match bed.run(&["get", "secret", "s-storage-options"]) {
-        Ok(shown) => Err(shown),
-        Err(_) => Ok(()),
+    wait_for(DEADLINE, "the Secret to be deleted with its owner", || {
+        match bed.run(&["get", "secret", "s-storage-options"]) {
+            Ok(shown) => Err(shown),
+            Err(_) => Ok(()),
+        }
     });
 }
 

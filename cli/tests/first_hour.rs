@@ -1,6 +1,6 @@
 //! Tests of first-use scenarios: corporate proxies, output for scripts, pasted tokens, logs in files.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's")]
+#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 #[path = "first_hour/manual.rs"]
 mod manual;
@@ -20,7 +20,7 @@ fn start(folder: &Path) -> (Hub, impl Fn(&[&str]) -> Result<String, String>) {
     let run = move |arguments: &[&str]| {
         stdout_of(fluvial().env("FLUVIAL_KUBECONFIG", &kubeconfig).args(arguments).output().unwrap())
     };
-    wait_for(DEADLINE, "a hub that answers", || run(&["get", "namespace", "default"]));
+    wait_for(DEADLINE, "the hub to respond", || run(&["get", "namespace", "default"]));
     (hub, run)
 }
 
@@ -80,7 +80,7 @@ fn a_member_joins_with_a_token_as_it_is_printed() {
     run(&join).unwrap();
     assert!(run(&["get", "cluster", "gpus", "-o", "name"]).is_ok());
     let token = run(&["token", "create", "--cluster", "gpus", "-o", "name"]).unwrap();
-    assert!(token.starts_with("fluvial.") && token.lines().count() == 1, "it is a token alone");
+    assert!(token.starts_with("fluvial.") && token.lines().count() == 1, "the output should be only the token");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn proxy_is_bypassed_for_a_local_hub() {
     for (name, value) in
         [("HTTPS_PROXY", "http://127.0.0.1:9"), ("https_proxy", "http://127.0.0.1:9"), ("HTTPS_PROXY", "proxy:9")]
     {
-        wait_for(DEADLINE, "a hub that answers", || {
+        wait_for(DEADLINE, "the hub to respond", || {
             let mut get = fluvial();
             get.env("FLUVIAL_KUBECONFIG", &kubeconfig).env(name, value).env_remove("NO_PROXY").env_remove("no_proxy");
             stdout_of(get.args(["get", "namespace", "default"]).output().unwrap())

@@ -1,6 +1,6 @@
 //! Hubs as separate processes, used by a stock `kubectl`: made, joined, killed and started again.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's")]
+#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
 
 mod support;
 
@@ -68,7 +68,7 @@ fn the_catalog_answers_sql_and_refuses_to_be_written() {
     }
     let endless = "with recursive n(x) as (select 1 union all select x + 1 from n) select count(*) from n";
     assert!(query(endless).is_err());
-    assert!(query("select count(*) from datasets").is_ok(), "the hub must not notice");
+    assert!(query("select count(*) from datasets").is_ok(), "the hub must be unaffected");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn three_hubs_lose_nothing_acknowledged_when_one_is_killed_under_writes() {
     }
     assert!(acknowledged.len() >= 12, "too few writes were acknowledged: {refused:?}");
     for url in &urls {
-        let names = wait_for(DEADLINE, "every hub answers", || on(url, &["get", "datasets", "-o", "name"]));
+        let names = wait_for(DEADLINE, "every hub to respond", || on(url, &["get", "datasets", "-o", "name"]));
         for name in &acknowledged {
             assert!(names.contains(&format!("dataset.data.fluid.io/{name}\n")), "{url} lost {name}: {names}");
         }

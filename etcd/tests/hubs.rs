@@ -20,7 +20,7 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     let two = open(&etcd, 2, dir.path()).await;
     led_by(&two, 1).await;
     assert!(!two.leadership().borrow().is_self);
-    wait_for_async(LIMIT, "both are up", async || {
+    wait_for_async(LIMIT, "both hubs to be up", async || {
         let members: Vec<_> = one.members().iter().map(|member| (member.id, member.leader)).collect();
         if members == [(1, true), (2, false)] { Ok(()) } else { Err(members) }
     })
@@ -38,11 +38,15 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     led_by(&two, 2).await;
     assert!(two.hand_over(Duration::from_secs(20)).await);
     let term = led_by(&two, 1).await.max(term);
-    // Told to stop, it hands over at once; the term grows.
+    // On shutdown it hands over leadership immediately, and the term increases.
     let stopped = std::time::Instant::now();
     one.shutdown().await;
     assert!(led_by(&two, 2).await > term);
-    assert!(stopped.elapsed() < Duration::from_secs(5), "the lease was given back: {:?}", stopped.elapsed());
+    assert!(
+        stopped.elapsed() < Duration::from_secs(5),
+        "the lease should be revoked on shutdown: {:?}",
+        stopped.elapsed()
+    );
     assert!(two.leadership().borrow().is_self);
     // It comes back as another hub's follower, with what it missed.
     put(&two, "missed", "1").await;
@@ -68,7 +72,7 @@ async fn a_hub_that_cannot_reach_etcd_stops_leading_before_its_lease_ends() {
     assert_eq!(store.get("a", Consistency::Stale).await.unwrap(), None);
     etcd.run(0);
     led_by(&store, 1).await;
-    wait_for_async(LIMIT, "it leads again", async || {
+    wait_for_async(LIMIT, "the hub to lead again", async || {
         if store.leadership().borrow().is_self { Ok(()) } else { Err(*store.leadership().borrow()) }
     })
     .await;
@@ -92,7 +96,7 @@ async fn a_write_with_a_lost_response_is_unknown_and_not_retried() {
     // etcd has the request and cannot answer: stopped, then killed.
     let id = etcd.process(0).to_string();
     assert!(std::process::Command::new("kill").args(["-STOP", &id]).status().unwrap().success());
-    wait_for_async(LIMIT, "all threads of etcd have stopped", async || {
+    wait_for_async(LIMIT, "all etcd threads to stop", async || {
         let threads = std::fs::read_dir(format!("/proc/{id}/task")).unwrap();
         let stats = threads.map(|thread| std::fs::read_to_string(thread.unwrap().path().join("stat")).unwrap());
         // The state follows the name, which is in brackets.
@@ -132,14 +136,16 @@ async fn watches_miss_nothing_while_members_of_etcd_are_killed() {
     let watching = tokio::spawn(async move {
         let mut events: Vec<Arc<Event>> = Vec::new();
         while events.last().is_none_or(|event| event.key != "/w/end") {
-            events.extend(tokio::time::timeout(LIMIT, watch.next()).await.expect("events in time").unwrap());
+            events.extend(
+                tokio::time::timeout(LIMIT, watch.next()).await.expect("timed out waiting for events").unwrap(),
+            );
         }
         events
     });
     let mut written: Vec<Revision> = Vec::new();
     let mut unknown = 0;
     for number in 0..60 {
-        // Each in turn, and back before the next: two of three always run.
+        // Restart one member at a time, so that two of three are always running.
         match number {
             10 | 30 | 50 => etcd.kill(number / 20),
             20 | 40 => {
@@ -158,8 +164,8 @@ async fn watches_miss_nothing_while_members_of_etcd_are_killed() {
     written.push(put(&one, "/w/end", "").await);
     let events = watching.await.unwrap();
     let seen: Vec<Revision> = events.iter().map(|event| event.revision).collect();
-    assert!(seen.is_sorted_by(|a, b| a < b), "in order, each once");
-    assert!(written.iter().all(|revision| seen.contains(revision)), "none is missing");
+    assert!(seen.is_sorted_by(|a, b| a < b), "events should be ordered and not duplicated");
+    assert!(written.iter().all(|revision| seen.contains(revision)), "no event should be missing");
     assert!(seen.len() <= written.len() + unknown);
     one.shutdown().await;
     two.shutdown().await;

@@ -101,7 +101,7 @@ fn migrated(phase: MigratePhase) -> impl Fn(&Report) -> bool {
 
 async fn state(states: &mut watch::Receiver<UplinkState>, wanted: impl Fn(&UplinkState) -> bool) {
     let waited = tokio::time::timeout(Duration::from_secs(30), states.wait_for(wanted)).await;
-    waited.expect("the agent came to this state in time").unwrap();
+    waited.expect("timed out waiting for the agent state").unwrap();
 }
 
 /// Waits until an assignment is cleaned up and removed. Reads a copy of the ledger, which the agent locks exclusively.
@@ -121,7 +121,9 @@ async fn forgotten(data: &Path, id: &str) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), gone).await.expect("the assignment is forgotten in time");
+    tokio::time::timeout(Duration::from_secs(20), gone)
+        .await
+        .expect("timed out waiting for the assignment to be removed");
 }
 
 /// Each file's name, inode and ctime, for detecting rewrites.
@@ -141,10 +143,12 @@ async fn crash_in_mid_copy(running: RunningAgent, dir: &Path) -> Vec<(std::ffi::
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), half).await.expect("half of the files are copied in time");
+    tokio::time::timeout(Duration::from_secs(30), half)
+        .await
+        .expect("timed out waiting for half of the files to be copied");
     drop(running);
     let written = stamps(dir);
-    assert!((20..40).contains(&written.len()), "the crash came in mid-copy, not at {} files", written.len());
+    assert!((20..40).contains(&written.len()), "the crash should happen in mid-copy, not at {} files", written.len());
     written
 }
 
@@ -176,7 +180,10 @@ async fn a_dataset_is_scanned_then_cached_then_evicted() {
     let agent = agent(&bed.data()).await;
     let found = bed.scanned(1).await;
     assert_eq!((found.totals.files, found.totals.bytes, found.digested), (2, 5 + (1 << 20), false));
-    assert!(bed.hub.memory().blocks.contains_key(&found.root.parse().unwrap()), "blocks come before the report");
+    assert!(
+        bed.hub.memory().blocks.contains_key(&found.root.parse().unwrap()),
+        "blocks are uploaded before the report"
+    );
 
     let sources = vec![bed.endpoint("source")];
     let cache =
@@ -194,7 +201,7 @@ async fn a_dataset_is_scanned_then_cached_then_evicted() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), empty).await.expect("the cache is given up in time");
+    tokio::time::timeout(Duration::from_secs(20), empty).await.expect("timed out waiting for the cache to be evicted");
     agent.shutdown().await;
 }
 
@@ -244,7 +251,7 @@ async fn migration_resumes_after_crash_and_runs_once() {
     };
     assert_eq!(tree(&bed.path("target")), tree(&bed.path("source")));
     let kept = written.iter().filter(|file| stamps(&bed.path("target/dir")).contains(file)).count();
-    assert!(kept > 0, "nothing of the {} files written before the crash was used", written.len());
+    assert!(kept > 0, "none of the {} files written before the crash was reused", written.len());
     let version = report.version.unwrap();
     assert_eq!((version.totals.files, version.totals.bytes, version.digested), (40, 40 << 20, true));
     assert!(bed.hub.memory().blocks.contains_key(&version.root.parse().unwrap()));
@@ -258,7 +265,7 @@ async fn migration_resumes_after_crash_and_runs_once() {
     bed.scanned(2).await;
     assert_eq!(fs::read(bed.path("target/dir/0")).unwrap(), b"mark");
     let memory = bed.hub.memory().reports.iter().skip(reports).filter(|(of, _, _)| *of == id).count();
-    assert_eq!(memory, 0, "a report that is stored is not repeated");
+    assert_eq!(memory, 0, "a stored report is not resent");
     running.shutdown().await;
 }
 
@@ -278,7 +285,7 @@ async fn a_cancelled_migration_leaves_nothing_and_a_home_can_be_removed() {
     bed.hub.report(&id, "another copy", migrated(MigratePhase::Done)).await;
     bed.hub.withdraw(&id);
     forgotten(&bed.data(), &id).await;
-    assert_eq!(tree(&bed.path("target")), tree(&bed.path("source")), "what is done is a home: it stays");
+    assert_eq!(tree(&bed.path("target")), tree(&bed.path("source")), "a completed copy is a home and must be kept");
     let id = bed.hub.assign(Work::Remove(RemoveWork { dataset: dataset(), target: bed.endpoint("target") }));
     bed.hub.report(&id, "a removed home", |report| matches!(report, Report::Remove(remove) if remove.removed)).await;
     assert!(!bed.path("target").exists());
@@ -317,7 +324,7 @@ async fn hub_restart_syncs_incrementally_and_restore_syncs_fully() {
     bed.hub.revive().await;
     bed.scanned(2).await;
     let hello = bed.hub.memory().hellos.last().unwrap().1.clone();
-    assert_eq!((hello.epoch, hello.cursor), (1, revision), "the agent goes on where it was");
+    assert_eq!((hello.epoch, hello.cursor), (1, revision), "the agent resumes from its cursor");
 
     // A hub with a new epoch assigns different work at an older generation.
     bed.hub.die().await;
@@ -332,7 +339,7 @@ async fn hub_restart_syncs_incrementally_and_restore_syncs_fully() {
     });
     bed.hub.revive().await;
     let wanted = |report: &Report| matches!(report, Report::Scan(scan) if scan.generation == 9);
-    let (generation, _) = bed.hub.report(&old.id(), "the old wish fulfilled", wanted).await;
+    let (generation, _) = bed.hub.report(&old.id(), "the old assignment's report", wanted).await;
     assert_eq!(generation, 1);
     assert!(bed.hub.memory().acks.iter().all(|(_, _, refused)| refused.is_empty()));
     agent.shutdown().await;
@@ -355,7 +362,7 @@ async fn reports_survive_hub_outage_and_are_resent_until_stored() {
     bed.hub.revive().await;
     let id = bed.scan(1).id();
     bed.hub
-        .report(&id, "the report again", |report| matches!(report, Report::Scan(scan) if scan.found.is_some()))
+        .report(&id, "the resent report", |report| matches!(report, Report::Scan(scan) if scan.found.is_some()))
         .await;
     running.shutdown().await;
 }
@@ -372,7 +379,7 @@ async fn a_certificate_is_renewed_and_used_without_a_restart() {
         (memory.hellos.len() >= 2).then(|| memory.hellos.iter().map(|(serial, _)| serial.clone()).collect::<Vec<_>>())
     });
     let serials = serials.await;
-    assert_ne!(serials[0], serials[1], "the new session speaks with the new certificate");
+    assert_ne!(serials[0], serials[1], "the new session uses the new certificate");
     assert_eq!(bed.hub.memory().renewals, 1);
     assert_ne!(fs::read(bed.data().join("cert.pem")).unwrap(), before);
     agent.shutdown().await;
@@ -475,14 +482,14 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     let kept = bed.hub.until("an answer", |memory| refused(&known, memory)).await;
     assert!(kept.contains("kept as it is"), "{kept}");
     for id in [&known, &unknown] {
-        bed.hub.report(id, "what it holds, said again", ready).await;
+        bed.hub.report(id, "the resent cache report", ready).await;
     }
     // New work still runs during recovery.
     let found = bed.scanned(7).await;
     assert_eq!(found.root, version.root);
     bed.hub.withdraw(&known);
     bed.hub
-        .until("the withdrawal refused", |memory| {
+        .until("the unassignment to be refused", |memory| {
             let mut all = memory.acks.iter().filter(|(of, ..)| *of == known);
             all.any(|(_, generation, refused)| *generation > 1000 && refused.contains("kept")).then_some(())
         })
@@ -495,7 +502,7 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     bed.hub.with(|memory| (memory.epoch, memory.recovering) = (1, false));
     bed.hub.revive().await;
     let hello = bed.hub.until("two tries", |memory| memory.hellos.get(hellos + 1).cloned()).await.1;
-    assert_eq!((hello.epoch, hello.newest_epoch), (1, 5), "what the recovering hub knew is not noted as known");
+    assert_eq!((hello.epoch, hello.newest_epoch), (1, 5), "the position must not advance while the hub is recovering");
     assert!(!matches!(*states.borrow(), UplinkState::Connected { .. }));
 
     // Recovery is over, so assignments unknown to the hub are removed.
@@ -508,6 +515,6 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     bed.hub.revive().await;
     forgotten(&bed.data(), &unknown).await;
     let (generation, _) = bed.hub.report(&known, "the cache of the new assignment", ready).await;
-    assert!(generation >= 1, "it was never given up");
+    assert!(generation >= 1, "the cache was never evicted");
     agent.shutdown().await;
 }

@@ -140,7 +140,7 @@ async fn read(cache: &NodeCache, request: &fluvial_engine::CacheRequest) -> Resu
             }
             filling.fill(0, size as u64).await?;
         }
-        Contents::Uncached(_) => panic!("there is room"),
+        Contents::Uncached(_) => panic!("the cache has enough space"),
     }
     Ok(found)
 }
@@ -159,7 +159,10 @@ async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     let friends = friend.cache(Some(friend.asking(&at)));
     let request = friend.prepare(&friends, true).await;
     friend.lose_source();
-    assert!(read(&friends, &request).await.unwrap() == contents(), "it comes from the owner, for there is no source");
+    assert!(
+        read(&friends, &request).await.unwrap() == contents(),
+        "the file must come from the owner, because the source is gone"
+    );
 
     let revoked = machine(&authority, &node("a", "revoked"));
     let denied = v1::DeniedIdentity { identity: node("a", "revoked").path(), before_ns: i64::MAX };
@@ -195,7 +198,7 @@ async fn files_without_digest_are_shared_only_if_versions_match() {
     asker.bed.write(FILE, &other, 1_700_000_000);
     let askers = asker.cache(Some(asker.asking(&at)));
     let request = asker.prepare(&askers, false).await;
-    assert_eq!(request.root, theirs.root, "the manifest does not tell them apart");
+    assert_eq!(request.root, theirs.root, "the manifest does not distinguish the two versions");
     assert!(read(&askers, &request).await.unwrap() == other, "two versions are never mixed");
     server.shutdown(Duration::ZERO).await;
 }
@@ -266,12 +269,12 @@ async fn node_returning_corrupt_data_is_excluded() {
     let found = read(&cache, &request).await.unwrap();
     assert!(found == contents());
     let before = asked.load(Ordering::SeqCst);
-    assert!(before > 0, "it was asked");
+    assert!(before > 0, "the peer should have been asked");
     asker.bed.write("third", &contents()[..9_000_000], 1_700_000_002);
     let root = asker.bed.version(&[FILE, "second", "third"], true);
     let request = asker.bed.request("set", root);
     cache.prepare(&request).await.unwrap();
     cache.load(&request).await.unwrap();
-    assert_eq!(asked.load(Ordering::SeqCst), before, "it is not asked again");
+    assert_eq!(asked.load(Ordering::SeqCst), before, "the peer must not be asked again");
     server.shutdown(Duration::ZERO).await;
 }

@@ -77,7 +77,7 @@ impl Agent {
         self.relays.serve(operation, peer, vec![backend])
     }
 
-    /// Dials `cluster`'s agent until what is returned is dropped.
+    /// Dials `cluster`'s agent until the returned value is dropped.
     fn dialling(&self, cluster: &str, address: &str, operation: &str) -> AbortOnDropHandle<()> {
         let (dialler, handler) = (self.dialler.clone(), self.handler.clone());
         let [cluster, address, operation] = [cluster, address, operation].map(str::to_owned);
@@ -85,7 +85,7 @@ impl Agent {
         AbortOnDropHandle::new(tokio::spawn(dialling))
     }
 
-    /// A channel to `cluster`'s agent, which listens nowhere.
+    /// A channel to `cluster`'s agent, which has no listen address.
     fn channel(&self, cluster: &str) -> Channel {
         self.handler.awaited.channel(&self.dialler, cluster, "", OPERATION).unwrap()
     }
@@ -122,7 +122,7 @@ async fn cut(channel: &Channel) -> TransferError {
         if let Err(error) = read(channel, OPERATION).await {
             return error;
         }
-        assert!(started.elapsed() < DEADLINE, "it is not cut");
+        assert!(started.elapsed() < DEADLINE, "the connection was not closed");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -186,6 +186,6 @@ async fn revocation_at_either_end_closes_the_connection() {
         cut(&channel).await;
         // A redial happens within a second, so there is no need for the reader's full timeout.
         let still = tokio::time::timeout(Duration::from_secs(5), read(&channel, OPERATION)).await;
-        assert!(!matches!(still, Ok(Ok(_))), "{revoking} denied the other, which is back");
+        assert!(!matches!(still, Ok(Ok(_))), "{revoking} revoked its peer, but the peer reconnected");
     }
 }

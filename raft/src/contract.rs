@@ -36,8 +36,9 @@ fn kv(key: &str, value: &str, created: Revision, modified: Revision) -> KeyValue
 async fn pull(watch: &mut Watch, count: usize) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     while events.len() < count {
-        let batch: Vec<Arc<Event>> = tokio::time::timeout(LIMIT, watch.next()).await.expect("events in time").unwrap();
-        assert!(!batch.is_empty(), "a watch never delivers nothing");
+        let batch: Vec<Arc<Event>> =
+            tokio::time::timeout(LIMIT, watch.next()).await.expect("timed out waiting for events").unwrap();
+        assert!(!batch.is_empty(), "a watch never delivers an empty batch");
         events.extend(batch.iter().map(|event| Event::clone(event)));
     }
     events
@@ -290,7 +291,7 @@ async fn stale_reads_catch_up(store: &dyn Store) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(LIMIT, caught_up).await.expect("a stale read catches up");
+    tokio::time::timeout(LIMIT, caught_up).await.expect("a stale read should catch up");
     let request = ListRequest { prefix: "stale/".into(), consistency: Consistency::Stale, ..ListRequest::default() };
     let listing = store.list(request).await.unwrap();
     assert_eq!(listing.items, [kv("stale/a", "1", revision, revision)]);

@@ -78,7 +78,7 @@ async fn a_stopped_leader_loses_no_acknowledged_write() {
     nodes.push(node);
     let expected = all(&survivor, Consistency::Linearizable).await;
     for key in &acknowledged {
-        assert!(expected.binary_search_by(|(known, _)| known.cmp(key)).is_ok(), "{key} was acknowledged and is lost");
+        assert!(expected.binary_search_by(|(known, _)| known.cmp(key)).is_ok(), "{key} was acknowledged but lost");
     }
     for node in &nodes {
         assert_eq!(all(&node.store, Consistency::Linearizable).await, expected, "node {}", node.id);
@@ -101,7 +101,7 @@ async fn a_new_node_gets_a_snapshot_while_writes_go_on() {
     for number in 0..600 {
         commit(&store, put(format!("old/{number:04}"), vec![7; 500])).await.unwrap();
     }
-    within("the log to be cut", || async { store.metrics().purged_index.filter(|purged| *purged > 100) }).await;
+    within("the log to be purged", || async { store.metrics().purged_index.filter(|purged| *purged > 100) }).await;
     let done = Arc::new(AtomicBool::new(false));
     let writer = {
         let (store, done) = (store.clone(), Arc::clone(&done));
@@ -116,13 +116,13 @@ async fn a_new_node_gets_a_snapshot_while_writes_go_on() {
     };
     let node = Node::new(2, dir.path(), small).await;
     let mut watch = node.store.watch("old/", Revision(0)).await.err();
-    // A node that was never in a cluster has nothing to watch or nothing yet: both are fine.
+    // A node that was never in a cluster may refuse the watch or deliver no events yet.
     drop(watch.take());
     assert_eq!(node.store.catalog_generation(), 1);
     store.add_member(2, &node.config.address).await.unwrap();
     done.store(true, Ordering::Relaxed);
     let written = writer.await.unwrap();
-    assert!(written > 0, "writes went on");
+    assert!(written > 0, "writes should continue");
     assert!(node.store.catalog_generation() > 1, "a snapshot was installed");
     assert!(node.store.catalog_path().exists());
     let expected = all(&store, Consistency::Linearizable).await;
@@ -203,14 +203,14 @@ async fn old_history_is_compacted_automatically() {
     }
     for node in &nodes {
         let store = node.store.clone();
-        within("the history to be forgotten", || async {
+        within("the history to be compacted", || async {
             match store.watch("", Revision(100)).await {
                 Err(StoreError::Compacted { oldest }) if oldest >= Revision(150) => Some(()),
                 _ => None,
             }
         })
         .await;
-        assert!(store.watch("", Revision(200)).await.is_ok(), "the newest part is kept");
+        assert!(store.watch("", Revision(200)).await.is_ok(), "the newest history is kept");
     }
     for node in nodes {
         node.stop().await;
@@ -259,10 +259,16 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
         let leader = leader_of(&nodes[0].store).await;
         let old = nodes.iter().find(|node| node.id == leader).unwrap();
         let at = old.store.revision();
-        within("some writes before", || async { (old.store.revision().0 > at.0 + 20).then_some(()) }).await;
-        assert!(old.store.hand_over(Duration::from_secs(10)).await, "another one leads in time");
+        within("some writes before the leadership transfer", || async {
+            (old.store.revision().0 > at.0 + 20).then_some(())
+        })
+        .await;
+        assert!(old.store.hand_over(Duration::from_secs(10)).await, "the leadership transfer timed out");
         let at = old.store.revision();
-        within("some writes after", || async { (old.store.revision().0 > at.0 + 20).then_some(()) }).await;
+        within("some writes after the leadership transfer", || async {
+            (old.store.revision().0 > at.0 + 20).then_some(())
+        })
+        .await;
         assert_ne!(leader_of(&old.store).await, leader);
         // On a follower, the transfer is a no-op.
         assert!(old.store.hand_over(Duration::ZERO).await);
@@ -272,12 +278,12 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
     for writer in writers {
         let (done, unknown) = writer.await.unwrap();
         written += done;
-        assert!(unknown <= 3, "at most the one write that was on its way, each time: {unknown}");
+        assert!(unknown <= 3, "at most one in-flight write per transfer may have an unknown outcome: {unknown}");
     }
     assert!(written > 100, "{written}");
     let alone = tempfile::tempdir().unwrap();
     let one = cluster(1, alone.path(), |_| {}).await;
-    assert!(one[0].store.hand_over(Duration::ZERO).await, "nobody else could lead");
+    assert!(one[0].store.hand_over(Duration::ZERO).await, "there is no other node to transfer leadership to");
     assert_eq!(leader_of(&one[0].store).await, 1);
     commit(&one[0].store, put("a", "1")).await.unwrap();
 }

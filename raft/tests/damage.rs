@@ -48,7 +48,7 @@ impl Random {
     }
 }
 
-/// Damages a file and says how.
+/// Corrupts a file and returns a description of the damage.
 fn damage(file: &Path, random: &mut Random) -> String {
     let mut bytes = std::fs::read(file).unwrap();
     if bytes.is_empty() {
@@ -99,7 +99,7 @@ async fn corruption_is_detected_or_harmless() {
     for number in 0..KEYS {
         commit(&store, put(format!("key/{}", number % 50), vec![b'v'; 300 + number])).await.unwrap();
     }
-    within("the log to be cut", || async { store.metrics().purged_index }).await;
+    within("the log to be purged", || async { store.metrics().purged_index }).await;
     for number in 0..30 {
         commit(&store, put(format!("key/{number}"), format!("after the snapshot {number}"))).await.unwrap();
     }
@@ -141,7 +141,7 @@ async fn corruption_is_detected_or_harmless() {
                 }
                 assert!(
                     name != "lock" && !name.starts_with("catalog"),
-                    "{what} can be made again, and is not: {message}"
+                    "{what} should be rebuilt, but was not: {message}"
                 );
                 println!("{what}: {message}");
                 noticed += 1;
@@ -149,7 +149,7 @@ async fn corruption_is_detected_or_harmless() {
         }
         std::fs::remove_dir_all(copied).unwrap();
     }
-    println!("{noticed} were noticed, {harmless} did no harm");
+    println!("{noticed} were detected, {harmless} were harmless");
     assert!(noticed > 0 && harmless > 0);
 }
 

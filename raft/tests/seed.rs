@@ -35,7 +35,7 @@ async fn a_seeded_node_leads_and_replicates_its_data_to_new_members() {
     for (key, value) in &content {
         seeding.put(key, value).unwrap();
     }
-    assert!(seeding.put("/k/00000", b"again").is_err(), "a key is there once");
+    assert!(seeding.put("/k/00000", b"again").is_err(), "a duplicate key is rejected");
     seeding.finish().unwrap();
 
     let config = Config::new(NODE, "test-cluster", dir.path().join(format!("node-{NODE}")), address);
@@ -61,7 +61,7 @@ async fn a_seeded_node_leads_and_replicates_its_data_to_new_members() {
     node.store.add_member(NODE + 1, &other.config.address).await.unwrap();
     let mut expected = content;
     expected.insert("/k/00007".into(), b"new".to_vec());
-    within("the other node has all", || async {
+    within("the other node to have all keys", || async {
         (all(&other.store, Consistency::Stale).await == expected).then_some(())
     })
     .await;

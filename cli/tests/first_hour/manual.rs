@@ -66,7 +66,7 @@ fn run(mut script: String, variables: &[(&str, &str)]) {
     // Whatever the script left running in the background.
     let _ = killpg(Pid::from_raw(shell.id().try_into().unwrap()), Signal::SIGKILL);
     eprintln!("{}", String::from_utf8_lossy(&fs::read(home.join("transcript")).unwrap()));
-    assert!(status.success(), "the script ended with {status}");
+    assert!(status.success(), "the script exited with {status}");
     foreign.set_nonblocking(true).unwrap();
     assert!(foreign.accept().is_err(), "a command called the cluster of ~/.kube/config");
 }

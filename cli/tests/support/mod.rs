@@ -1,7 +1,7 @@
 //! Hubs as processes of the binary under test, for the tests of whole commands.
 
-#![allow(clippy::unwrap_used, reason = "helpers of tests: a failure is the test's")]
-#![allow(dead_code, reason = "each test binary uses some of them")]
+#![allow(clippy::unwrap_used, reason = "test helpers fail by panicking")]
+#![allow(dead_code, reason = "each test binary uses only some of the helpers")]
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ impl Hub {
 
 impl Drop for Hub {
     fn drop(&mut self) {
-        // It may be gone already: that is what some tests are about.
+        // The process may have exited already, as some tests expect.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -10,7 +10,7 @@ use fluvial_raft::{Consistency, Store as _};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::wait::wait_for_async;
 
-/// No condition is waited for longer: a loaded machine with two cores needs a few seconds at most.
+/// The timeout for any condition. A loaded two-core machine needs a few seconds at most.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
 /// How a hub reaches this etcd.

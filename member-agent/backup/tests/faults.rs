@@ -18,7 +18,7 @@ async fn wrong_password_has_a_specific_error() {
     let error = save(job, &bench.blocks, Arc::default(), CancellationToken::new()).await.unwrap_err();
     assert!(matches!(error, BackupError::WrongPassword { .. }), "{error}");
     assert!(!error.to_string().contains(PASSWORD) && !error.is_transient());
-    assert!(!bench.create().await, "it is there already");
+    assert!(!bench.create().await, "the repository already exists");
 }
 
 #[tokio::test]
@@ -35,11 +35,11 @@ async fn corrupt_pack_is_found_by_read_data_check() {
     bytes[middle] ^= 1;
     fs::write(pack, bytes).unwrap();
     let structure = bench.with_repository(|repository| repository.check(false)).await.unwrap();
-    assert_eq!(structure.problems, [""; 0], "only reading finds it");
+    assert_eq!(structure.problems, [""; 0], "only reading the data detects the corruption");
     let data = bench.with_repository(|repository| repository.check(true)).await.unwrap();
     assert!(!data.problems.is_empty());
     let restored = bench.restore("restored", "latest", &[]).await;
-    assert!(restored.is_err() && !bench.path("restored").exists(), "damage never becomes a file");
+    assert!(restored.is_err() && !bench.path("restored").exists(), "corrupt data must never be restored");
 
     fs::remove_file(pack).unwrap();
     let missing = bench.with_repository(|repository| repository.check(false)).await.unwrap();
@@ -61,7 +61,7 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
         .unwrap();
     let deadline = std::time::Instant::now() + Duration::from_secs(60);
     while locks().is_empty() {
-        assert!(std::time::Instant::now() < deadline, "restic takes no lock");
+        assert!(std::time::Instant::now() < deadline, "restic did not take a lock");
         std::thread::sleep(Duration::from_millis(20));
     }
     let retention = Retention { last: Some(1), ..Retention::default() };
@@ -70,7 +70,7 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
     assert!(matches!(&error, BackupError::Locked { .. }) && error.is_transient(), "{error}");
     assert!(error.to_string().contains(&restic.id().to_string()), "{error}");
     bench.save(&bench.path("source")).await.unwrap();
-    assert_eq!(locks().len(), 1, "who adds shares it, and takes its own lock away");
+    assert_eq!(locks().len(), 1, "a backup takes a shared lock and removes it afterwards");
     // Killed, it leaves its lock behind.
     restic.kill().unwrap();
     restic.wait().unwrap();

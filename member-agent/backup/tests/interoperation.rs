@@ -53,7 +53,7 @@ async fn backup_is_restored_fully_or_partially() {
     assert_eq!((entry.root, entry.dataset.name.as_str()), (saved.root.to_string(), "bert"));
 
     let again = bench.restore("whole", "latest", &[]).await.unwrap();
-    assert_eq!(again.copy, restored.copy, "a finished restore answers again");
+    assert_eq!(again.copy, restored.copy, "repeating a finished restore returns the same result");
 
     bench.restore("part", &saved.snapshot.id[..8], &["deep/a/b", "Grüße/日本語/ütf"]).await.unwrap();
     let names: Vec<_> = files_below(&bench.path("part"));
@@ -186,7 +186,7 @@ async fn prune_applies_retention_and_frees_space() {
     let forgotten = bench.with_repository(move |repository| repository.prune(&retention)).await.unwrap();
     assert_eq!(forgotten, 2);
     let (snapshots, count) = bench.with_repository(|repository| repository.snapshots()).await.unwrap();
-    assert_eq!((snapshots.len(), count), (3, 3), "two of ours, and the one that is not ours");
+    assert_eq!((snapshots.len(), count), (3, 3), "two snapshots by Fluvial and one by restic");
     assert!(full - bench.repository_bytes() > 7 << 20, "{full} bytes became {}", bench.repository_bytes());
     bench.restic(&["check", "--read-data"]).unwrap();
     bench.restore("restored", "latest", &[]).await.unwrap();

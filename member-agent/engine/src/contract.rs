@@ -21,7 +21,7 @@ use crate::engine::{CacheRequest, Contents, Engine, EngineError, Loaded, OpenFil
 /// Opens the engine under test on a directory, with a quota. Reopening a directory must keep its state.
 pub type Open = fn(directory: &Path, blocks: &BlockStore, quota_bytes: u64) -> Arc<dyn Engine>;
 
-const WORKS: &str = "the bed's own files can be written";
+const WORKS: &str = "failed to write a fixture file";
 /// More than any case needs.
 const AMPLE: u64 = 1 << 30;
 
@@ -58,7 +58,7 @@ impl Bed {
     /// Writes a source file, with a modification time in whole seconds.
     pub fn write(&self, path: &str, contents: &[u8], mtime_seconds: u64) {
         let file = self.directory.path().join("source").join(path);
-        fs::create_dir_all(file.parent().expect("the path has the source above it")).expect(WORKS);
+        fs::create_dir_all(file.parent().expect("the path has a parent directory")).expect(WORKS);
         fs::write(&file, contents).expect(WORKS);
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(mtime_seconds);
         fs::File::options().write(true).open(&file).expect(WORKS).set_modified(time).expect(WORKS);
@@ -85,9 +85,9 @@ impl Bed {
                 mode: found.mode() & 0o7777,
                 digest: digested.then(|| Digest::of(&contents)),
             };
-            builder.push(&path, Entry::File(file)).expect("the paths are in order");
+            builder.push(&path, Entry::File(file)).expect("the paths are sorted");
         }
-        builder.finish().expect("the blocks can be stored").root
+        builder.finish().expect("failed to store the manifest blocks").root
     }
 
     /// Asks for a version of the dataset of this name.
@@ -106,24 +106,25 @@ impl Bed {
 }
 
 fn relative(path: &str) -> RelativePath {
-    RelativePath::parse(path).expect("the path is a relative one")
+    RelativePath::parse(path).expect("the path is relative")
 }
 
 async fn fill(engine: &Arc<dyn Engine>, request: &CacheRequest) -> Result<Loaded, EngineError> {
-    engine.prepare(request).await.expect("the blocks are at hand");
+    engine.prepare(request).await.expect("the manifest blocks should be available");
     engine.load(request).await
 }
 
 /// The cache status: phase, cached and total bytes and files, and bytes across all media.
 async fn held(engine: &Arc<dyn Engine>, name: &str) -> Option<(CachePhase, [u64; 5])> {
-    let report: CacheReport = engine.status(&format!("uid-{name}")).await.expect("the engine can look")?;
+    let report: CacheReport =
+        engine.status(&format!("uid-{name}")).await.expect("the engine should report its state")?;
     let media = report.nodes.iter().flat_map(|node| &node.media).map(|medium| medium.cached_bytes).sum();
     let numbers = [report.cached_bytes, report.total_bytes, report.cached_files, report.total_files, media];
     Some((report.phase, numbers))
 }
 
 async fn used(engine: &Arc<dyn Engine>) -> u64 {
-    let nodes = engine.usage().await.expect("the engine can look");
+    let nodes = engine.usage().await.expect("the engine should report its state");
     nodes.iter().flat_map(|node| &node.media).map(|medium| medium.cached_bytes).sum()
 }
 
@@ -172,15 +173,15 @@ async fn a_dataset_is_cached_and_reported_exactly(open: Open) {
         let engine = bed.engine(AMPLE);
         let request = bed.request("set", bed.version(&["a", "dir/b", "empty"], digested));
         assert_eq!(held(&engine, "set").await, None);
-        engine.prepare(&request).await.expect("the blocks are at hand");
+        engine.prepare(&request).await.expect("the manifest blocks should be available");
         let total = 5 + (9 << 20);
         assert_eq!(held(&engine, "set").await, Some((CachePhase::Filling, [0, total, 0, 3, 0])));
         complete(engine.load(&request).await, "first load");
         assert_eq!(held(&engine, "set").await, ready(total, 3));
         assert_eq!(used(&engine).await, total);
-        engine.evict("uid-set").await.expect("it can be evicted");
+        engine.evict("uid-set").await.expect("eviction should succeed");
         assert_eq!((held(&engine, "set").await, used(&engine).await), (None, 0));
-        engine.evict("uid-set").await.expect("evicting again is no error");
+        engine.evict("uid-set").await.expect("a repeated eviction should succeed");
     }
 }
 
@@ -239,7 +240,7 @@ async fn a_dataset_that_does_not_fit_is_partial(open: Open) {
     let request = bed.request("set", bed.version(&["a", "b", "c"], false));
     let loaded = fill(&engine, &request).await;
     assert!(matches!(loaded, Ok(Loaded::Partial(_))), "{loaded:?}");
-    let (phase, [cached, total, files, all, media]) = held(&engine, "set").await.expect("it was prepared");
+    let (phase, [cached, total, files, all, media]) = held(&engine, "set").await.expect("the cache was prepared");
     assert_eq!((phase, total, all), (CachePhase::Partial, 160, 3));
     assert!(cached <= 100 && cached == media && files < all, "{cached} bytes, {media} on media, {files} files");
     assert_eq!(used(&engine).await, cached);
@@ -257,16 +258,16 @@ async fn shared_contents_are_stored_once_until_unreferenced(open: Open) {
     let engine = bed.engine(AMPLE);
     let one = bed.request("one", bed.version(&["a"], true));
     let two = bed.request("two", bed.version(&["a", "b"], true));
-    engine.prepare(&one).await.expect("the blocks are at hand");
-    engine.prepare(&two).await.expect("the blocks are at hand");
+    engine.prepare(&one).await.expect("the manifest blocks should be available");
+    engine.prepare(&two).await.expect("the manifest blocks should be available");
     let (first, second) = tokio::join!(engine.load(&one), engine.load(&two));
     complete(first, "one");
     complete(second, "two");
     assert_eq!((held(&engine, "one").await, held(&engine, "two").await), (ready(6, 1), ready(9, 2)));
     assert_eq!(used(&engine).await, 9);
-    engine.evict("uid-one").await.expect("it can be evicted");
+    engine.evict("uid-one").await.expect("eviction should succeed");
     assert_eq!((held(&engine, "two").await, used(&engine).await), (ready(9, 2), 9));
-    engine.evict("uid-two").await.expect("it can be evicted");
+    engine.evict("uid-two").await.expect("eviction should succeed");
     assert_eq!(used(&engine).await, 0);
 }
 
@@ -279,7 +280,7 @@ async fn a_digest_mismatch_is_refused(open: Open) {
     let engine = bed.engine(AMPLE);
     let loaded = fill(&engine, &request).await;
     assert!(matches!(&loaded, Err(EngineError::DigestMismatch { path, .. }) if path == "bad"), "{loaded:?}");
-    assert_eq!(held(&engine, "set").await, Some((CachePhase::Filling, [3, 8, 1, 2, 3])), "the good file is held");
+    assert_eq!(held(&engine, "set").await, Some((CachePhase::Filling, [3, 8, 1, 2, 3])), "the good file is cached");
     bed.write("bad", b"12345", 1);
     complete(engine.load(&request).await, "the right contents");
 }
@@ -303,14 +304,14 @@ async fn open_complete_never_fetches(open: Open) {
     let path = relative("a");
     let complete = || engine.open_complete("uid-set", request.root, &path);
     assert!(matches!(complete().await, Err(EngineError::NotPrepared { .. })));
-    engine.prepare(&request).await.expect("the blocks are at hand");
-    assert!(complete().await.expect("it can be looked for").is_none());
-    let file = engine.open("uid-set", request.root, &path).await.expect("it can be opened");
-    assert!(complete().await.expect("it can be looked for").is_none(), "it is on its way");
-    read(&file, 0, 5).await.expect("it can be read");
-    let file = complete().await.expect("it can be looked for").expect("it is complete");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
+    assert!(complete().await.expect("the lookup should succeed").is_none());
+    let file = engine.open("uid-set", request.root, &path).await.expect("the file should open");
+    assert!(complete().await.expect("the lookup should succeed").is_none(), "the file is still being fetched");
+    read(&file, 0, 5).await.expect("the read should succeed");
+    let file = complete().await.expect("the lookup should succeed").expect("the file is complete");
     assert!(matches!(file.contents, Contents::Complete(_)));
-    assert_eq!(read(&file, 0, 5).await.expect("it can be read"), b"12345");
+    assert_eq!(read(&file, 0, 5).await.expect("the read should succeed"), b"12345");
 }
 
 async fn the_location_table_lists_exactly_the_cached_files(open: Open) {
@@ -322,19 +323,19 @@ async fn the_location_table_lists_exactly_the_cached_files(open: Open) {
     let engine = bed.engine(AMPLE);
     let request = on_demand(bed.request("set", bed.version(&["a/b", "a.txt", "uncached"], false)));
     assert!(matches!(engine.locations("uid-set", request.root).await, Err(EngineError::NotPrepared { .. })));
-    engine.prepare(&request).await.expect("the blocks are at hand");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
     for name in &names[..2] {
-        let file = engine.open("uid-set", request.root, &relative(name)).await.expect("it can be opened");
-        read(&file, 0, name.len()).await.expect("it can be read");
+        let file = engine.open("uid-set", request.root, &relative(name)).await.expect("the file should open");
+        read(&file, 0, name.len()).await.expect("the read should succeed");
     }
-    let table = engine.locations("uid-set", request.root).await.expect("the version is prepared");
-    let table = std::io::read_to_string(table).expect("the table is readable");
+    let table = engine.locations("uid-set", request.root).await.expect("the version was prepared");
+    let table = std::io::read_to_string(table).expect("the table should be readable");
     let contents = |record: &str| {
         let (path_and_size, location) = record.rsplit_once('\0')?;
         Some(format!("{path_and_size}\0{}", fs::read_to_string(location).ok()?).replace('\0', " "))
     };
     let listed: Option<Vec<_>> = table.split("\0\0").skip(1).map(contents).collect();
-    assert_eq!(listed.expect("each location exists"), ["a.txt 5 a.txt", "a/b 3 a/b"]);
+    assert_eq!(listed.expect("each location should exist"), ["a.txt 5 a.txt", "a/b 3 a/b"]);
     let other = bed.version(&["a.txt"], false);
     assert!(matches!(engine.locations("uid-set", other).await, Err(EngineError::Superseded { .. })));
 }
@@ -356,7 +357,7 @@ async fn read(file: &OpenFile, offset: u64, length: usize) -> Result<Vec<u8>, En
     let length = length.min(usize::try_from(file.size.saturating_sub(offset)).unwrap_or(usize::MAX));
     let from = |held: &fs::File| {
         let mut buffer = vec![0; length];
-        held.read_exact_at(&mut buffer, offset).expect("a file of the cache can be read");
+        held.read_exact_at(&mut buffer, offset).expect("a cached file should be readable");
         buffer
     };
     match &file.contents {
@@ -384,22 +385,22 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
         bed.write("other", b"123", 1);
         let engine = bed.engine(AMPLE);
         let request = on_demand(bed.request("set", bed.version(&["dir/large", "empty", "other"], digested)));
-        complete(fill(&engine, &request).await, "nothing is wanted beforehand");
+        complete(fill(&engine, &request).await, "an on-demand cache loads nothing up front");
         let total = contents.len() as u64 + 3;
         assert_eq!(held(&engine, "set").await, Some((CachePhase::OnDemand, [0, total, 0, 3, 0])));
 
-        let file = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("it is in the version");
+        let file = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("the file should exist");
         assert_eq!(file.size, contents.len() as u64);
         for offset in [5 << 20, 0, (11 << 20) + 70, (11 << 20) + 77] {
             let expected = &contents[offset..contents.len().min(offset + 100_000)];
-            assert!(read(&file, offset as u64, 100_000).await.expect("the source is there") == expected, "{offset}");
+            assert!(read(&file, offset as u64, 100_000).await.expect("the source is readable") == expected, "{offset}");
         }
-        let again = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("it is in the version");
-        assert!(read(&again, 0, contents.len()).await.expect("the source is there") == contents);
-        let empty = engine.open("uid-set", request.root, &relative("empty")).await.expect("it is in the version");
-        assert_eq!((empty.size, read(&empty, 0, 9).await.expect("nothing to read")), (0, Vec::new()));
+        let again = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("the file should exist");
+        assert!(read(&again, 0, contents.len()).await.expect("the source is readable") == contents);
+        let empty = engine.open("uid-set", request.root, &relative("empty")).await.expect("the file should exist");
+        assert_eq!((empty.size, read(&empty, 0, 9).await.expect("an empty read should succeed")), (0, Vec::new()));
         drop((file, again, empty));
-        let (phase, [cached, _, files, ..]) = held(&engine, "set").await.expect("it is held");
+        let (phase, [cached, _, files, ..]) = held(&engine, "set").await.expect("the cache should exist");
         assert_eq!((phase, cached, files), (CachePhase::OnDemand, contents.len() as u64, 2));
 
         // The file is still complete after a restart without the source.
@@ -407,9 +408,9 @@ async fn an_opened_file_is_fetched_on_demand(open: Open) {
         engine.stop().await;
         drop(engine);
         let engine = bed.engine(AMPLE);
-        let file = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("it is complete");
+        let file = engine.open("uid-set", request.root, &relative("dir/large")).await.expect("the file is complete");
         assert!(matches!(file.contents, Contents::Complete(_)));
-        assert!(read(&file, 0, contents.len()).await.expect("it is there") == contents);
+        assert!(read(&file, 0, contents.len()).await.expect("it exists") == contents);
     }
 }
 
@@ -419,23 +420,23 @@ async fn concurrent_readers_of_a_partial_file_see_the_right_bytes(open: Open) {
     bed.write("large", &contents, 1);
     let engine = bed.engine(AMPLE);
     let request = on_demand(bed.request("set", bed.version(&["large"], true)));
-    engine.prepare(&request).await.expect("the blocks are at hand");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
     let readers = (0..16_usize).map(|reader| {
         let (engine, contents, root) = (engine.clone(), contents.clone(), request.root);
         tokio::spawn(async move {
-            let file = engine.open("uid-set", root, &relative("large")).await.expect("it is in the version");
+            let file = engine.open("uid-set", root, &relative("large")).await.expect("the file should exist");
             for step in 0..40 {
                 let offset = (reader * 7 + step * 13) % 40 * (512 << 10);
-                let found = read(&file, offset as u64, 600_000).await.expect("the source is there");
+                let found = read(&file, offset as u64, 600_000).await.expect("the source is readable");
                 assert!(found == contents[offset..contents.len().min(offset + 600_000)], "reader {reader} at {offset}");
             }
         })
     });
     for reader in readers.collect::<Vec<_>>() {
-        reader.await.expect("the reader saw what it should");
+        reader.await.expect("a reader panicked");
     }
-    let file = engine.open("uid-set", request.root, &relative("large")).await.expect("it is in the version");
-    assert!(read(&file, 0, contents.len()).await.expect("it is there") == *contents);
+    let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
+    assert!(read(&file, 0, contents.len()).await.expect("it exists") == *contents);
     assert_eq!(used(&engine).await, contents.len() as u64);
 }
 
@@ -448,14 +449,14 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
     bed.write("kept", &[9; 30], 1);
     let engine = bed.engine(100);
     let wanted = bed.request("wanted", bed.version(&["kept"], true));
-    complete(fill(&engine, &wanted).await, "what is wanted");
+    complete(fill(&engine, &wanted).await, "the assigned dataset");
     let request = on_demand(bed.request("set", bed.version(&names, true)));
-    engine.prepare(&request).await.expect("the blocks are at hand");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
     let open_one = |name: &'static str| {
         let (engine, root) = (engine.clone(), request.root);
         async move {
-            let file = engine.open("uid-set", root, &relative(name)).await.expect("it is in the version");
-            assert_eq!(read(&file, 0, 30).await.expect("the source is there"), [name.as_bytes()[0]; 30]);
+            let file = engine.open("uid-set", root, &relative(name)).await.expect("the file should exist");
+            assert_eq!(read(&file, 0, 30).await.expect("the source is readable"), [name.as_bytes()[0]; 30]);
             file
         }
     };
@@ -467,7 +468,7 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
     assert_eq!(held(&engine, "wanted").await, ready(30, 1));
     bed.remove("a");
     assert!(matches!(engine.open("uid-set", request.root, &relative("a")).await, Ok(OpenFile { .. })));
-    assert_eq!(read(&first, 0, 30).await.expect("it is open"), [b'a'; 30]);
+    assert_eq!(read(&first, 0, 30).await.expect("the file is open"), [b'a'; 30]);
     drop(first);
     for name in ["d", "b", "c", "d"] {
         drop(open_one(name).await);
@@ -483,33 +484,33 @@ async fn trim_keeps_open_and_shared_files(open: Open) {
     }
     bed.write("begun", &pattern(3 << 20), 1);
     let engine = bed.engine(AMPLE);
-    engine.trim("uid-set", 0).await.expect("nothing is there");
+    engine.trim("uid-set", 0).await.expect("trimming an absent cache should succeed");
     let request = on_demand(bed.request("set", bed.version(&["a", "b", "open", "both", "begun"], true)));
     let other = on_demand(bed.request("other", bed.version(&["both"], true)));
-    engine.prepare(&request).await.expect("the blocks are at hand");
-    engine.prepare(&other).await.expect("the blocks are at hand");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
+    engine.prepare(&other).await.expect("the manifest blocks should be available");
     let open_one = async |name: &str| {
-        let file = engine.open("uid-set", request.root, &relative(name)).await.expect("it is in the version");
-        assert_eq!(read(&file, 0, 30).await.expect("the source is there").len(), 30);
+        let file = engine.open("uid-set", request.root, &relative(name)).await.expect("the file should exist");
+        assert_eq!(read(&file, 0, 30).await.expect("the source is readable").len(), 30);
         file
     };
     for name in ["a", "b", "both", "begun"] {
         drop(open_one(name).await);
     }
-    engine.trim("uid-set", 60).await.expect("files can be removed");
+    engine.trim("uid-set", 60).await.expect("trimming should succeed");
     assert_eq!(
         held(&engine, "set").await.map(|(_, held)| (held[0], held[2])),
         Some((60, 2)),
-        "what was opened last stays"
+        "the most recently opened files are kept"
     );
     let file = open_one("open").await;
-    engine.trim("uid-set", 0).await.expect("files can be removed");
+    engine.trim("uid-set", 0).await.expect("trimming should succeed");
     assert_eq!(held(&engine, "set").await.map(|(_, held)| (held[0], held[2])), Some((60, 2)));
-    assert_eq!(read(&file, 0, 30).await.expect("it is open"), [3; 30]);
+    assert_eq!(read(&file, 0, 30).await.expect("the file is open"), [3; 30]);
     drop(file);
-    engine.trim("uid-set", 0).await.expect("files can be removed");
+    engine.trim("uid-set", 0).await.expect("trimming should succeed");
     assert_eq!(held(&engine, "set").await.map(|(_, held)| held[0]), Some(30));
-    assert_eq!(read(&open_one("a").await, 0, 30).await.expect("it comes again"), [1; 30]);
+    assert_eq!(read(&open_one("a").await, 0, 30).await.expect("an evicted file should be fetched again"), [1; 30]);
 }
 
 async fn a_file_that_does_not_fit_is_read_uncached(open: Open) {
@@ -518,11 +519,11 @@ async fn a_file_that_does_not_fit_is_read_uncached(open: Open) {
     bed.write("large", &contents, 1);
     let engine = bed.engine(1 << 20);
     let request = on_demand(bed.request("set", bed.version(&["large"], false)));
-    engine.prepare(&request).await.expect("the blocks are at hand");
-    let file = engine.open("uid-set", request.root, &relative("large")).await.expect("it is in the version");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
+    let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
     assert!(matches!(file.contents, Contents::Uncached(_)));
-    assert!(read(&file, 0, contents.len()).await.expect("the source is there") == contents);
-    assert!(read(&file, (3 << 20) - 5, 100).await.expect("the source is there") == contents[(3 << 20) - 5..]);
+    assert!(read(&file, 0, contents.len()).await.expect("the source is readable") == contents);
+    assert!(read(&file, (3 << 20) - 5, 100).await.expect("the source is readable") == contents[(3 << 20) - 5..]);
     assert_eq!(used(&engine).await, 0);
     bed.write("large", &contents, 2);
     let again = engine.open("uid-set", request.root, &relative("large")).await;
@@ -530,7 +531,7 @@ async fn a_file_that_does_not_fit_is_read_uncached(open: Open) {
         Ok(again) => read(again, 0, 10).await.map(drop),
         Err(_) => Err(EngineError::Stopped { op: "open" }),
     };
-    assert!(read_again.is_err(), "another version is not read for this one");
+    assert!(read_again.is_err(), "another version's contents must not be served for this one");
 }
 
 async fn wrong_contents_are_never_complete(open: Open) {
@@ -539,12 +540,12 @@ async fn wrong_contents_are_never_complete(open: Open) {
     let request = on_demand(bed.request("set", bed.version(&["small"], true)));
     bed.write("small", b"54321", 1);
     let engine = bed.engine(AMPLE);
-    engine.prepare(&request).await.expect("the blocks are at hand");
-    let file = engine.open("uid-set", request.root, &relative("small")).await.expect("it is in the version");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
+    let file = engine.open("uid-set", request.root, &relative("small")).await.expect("the file should exist");
     let found = read(&file, 0, 5).await;
     assert!(
         matches!(found, Err(EngineError::DigestMismatch { .. })),
-        "a file of one part is verified before it is read"
+        "a single-part file is verified before it is read"
     );
     assert_eq!(used(&engine).await, 0);
     bed.write("small", b"12345", 1);
@@ -558,19 +559,19 @@ async fn only_the_prepared_version_is_opened(open: Open) {
     let engine = bed.engine(AMPLE);
     let opened = engine.open("uid-set", first.root, &relative("a")).await.map(drop);
     assert!(matches!(opened, Err(EngineError::NotPrepared { .. })), "{opened:?}");
-    engine.prepare(&first).await.expect("the blocks are at hand");
-    let old = engine.open("uid-set", first.root, &relative("a")).await.expect("it is in the version");
-    assert_eq!(read(&old, 0, 5).await.expect("the source is there"), b"12345");
+    engine.prepare(&first).await.expect("the manifest blocks should be available");
+    let old = engine.open("uid-set", first.root, &relative("a")).await.expect("the file should exist");
+    assert_eq!(read(&old, 0, 5).await.expect("the source is readable"), b"12345");
     let opened = engine.open("uid-set", first.root, &relative("b")).await.map(drop);
     assert!(matches!(opened, Err(EngineError::NotFound { .. })), "{opened:?}");
     bed.write("a", b"other", 2);
     let second = on_demand(bed.request("set", bed.version(&["a"], true)));
-    engine.prepare(&second).await.expect("the blocks are at hand");
+    engine.prepare(&second).await.expect("the manifest blocks should be available");
     let opened = engine.open("uid-set", first.root, &relative("a")).await.map(drop);
     assert!(matches!(opened, Err(EngineError::Superseded { .. })), "{opened:?}");
-    let new = engine.open("uid-set", second.root, &relative("a")).await.expect("it is in the version");
-    assert_eq!(read(&new, 0, 5).await.expect("the source is there"), b"other");
-    assert_eq!(read(&old, 0, 5).await.expect("it is open"), b"12345", "who has it open keeps it");
+    let new = engine.open("uid-set", second.root, &relative("a")).await.expect("the file should exist");
+    assert_eq!(read(&new, 0, 5).await.expect("the source is readable"), b"other");
+    assert_eq!(read(&old, 0, 5).await.expect("the file is open"), b"12345", "open files do not change");
 }
 
 async fn a_partial_download_survives_a_restart(open: Open) {
@@ -581,9 +582,9 @@ async fn a_partial_download_survives_a_restart(open: Open) {
         bed.write("large", &contents, 1);
         let engine = bed.engine(AMPLE);
         let request = on_demand(bed.request("set", bed.version(&["large"], digested)));
-        engine.prepare(&request).await.expect("the blocks are at hand");
-        let file = engine.open("uid-set", request.root, &relative("large")).await.expect("it is in the version");
-        read(&file, 2 * MIB as u64, 3 * MIB).await.expect("the source is there");
+        engine.prepare(&request).await.expect("the manifest blocks should be available");
+        let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
+        read(&file, 2 * MIB as u64, 3 * MIB).await.expect("the source is readable");
         let half = Some((CachePhase::OnDemand, [3 << 20, contents.len() as u64, 0, 1, 3 << 20]));
         assert_eq!((held(&engine, "set").await, used(&engine).await), (half, 3 << 20), "while it is open");
         drop(file);
@@ -599,11 +600,11 @@ async fn a_partial_download_survives_a_restart(open: Open) {
             other[2 * MIB..5 * MIB].fill(0);
             bed.write("large", &other, 1);
         }
-        engine.prepare(&request).await.expect("the blocks are at hand");
-        let file = engine.open("uid-set", request.root, &relative("large")).await.expect("it is in the version");
-        assert!(read(&file, 2 * MIB as u64, 3 * MIB).await.expect("it is there") == contents[2 * MIB..5 * MIB]);
-        assert!(read(&file, 0, contents.len()).await.expect("the rest is at the source") == contents);
-        assert_eq!(held(&engine, "set").await.expect("it is held").1[2], 1, "it is complete");
+        engine.prepare(&request).await.expect("the manifest blocks should be available");
+        let file = engine.open("uid-set", request.root, &relative("large")).await.expect("the file should exist");
+        assert!(read(&file, 2 * MIB as u64, 3 * MIB).await.expect("it exists") == contents[2 * MIB..5 * MIB]);
+        assert!(read(&file, 0, contents.len()).await.expect("the source has the rest") == contents);
+        assert_eq!(held(&engine, "set").await.expect("the cache should exist").1[2], 1, "the file is complete");
     }
 }
 
@@ -612,18 +613,18 @@ async fn a_new_version_discards_partial_downloads_of_changed_files(open: Open) {
     bed.write("large", &pattern(5 << 20), 1);
     let engine = bed.engine(AMPLE);
     let first = on_demand(bed.request("set", bed.version(&["large"], false)));
-    engine.prepare(&first).await.expect("the blocks are at hand");
-    let file = engine.open("uid-set", first.root, &relative("large")).await.expect("it is in the version");
-    read(&file, 0, 1 << 20).await.expect("the source is there");
+    engine.prepare(&first).await.expect("the manifest blocks should be available");
+    let file = engine.open("uid-set", first.root, &relative("large")).await.expect("the file should exist");
+    read(&file, 0, 1 << 20).await.expect("the source is readable");
     drop(file);
     assert_eq!(used(&engine).await, 1 << 20);
     let changed = vec![7; 5 << 20];
     bed.write("large", &changed, 2);
     let second = on_demand(bed.request("set", bed.version(&["large"], false)));
-    engine.prepare(&second).await.expect("the blocks are at hand");
+    engine.prepare(&second).await.expect("the manifest blocks should be available");
     assert_eq!(used(&engine).await, 0);
-    let file = engine.open("uid-set", second.root, &relative("large")).await.expect("it is in the version");
-    assert!(read(&file, 0, changed.len()).await.expect("the source is there") == changed);
+    let file = engine.open("uid-set", second.root, &relative("large")).await.expect("the file should exist");
+    assert!(read(&file, 0, changed.len()).await.expect("the source is readable") == changed);
 }
 
 async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
@@ -645,21 +646,21 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     let progress = watch::Sender::default();
     let early = engine.prefetch(&warm(request.root, &[]), &progress).await;
     assert!(matches!(early, Err(EngineError::NotPrepared { .. })), "{early:?}");
-    engine.prepare(&request).await.expect("the blocks are at hand");
-    let some = engine.prefetch(&warm(request.root, &["dir", "one"]), &progress).await.expect("the source is there");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
+    let some = engine.prefetch(&warm(request.root, &["dir", "one"]), &progress).await.expect("the source is readable");
     let bytes = (2 << 20) + 40;
     assert_eq!((some.files_done, some.files_total, some.bytes_done, some.bytes_total), (3, 3, bytes, bytes));
     assert_eq!((some.without_space, progress.borrow().bytes_done), (None, bytes));
-    assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3), "and no others");
-    // All of it is there: no source is needed any more.
+    assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3), "no other files should be cached");
+    // The file is fully cached, so the source is no longer needed.
     bed.remove("dir/b");
-    engine.prefetch(&warm(request.root, &["dir"]), &progress).await.expect("it is there");
-    let faulty = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the rest is at the source");
+    engine.prefetch(&warm(request.root, &["dir"]), &progress).await.expect("it exists");
+    let faulty = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source has the rest");
     assert_eq!(faulty.files_done, 4);
     bed.write("one", b"new", 2);
     bed.write("dir/b", &pattern(2 << 20), 1);
     let newer = on_demand(bed.request("set", bed.version(&names, false)));
-    engine.prepare(&newer).await.expect("the blocks are at hand");
+    engine.prepare(&newer).await.expect("the manifest blocks should be available");
     let late = engine.prefetch(&warm(request.root, &[]), &progress).await;
     assert!(matches!(late, Err(EngineError::Superseded { .. })), "{late:?}");
 
@@ -670,15 +671,15 @@ async fn a_load_fetches_its_files_and_protects_them_while_it_runs(open: Open) {
     }
     let engine = bed.engine(100);
     let request = on_demand(bed.request("set", bed.version(&["a", "b", "c", "d"], false)));
-    engine.prepare(&request).await.expect("the blocks are at hand");
-    let max = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source is there");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
+    let max = engine.prefetch(&warm(request.root, &[]), &progress).await.expect("the source is readable");
     assert!(max.files_done == 3 && max.without_space.is_some(), "{max:?}");
-    engine.prefetch(&warm(request.root, &["d"]), &progress).await.expect("one of the others makes room");
+    engine.prefetch(&warm(request.root, &["d"]), &progress).await.expect("eviction frees space");
     assert_eq!(held(&engine, "set").await.map(|(_, held)| held[2]), Some(3));
 
-    engine.evict("uid-set").await.expect("files can be removed");
-    engine.prepare(&request).await.expect("the blocks are at hand");
+    engine.evict("uid-set").await.expect("trimming should succeed");
+    engine.prepare(&request).await.expect("the manifest blocks should be available");
     let limited = PrefetchRequest { most_bytes: Some(70), ..warm(request.root, &[]) };
-    let max = engine.prefetch(&limited, &progress).await.expect("the source is there");
+    let max = engine.prefetch(&limited, &progress).await.expect("the source is readable");
     assert!(max.files_done == 2 && max.without_space.is_some(), "{max:?}");
 }

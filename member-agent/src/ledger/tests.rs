@@ -99,7 +99,7 @@ fn late_message_does_not_revive_unassigned_work() {
     let a = scan("a", 3, 1);
     ledger.assign(&a, true).unwrap();
     ledger.unassign(&a.id, 2).unwrap();
-    assert_eq!(all(&ledger), std::slice::from_ref(&a), "an older withdrawal is late as well");
+    assert_eq!(all(&ledger), std::slice::from_ref(&a), "an unassignment with an older generation is ignored too");
     ledger.unassign(&a.id, 5).unwrap();
     assert_eq!(ledger.assign(&scan("a", 4, 1), true).unwrap(), Acceptance::Stale);
     assert_eq!(ledger.assign(&scan("a", 5, 1), true).unwrap(), Acceptance::Contradiction);
@@ -130,7 +130,7 @@ fn completed_full_sync_unassigns_missing_entries() {
     assert_eq!(all(&ledger), [unassigned(&a), b.clone()]);
     ledger.forget(&b.id, 1).unwrap();
     ledger.forget(&a.id, 1).unwrap();
-    assert_eq!(all(&ledger), [b], "only what is withdrawn is forgotten");
+    assert_eq!(all(&ledger), [b], "only unassigned entries are removed");
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn changed_since_reports_updates_and_removals() {
     ledger.report(&a.id, 1, &last_report("x")).unwrap();
     ledger.assign(&b, true).unwrap();
     let second = ledger.changed_since(first.sequence);
-    assert_eq!((ids(&second), second.forgotten), (vec!["a".to_owned()], false), "b is as it was");
+    assert_eq!((ids(&second), second.forgotten), (vec!["a".to_owned()], false), "b is unchanged");
     assert_eq!(second.entries[0].last_report.as_ref().unwrap().report, last_report("x"));
     ledger.unassign(&a.id, 1).unwrap();
     ledger.forget(&a.id, 1).unwrap();
@@ -215,7 +215,7 @@ fn report_stays_unsent_until_its_sequence_is_stored() {
     assert_eq!(second[0].report, serde_json::to_vec(&last_report("second")).unwrap());
     ledger.stored(&a.id, 1, second[0].sequence).unwrap();
     ledger.report(&a.id, 1, &last_report("second")).unwrap();
-    assert_eq!(ledger.unsent(10, &nobody()), [], "what was said and stored is not said again");
+    assert_eq!(ledger.unsent(10, &nobody()), [], "a report that the hub has stored is not resent");
     ledger.resend_reports().unwrap();
     assert_eq!(ledger.unsent(10, &nobody()), second);
 }
@@ -263,5 +263,5 @@ fn newest_epoch_is_persisted_and_never_decreases() {
     }
     let ledger = Ledger::open(dir.path()).unwrap();
     assert_eq!(ledger.newest_epoch(), 3);
-    assert_eq!(ledger.position(), Position::default(), "meeting hubs is not knowing their wishes");
+    assert_eq!(ledger.position(), Position::default(), "seeing a hub's epoch does not advance the sync position");
 }

@@ -189,7 +189,7 @@ impl Hub {
         };
         match tokio::time::timeout(DEADLINE, wait).await {
             Ok(found) => found,
-            Err(_) => panic!("waited in vain for {what}; reports: {:#?}", self.memory().reports),
+            Err(_) => panic!("timed out waiting for {what}; reports: {:#?}", self.memory().reports),
         }
     }
 
@@ -423,19 +423,19 @@ impl AgentService for Service {
     }
 
     async fn offer(&self, _: Request<Offering>) -> Result<Response<Taken>, Status> {
-        Err(Status::unimplemented("no test offers datasets to this hub"))
+        Err(Status::unimplemented("no test registers datasets with this hub"))
     }
 
     async fn offer_operation(&self, _: Request<OperationOffering>) -> Result<Response<OperationStanding>, Status> {
-        Err(Status::unimplemented("no test offers operations to this hub"))
+        Err(Status::unimplemented("no test registers operations with this hub"))
     }
 
     async fn keep_offers(&self, _: Request<Offered>) -> Result<Response<KeptOffers>, Status> {
-        Err(Status::unimplemented("no test offers datasets to this hub"))
+        Err(Status::unimplemented("no test registers datasets with this hub"))
     }
 
     async fn admit_node(&self, _: Request<AdmitNodeRequest>) -> Result<Response<JoinResponse>, Status> {
-        Err(Status::unimplemented("no test has this hub let nodes in"))
+        Err(Status::unimplemented("no test admits nodes through this hub"))
     }
 
     async fn get_block(&self, request: Request<BlockRequest>) -> Result<Response<Block>, Status> {

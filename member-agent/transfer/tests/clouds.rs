@@ -171,7 +171,7 @@ async fn every_request_type_is_retried() {
         remove_tree(&there).await.unwrap();
         let asked = proxy.asked.lock().unwrap();
         for kind in ["?uploads", "partNumber=", "uploadId=", "DELETE "] {
-            assert!(asked.iter().any(|line| line.contains(kind)), "{kind} was never asked: {asked:?}");
+            assert!(asked.iter().any(|line| line.contains(kind)), "{kind} was never requested: {asked:?}");
         }
     }
 }

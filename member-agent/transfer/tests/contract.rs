@@ -107,7 +107,7 @@ async fn holds_behind(
         .collect();
     assert_eq!(found, entries);
     for (path, tag) in &tags {
-        assert_eq!(&all[path].tag, tag, "the tag of a write is that of the listing: {path:?}");
+        assert_eq!(&all[path].tag, tag, "a write should return the same version token as the listing: {path:?}");
     }
     let only_tags = listed(&*backend, Detail::Tags).await;
     assert!(all.iter().all(|(path, found)| only_tags[path].tag == found.tag));

@@ -164,7 +164,7 @@ async fn the_next_copy_of_a_series_reads_only_what_changed() {
         write(&source, "added", b"4444", 0o644, 1);
         assert_eq!(run("2").await, (6, LARGE));
 
-        // What was damaged in the previous copy, or is gone, comes from the source.
+        // Files that are corrupt or missing in the previous copy come from the source.
         let file = fluvial_model::manifest::File { size: 4, mtime_ns: 1, mode: 0o644, digest: None };
         target("2").open().unwrap().put(&RelativePath::parse("added").unwrap(), &file, "oops".into()).await.unwrap();
         assert_eq!(run("3").await, (4, LARGE + 2));

@@ -1,4 +1,4 @@
-//! Servers as users meet them: lost answers, timeouts, narrow policies, other dialects, and entries that come and go.
+//! Real-world server quirks: lost responses, timeouts, narrow policies, other dialects, and entries that vanish.
 
 use std::collections::HashSet;
 use std::fs;

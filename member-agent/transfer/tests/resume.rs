@@ -122,7 +122,7 @@ async fn copy_resumes_after_five_process_kills() {
             tokio::time::sleep(Duration::from_millis(moment)).await;
             child.kill().unwrap();
             child.wait().unwrap();
-            // Never half visible.
+            // A partial tree is never visible.
             if name == "local" && bench.path("target").exists() {
                 assert_same(&bench.path("source"), &bench.path("target"));
             }
@@ -156,7 +156,7 @@ async fn a_cancelled_copy_stops_soon_and_is_discarded_without_a_trace() {
         discard("1", &target, &journal).await.unwrap();
         assert!(!bench.path("target").exists() && !bench.path("target.partial").exists());
         assert_eq!(fs::read_dir(minio.data.path().join(BUCKET)).unwrap().count(), 0);
-        // Another job may go there now.
+        // Another job may now use the target.
         copy(job("2", source, target), bench.context()).await.unwrap();
         if to_s3 {
             fluvial_transfer::remove_tree(&minio.location("x")).await.unwrap();

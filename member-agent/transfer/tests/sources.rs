@@ -61,7 +61,7 @@ async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Relativ
     let all = listed(&*backend).await;
     let expected: Vec<_> = files.iter().map(|(path, data)| (path.clone(), data.len() as u64)).collect();
     assert_eq!(files_of(&all), expected);
-    assert_eq!(listed(&*backend).await, all, "listed again, it is the same");
+    assert_eq!(listed(&*backend).await, all, "a second listing should be identical");
     for (path, data) in files {
         let found = &all[path];
         assert_eq!(&backend.stat(path).await.unwrap(), found);
@@ -126,7 +126,7 @@ async fn a_directory_of_hdfs_is_read_and_copied() {
     reads(&location, &hdfs.location("data/none"), &files, true).await;
     arrives(location.clone(), &files).await;
     let file = hdfs.location("data/set/plain.txt").open().unwrap().probe(Access::Read).await;
-    assert!(matches!(file, Err(TransferError::NotFound { .. })), "a file is no directory: {file:?}");
+    assert!(matches!(file, Err(TransferError::NotFound { .. })), "a file is not a directory: {file:?}");
 
     // The first name node is on standby.
     let refusal = r#"{"RemoteException":{"exception":"StandbyException","javaClassName":"","message":""}}"#;

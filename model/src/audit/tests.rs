@@ -150,7 +150,7 @@ fn flood_of_denials_is_aggregated_without_losing_counts() {
     for number in 0..1000 {
         waiting.put(stranger(format!("10.0.0.1:{number}"), format!("d{number}")));
     }
-    assert_eq!(waiting.len(), (0, 1), "one address is one caller");
+    assert_eq!(waiting.len(), (0, 1), "one address counts as one caller");
     for number in 0..10_000 {
         waiting.put(stranger(format!("10.1.{}.{}:1", number / 256, number % 256), "d".into()));
         waiting.put(Entry { user: format!("user/u{}", number % 500), code: 403, ..entry(number) });

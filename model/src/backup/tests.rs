@@ -136,7 +136,7 @@ fn source_agent_backs_up_to_a_shared_object_store() {
     let entry: serde_json::Value = serde_json::from_str(&work.catalog).unwrap();
     assert_eq!(entry["metadata"]["labels"]["kind"], "text");
     let again: Dataset = serde_json::from_str(&work.catalog).unwrap();
-    assert_eq!(again.spec, world.dataset.spec, "the entry can be applied");
+    assert_eq!(again.spec, world.dataset.spec, "the catalog entry round-trips");
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     assert_eq!(
         crate::dataset_controller::rescan::request(&made, NOW),
         None,
-        "its mounts are not listed over what was restored"
+        "a rescan must not overwrite the restored version"
     );
 
     // Snapshots written by other programs have files but no dataset metadata.
@@ -323,7 +323,7 @@ fn partial_restore_never_replaces_a_version() {
     part.spec.paths = vec!["a".into()];
     let refused = world.restore(&part, Some(&world.dataset), None, None);
     assert_eq!(refused.status.operation.reason, "PartOfVersion");
-    assert!(world.restore(&part, None, None, None).assignment.is_some(), "a new dataset may be a part");
+    assert!(world.restore(&part, None, None, None).assignment.is_some(), "a partial restore may create a new dataset");
     part.spec.storage = String::new();
     part.spec.directory = Some(MemberDirectory { cluster: "a".into(), path: "/out".into() });
     let (cluster, work) = world.restore(&part, Some(&world.dataset), None, None).assignment.unwrap();
@@ -379,7 +379,7 @@ fn stale_report_is_ignored_and_failure_sets_the_condition() {
     let problem = Problem { reason: "WrongPassword".into(), message: "wrong".into(), retrying: false };
     let failed = RepositoryReport { request: work.request.clone(), problem: Some(problem), ..Default::default() };
     let next = world.upkeep(Some(("b", &work)), Some(&failed));
-    assert_eq!(next.assignment, None, "until somebody asks again");
+    assert_eq!(next.assignment, None, "no retry without a new request");
     assert_eq!(next.status.conditions[0].reason, "WrongPassword");
     world.repository.spec.cluster = "gone".into();
     assert_eq!(world.upkeep(None, None).status.conditions[0].reason, "NoCluster");

@@ -157,7 +157,7 @@ fn next_scan_time_is_known_in_advance() {
         notice(dataset);
         dataset.status.as_mut().unwrap().listing_changes = Some(0);
     };
-    assert_eq!(due(&under_way), Some(-1), "it was begun and is asked for until it ends");
+    assert_eq!(due(&under_way), Some(-1), "a scan in flight stays requested until it finishes");
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn only_the_owning_cluster_scans_files_in_a_storage() {
             top_mode: None,
         }),
     );
-    assert_eq!(work_by_cluster(&world.plan()), [scan], "nobody else is asked");
+    assert_eq!(work_by_cluster(&world.plan()), [scan], "no other cluster is assigned the scan");
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn scan_finds(world: &mut World, root: &str, files: u64) -> Plan {
         _ => None,
     });
     let version = Version { root: root.into(), totals: Totals { files, directories: 1, bytes: 1 }, digested: false };
-    let request = asked.expect("a scan is asked for");
+    let request = asked.expect("a scan should be requested");
     world.add_report(
         "a",
         "scan",
@@ -306,7 +306,11 @@ fn rescan_request_triggers_one_scan() {
     world.scanned();
     assert!(world.plan().assignments.is_empty());
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "now".into());
-    assert_eq!(work_by_cluster(&world.plan()), [("a", "scan/default/d/u".to_owned())], "the old report is no answer");
+    assert_eq!(
+        work_by_cluster(&world.plan()),
+        [("a", "scan/default/d/u".to_owned())],
+        "the old report does not satisfy the new request"
+    );
     assert_eq!(world.plan().status.phase, DatasetPhase::Bound);
     let next = list_again(&mut world, "other");
     assert_eq!((next.status.root.as_deref(), next.status.files), (Some("other"), 9));
@@ -323,7 +327,7 @@ fn sources_are_rescanned_periodically() {
     assert!(world.plan().assignments.is_empty());
     world.now = Timestamp::from_second(600).unwrap();
     list_again(&mut world, "r");
-    assert!(world.plan().assignments.is_empty(), "the time counts from the last listing");
+    assert!(world.plan().assignments.is_empty(), "the interval starts at the last scan");
     world.now = Timestamp::from_second(1200).unwrap();
     assert_eq!(world.plan().assignments.len(), 1);
 }
@@ -338,7 +342,7 @@ fn repeated_change_notifications_trigger_one_scan() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     assert_eq!([record_change(&mut world), record_change(&mut world), record_change(&mut world)], [true, false, false]);
-    assert!(world.plan().assignments.is_empty(), "not so soon after the last listing");
+    assert!(world.plan().assignments.is_empty(), "too soon after the last scan");
     world.now = Timestamp::from_second(5).unwrap();
     list_again(&mut world, "other");
     assert!(world.plan().assignments.is_empty());
@@ -354,9 +358,9 @@ fn change_during_a_scan_queues_another_without_interrupting() {
     world.now = Timestamp::from_second(60).unwrap();
     let started = world.plan();
     world.dataset.status = Some(started.status.clone());
-    assert!(record_change(&mut world), "the listing may have passed the place already");
+    assert!(record_change(&mut world), "the running scan may already have passed the changed path");
     assert!(!record_change(&mut world));
-    assert_eq!(world.plan().assignments, started.assignments, "the same scan goes on");
+    assert_eq!(world.plan().assignments, started.assignments, "the same scan continues");
     list_again(&mut world, "other");
     assert!(world.plan().assignments.is_empty());
     world.now = Timestamp::from_second(65).unwrap();
@@ -537,14 +541,18 @@ fn registering_cluster_scans_and_caches_only_with_a_runtime() {
         assert_eq!(work(&world.plan()), scan, "{uri}");
 
         world.scanned_by("b");
-        assert_eq!(work(&world.plan()), [], "{uri}: it is only known");
+        assert_eq!(work(&world.plan()), [], "{uri}: the dataset is only registered");
         world.dataset.spec.runtimes =
             vec![BoundRuntime { replicas: Some(2), quota_bytes: Some(9), ..BoundRuntime::default() }];
         let next = world.plan();
         assert_eq!(work(&next), cache, "{uri}");
         let (_, WorkById(Work::Cache(own))) = next.assignments.first().unwrap() else { panic!("{next:?}") };
         assert_eq!((own.own, own.on_demand, own.replicas, own.quota_bytes), (true, true, Some(2), Some(9)));
-        assert_eq!(own.worker_nodes, Some(WorkerNodes::default()), "as many as that are where no taint keeps it away");
+        assert_eq!(
+            own.worker_nodes,
+            Some(WorkerNodes::default()),
+            "replicas go only to nodes without a blocking taint"
+        );
 
         world.place_in(&["a"]);
         let next = world.plan();
@@ -583,7 +591,7 @@ fn writable_mount_uses_the_sources_and_no_cache() {
     writable(&mut world, "ReadWriteMany");
     let works: Vec<Work> = world.plan().assignments.into_iter().map(|(_, work)| work.0).collect();
     let [Work::Mount(work)] = &works[..] else { panic!("{works:?}") };
-    assert_eq!((work.homes.len(), work.root.as_str()), (1, ""), "a new version is no other work");
+    assert_eq!((work.homes.len(), work.root.as_str()), (1, ""), "a new version does not change the assignment");
     world.mounts[0].spec.read_only = true;
     let kinds: Vec<String> = world.plan().assignments.into_iter().map(|(_, work)| work.0.id()).collect();
     assert_eq!(kinds, ["cache/default/d/u", "mount/default/d/m"]);
@@ -614,7 +622,7 @@ fn local_directory_is_writable_only_on_its_machine() {
     let mut world = World::new("file:///data", &["a", "b"]);
     world.mount("m", "b", "/mnt");
     writable(&mut world, "ReadWriteMany");
-    assert_eq!(mount_messages(&world)[0].0, DatasetMountPhase::Pending, "nobody has listed it");
+    assert_eq!(mount_messages(&world)[0].0, DatasetMountPhase::Pending, "the dataset has not been scanned");
     world.scanned();
     let (phase, message) = mount_messages(&world).remove(0);
     assert_eq!(phase, DatasetMountPhase::Failed);
@@ -641,14 +649,14 @@ fn writes_trigger_one_rescan() {
     world.add_report("a", "mount", Report::Mount(reported("1")));
     assert_eq!(settle(&mut world), 1);
     list_again(&mut world, "other");
-    assert_eq!(settle(&mut world), 0, "it was told once");
+    assert_eq!(settle(&mut world), 0, "a write report triggers only one rescan");
     world.now = Timestamp::from_second(2000).unwrap();
     world.add_report("a", "mount", Report::Mount(reported("2")));
     assert_eq!(settle(&mut world), 1);
     list_again(&mut world, "third");
     world.now = Timestamp::from_second(3000).unwrap();
     world.reports.clear();
-    assert_eq!(settle(&mut world), 1, "the last writes of a mount that is gone");
+    assert_eq!(settle(&mut world), 1, "the last writes of a deleted mount trigger a rescan");
 }
 
 #[test]
@@ -665,7 +673,7 @@ fn node_constraints_apply_only_with_replicas_or_affinity() {
     let nodes = |replicas, affinity, placement| Limits::of(&spec(replicas, affinity, placement)).worker_nodes;
     let tolerations = vec![toleration.clone()];
     let affinity = WorkerNodes { required: Some(required.clone()), tolerations: tolerations.clone(), exclusive: false };
-    assert_eq!(nodes(None, false, "Exclusive"), None, "every node keeps what is read there");
+    assert_eq!(nodes(None, false, "Exclusive"), None, "every node caches what is read on it");
     assert_eq!(nodes(None, true, "Exclusive"), Some(affinity.clone()));
     assert_eq!(nodes(Some(1), true, "Exclusive"), Some(WorkerNodes { exclusive: true, ..affinity.clone() }));
     assert_eq!(nodes(Some(1), false, ""), Some(WorkerNodes { required: None, ..affinity.clone() }));

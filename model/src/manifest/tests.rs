@@ -303,5 +303,5 @@ fn a_directory_without_a_recorded_mode_keeps_its_encoding() {
         assert!(matches!(&node, Node::Page(entries) if entries[0].item.entry() == Entry::Directory { mode }));
         assert_eq!(node.encode(), page(kind));
     }
-    assert!(decode(&page(&[3, 0xed, 3])).is_err(), "755 has one encoding");
+    assert!(decode(&page(&[3, 0xed, 3])).is_err(), "mode 755 has only one valid encoding");
 }

@@ -226,8 +226,12 @@ fn import_writes_to_the_mount_that_contains_the_path() {
     assert_eq!((next.status.operation.phase, next.cut_over), (OperationPhase::Complete, None));
     world.operation.status = Some(next.status);
     let listed = outside::arrived(&world.operation, OperationPhase::Executing, &world.dataset).unwrap();
-    assert!(listed.source_changes > listed.listed_changes, "the sources are listed again");
-    assert_eq!(outside::arrived(&world.operation, OperationPhase::Complete, &world.dataset), None, "it is once");
+    assert!(listed.source_changes > listed.listed_changes, "the sources are rescanned");
+    assert_eq!(
+        outside::arrived(&world.operation, OperationPhase::Complete, &world.dataset),
+        None,
+        "the rescan is triggered only once"
+    );
 }
 
 #[test]
@@ -401,11 +405,11 @@ fn relay_serves_the_sources_until_the_copy_is_done() {
     let (server, serve) = started.serving.unwrap();
     assert_eq!((executor.as_str(), server.as_str(), serve.peer.as_str()), ("b", "a", "b"));
     assert_eq!((&serve.sources, &serve.operation), (&work.sources, &work.operation));
-    assert_eq!(serve.peer_address, "", "the other one listens nowhere");
+    assert_eq!(serve.peer_address, "", "the other agent has no listen address");
     let plan = started.status.plan.clone().unwrap();
     assert_eq!((plan.route.as_str(), plan.through.as_str()), ("relay", "a"));
     let target = Work::Migrate(work.clone());
-    assert_eq!(target.endpoints().count(), 1, "the secrets of the sources stay with who opens them");
+    assert_eq!(target.endpoints().count(), 1, "source credentials go only to the agent that opens the sources");
     world.operation.status = Some(started.status);
 
     // The relay restarts at another address, and the assignment is updated.

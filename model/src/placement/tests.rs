@@ -77,16 +77,16 @@ fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
     #[rustfmt::skip]
     let table = [
         ("all is well",                [(Ready, 900), (Ready, 900), (Ready, 900)],           "ab",  "ab",  None),
-        ("suspicion moves nothing",    [(Ready, 900), (Suspect, 900), (Ready, 900)],         "ab",  "ab",  None),
+        ("Suspect changes nothing",    [(Ready, 900), (Suspect, 900), (Ready, 900)],         "ab",  "ab",  None),
         ("not long enough",            [(Ready, 900), (Unreachable, 59), (Ready, 900)],      "ab",  "ab",  Some(1)),
         ("long enough",                [(Ready, 900), (Unreachable, 60), (Ready, 900)],      "ab",  "abc", None),
         ("and again",                  [(Ready, 900), (Unreachable, 999), (Ready, 900)],     "abc", "abc", None),
         ("it is back",                 [(Ready, 900), (Ready, 1), (Ready, 900)],             "abc", "abc", Some(59)),
         ("it flaps",                   [(Ready, 900), (Unreachable, 3), (Ready, 900)],       "abc", "abc", Some(57)),
         ("it is back for good",        [(Ready, 900), (Ready, 60), (Ready, 900)],            "abc", "ac",  None),
-        ("and is chosen no more",      [(Ready, 900), (Ready, 600), (Ready, 900)],           "ac",  "ac",  None),
+        ("and is no longer chosen",    [(Ready, 900), (Ready, 600), (Ready, 900)],           "ac",  "ac",  None),
         ("now the other one is gone",  [(Ready, 900), (Ready, 600), (Unreachable, 70)],      "ac",  "abc", None),
-        ("nobody is left to take it",  [(Ready, 900), (Unreachable, 70), (Unreachable, 70)], "ab",  "ab",  None),
+        ("no replacement is left",     [(Ready, 900), (Unreachable, 70), (Unreachable, 70)], "ab",  "ab",  None),
         ("all are gone: all are kept", [(Unreachable, 70), (Unreachable, 70), (Ready, 1)],   "ab",  "abc", None),
     ];
     for (what, states, previous, expected, again) in table {

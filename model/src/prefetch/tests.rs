@@ -95,7 +95,7 @@ fn load_runs_in_all_caching_clusters_and_completes_with_the_last() {
         (half.status.operation.phase, half.status.operation.progress.bytes_done),
         (OperationPhase::Executing, 140)
     );
-    assert_eq!(half.assignments.len(), 2, "what is done stays assigned, or its report would go");
+    assert_eq!(half.assignments.len(), 2, "finished work stays assigned, or its report would be deleted");
     world.report("b", report("r1", LoadPhase::Done, 100));
     let done = world.step();
     assert_eq!(
@@ -178,7 +178,7 @@ fn load_metadata_rescans_the_sources_first() {
     };
     annotations(&mut world);
     let waiting = world.step();
-    assert_eq!((waiting.rescan, waiting.assignments.len()), (None, 0), "asked for once");
+    assert_eq!((waiting.rescan, waiting.assignments.len()), (None, 0), "the rescan is requested only once");
     world.dataset.as_mut().unwrap().status.as_mut().unwrap().rescan_handled = asked.clone();
     assert_eq!(world.step().assignments.len(), 2);
 }

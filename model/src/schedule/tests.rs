@@ -124,7 +124,7 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
             all += 1;
         }
         assert_eq!(played.look(now, &[]), None, "{number}: {schedule}");
-        assert_eq!(played.runs.len(), 10, "the last ones are kept");
+        assert_eq!(played.runs.len(), 10, "the most recent runs are kept");
     }
     assert!(all > 30_000, "{all} runs");
 }
@@ -143,7 +143,10 @@ fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     assert_eq!(times, [true, false, false]);
     assert!(played.status.message.contains("waits for the end of nightly-"), "{}", played.status.message);
     played.end_all(minute(4));
-    assert!(played.look(minute(4), &[]).is_some() && played.look(minute(4), &[]).is_none(), "one for all that waited");
+    assert!(
+        played.look(minute(4), &[]).is_some() && played.look(minute(4), &[]).is_none(),
+        "missed runs are coalesced into one"
+    );
     let (played, times) = started(ConcurrencyPolicy::Allow);
     assert_eq!((times, played.status.runs.unwrap().active.len()), ([true; 3], 2), "the third is new");
     let (played, times) = started(ConcurrencyPolicy::Replace);
@@ -168,7 +171,7 @@ fn missed_runs_are_caught_up_at_most_once() {
     played.repetition.trigger.suspend = true;
     assert!(played.look(hour(10), &[]).is_none() && played.look(hour(12), &[]).is_none());
     played.repetition.trigger = Trigger::default();
-    assert!(played.look(hour(13), &[]).is_none(), "what was due while it was suspended is over");
+    assert!(played.look(hour(13), &[]).is_none(), "runs that were due during the suspension are skipped");
     assert!(played.look(hour(14), &[]).is_some());
 }
 
@@ -180,11 +183,14 @@ fn each_change_triggers_one_run_and_initial_state_none() {
     assert!(played.look(at(1_000_000_000), &["first", ""]).is_none());
     assert!(played.look(at(1_000_000_001), &["first", ""]).is_none());
     assert!(played.look(at(1_000_000_002), &["second", ""]).is_some());
-    assert!(played.look(at(1_000_000_003), &["third", "ended"]).is_none(), "the first run goes on");
+    assert!(played.look(at(1_000_000_003), &["third", "ended"]).is_none(), "the first run is still active");
     played.end_all(at(1_000_000_004));
     assert!(played.look(at(1_000_000_004), &["third", "ended"]).is_some());
     played.end_all(at(1_000_000_005));
-    assert!(played.look(at(1_000_000_005), &["third", ""]).is_none(), "nothing is known of the other one any more");
+    assert!(
+        played.look(at(1_000_000_005), &["third", ""]).is_none(),
+        "an event source that disappears triggers no run"
+    );
     assert!(played.look(at(1_000_000_006), &["third", "ended"]).is_none());
 }
 

@@ -34,7 +34,7 @@ impl Fixture {
             }
             if let Some(begin) = next.begin {
                 let known = self.operations.insert((begin.kind, begin.name.clone()), json!({ "phase": "Executing" }));
-                assert_eq!(known, None, "{} is made twice", begin.name);
+                assert_eq!(known, None, "{} was created twice", begin.name);
                 self.begun.push(begin);
             } else if same {
                 return self.flow.status.as_ref().unwrap().steps.iter().map(|step| step.phase).collect();

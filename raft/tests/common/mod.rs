@@ -100,7 +100,7 @@ pub async fn within<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl 
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("waited in vain for {what}"))
+    tokio::time::timeout(LIMIT, wait).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
 /// A running cluster of `count` nodes.
@@ -121,7 +121,7 @@ pub async fn cluster(count: u64, dir: &std::path::Path, adjust: impl Fn(&mut Con
 pub async fn leader_of(store: &RaftStore) -> u64 {
     let mut leadership = store.leadership();
     let known = leadership.wait_for(|leadership| leadership.leader.is_some());
-    tokio::time::timeout(LIMIT, known).await.expect("a leader in time").unwrap().leader.unwrap()
+    tokio::time::timeout(LIMIT, known).await.expect("timed out waiting for a leader").unwrap().leader.unwrap()
 }
 
 pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Txn {

@@ -25,7 +25,7 @@ async fn an_object_with_finalizers_waits_for_them() {
     let marked = hub.delete(&path).await.ok(200);
     assert!(marked["metadata"]["deletionTimestamp"].is_string());
     assert_eq!(marked["metadata"]["generation"], 2);
-    assert_eq!(hub.delete(&path).await.ok(200), marked, "asking twice changes nothing");
+    assert_eq!(hub.delete(&path).await.ok(200), marked, "a repeated delete changes nothing");
     let added = hub.merge(&path, &json!({ "metadata": { "finalizers": ["a.io/x", "b.io/y", "c.io/z"] } })).await;
     assert_eq!((added.code, &added.body["details"]["causes"][0]["field"]), (422, &json!("metadata.finalizers")));
     let kept =

@@ -118,7 +118,7 @@ impl Hub {
                 changed.changed().await.unwrap();
             }
         };
-        tokio::time::timeout(TIMEOUT, met).await.expect("the rights did not come into force");
+        tokio::time::timeout(TIMEOUT, met).await.expect("the permissions did not take effect");
     }
 
     /// Sends a request as it is.

@@ -78,7 +78,7 @@ async fn a_stale_update_is_a_conflict_and_an_unconditional_one_is_not() {
     let mut new = old.clone();
     new["metadata"]["labels"] = json!({ "n": "1" });
     let updated = hub.put(&path, &new).await.ok(200);
-    assert_eq!(updated["metadata"]["generation"], 1, "labels are no spec");
+    assert_eq!(updated["metadata"]["generation"], 1, "a label change does not increment the generation");
     let stale = hub.put(&path, &new).await;
     assert_eq!((stale.code, &stale.body["reason"]), (409, &json!("Conflict")));
     assert!(stale.message().contains("the object has been modified"), "{}", stale.text);
@@ -88,7 +88,7 @@ async fn a_stale_update_is_a_conflict_and_an_unconditional_one_is_not() {
     assert_eq!(updated["metadata"]["generation"], 2, "the spec changed");
     assert_eq!(updated["metadata"]["uid"], old["metadata"]["uid"]);
     let same = hub.put(&path, &unconditional).await.ok(200);
-    assert_eq!(same, updated, "nothing changed, nothing was written");
+    assert_eq!(same, updated, "an unchanged object is not written");
     unconditional["metadata"]["uid"] = json!("another");
     assert_eq!(hub.put(&path, &unconditional).await.code, 409);
     assert_eq!(hub.put(&format!("{DATASETS}/x"), &dataset("x")).await.code, 404);
@@ -204,7 +204,7 @@ async fn a_secret_is_encrypted_at_rest_and_shown_to_users() {
     assert_eq!(list["items"][0]["data"]["password"], "aHVudGVyMg==");
     let revision = created["metadata"]["resourceVersion"].clone();
     let same = hub.merge(&format!("{SECRETS}/s"), &json!({ "stringData": { "password": "hunter2" } })).await.ok(200);
-    assert_eq!(same["metadata"]["resourceVersion"], revision, "the same secret again is no change");
+    assert_eq!(same["metadata"]["resourceVersion"], revision, "writing the same secret is a no-op");
 }
 
 fn names(list: &Value) -> Vec<&str> {
@@ -225,7 +225,7 @@ async fn all_pages_of_a_list_show_one_revision() {
     hub.delete(&format!("{DATASETS}/c")).await.ok(200);
     let token = first["metadata"]["continue"].as_str().unwrap();
     let second = hub.get(&format!("{DATASETS}?limit=2&continue={token}")).await.ok(200);
-    assert_eq!(names(&second), ["c", "d"], "the state of the first page");
+    assert_eq!(names(&second), ["c", "d"], "later pages are read at the first page's revision");
     assert_eq!(second["metadata"]["resourceVersion"], first["metadata"]["resourceVersion"]);
     let token = second["metadata"]["continue"].as_str().unwrap();
     let last = hub.get(&format!("{DATASETS}?limit=2&continue={token}")).await.ok(200);

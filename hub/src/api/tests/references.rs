@@ -51,7 +51,11 @@ async fn a_migration_needs_its_dataset_and_its_storage() {
     let created = hub.post(MIGRATES, &migrate("m", "d", "disk")).await.ok(201);
     assert_eq!(created["metadata"]["finalizers"], json!(["fluvial.io/migrate"]));
     let replaced = hub.put(&format!("{MIGRATES}/m"), &migrate("m", "d", "disk")).await.ok(200);
-    assert_eq!(replaced["metadata"]["finalizers"], json!(["fluvial.io/migrate"]), "a replacement does not drop it");
+    assert_eq!(
+        replaced["metadata"]["finalizers"],
+        json!(["fluvial.io/migrate"]),
+        "a replace must not drop the finalizer"
+    );
 }
 
 #[tokio::test]

@@ -73,7 +73,7 @@ async fn binding_grants_access_to_its_namespace_until_deleted() {
         message += std::str::from_utf8(&lines.frame().await.unwrap().unwrap().into_data().unwrap()).unwrap();
     }
     hub.delete(&format!("{RBAC}/namespaces/default/rolebindings/ann-view")).await.ok(200);
-    let rest = tokio::time::timeout(TIMEOUT, lines.collect()).await.expect("the watch ends").unwrap().to_bytes();
+    let rest = tokio::time::timeout(TIMEOUT, lines.collect()).await.expect("the watch should end").unwrap().to_bytes();
     let last: Value = serde_json::from_slice(rest.split(|b| *b == b'\n').rfind(|l| !l.is_empty()).unwrap()).unwrap();
     assert_eq!((&last["type"], &last["object"]["code"]), (&json!("ERROR"), &json!(403)), "{last}");
     assert_eq!(hub.send(by("ann", "GET", DATASETS, &Value::Null)).await.code, 403);

@@ -29,14 +29,15 @@ impl Stream {
                 self.text = rest.to_owned();
                 return Some(event);
             }
-            let chunk = tokio::time::timeout(TIMEOUT, self.body.next()).await.expect("an event in time")?;
+            let chunk =
+                tokio::time::timeout(TIMEOUT, self.body.next()).await.expect("timed out waiting for an event")?;
             self.text.push_str(std::str::from_utf8(&chunk.unwrap()).unwrap());
         }
     }
 
     /// The next event's type and its object's name.
     async fn brief(&mut self) -> (String, String) {
-        let event = self.next().await.expect("the stream goes on");
+        let event = self.next().await.expect("the stream ended early");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         (text(&event["type"]), text(&event["object"]["metadata"]["name"]))
     }
@@ -81,7 +82,7 @@ async fn a_watch_resumes_after_a_version() {
     let bookmark = stream.next().await.unwrap();
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["metadata"]["resourceVersion"], hub.store.revision().to_string());
-    assert_eq!(stream.next().await, None, "the time is over");
+    assert_eq!(stream.next().await, None, "the watch should end at its timeout");
 }
 
 #[tokio::test]
@@ -97,7 +98,11 @@ async fn entering_a_selection_is_added_and_leaving_it_is_deleted() {
     assert_eq!(stream.brief().await, brief("DELETED", "hot"));
     hub.delete(&format!("{DATASETS}/hot")).await.ok(200);
     hub.delete(&format!("{DATASETS}/cold")).await.ok(200);
-    assert_eq!(stream.brief().await, brief("DELETED", "cold"), "what was not selected goes unseen");
+    assert_eq!(
+        stream.brief().await,
+        brief("DELETED", "cold"),
+        "objects that do not match the selector produce no events"
+    );
 }
 
 #[tokio::test]

@@ -20,10 +20,10 @@ use crate::objects::ObjectError;
 use crate::planner::context::PlannerContext;
 use crate::planner::informer::InformerCache;
 
-/// The one line.
+/// The one registration that a new kind needs.
 const KINDS: &[Registration] = &[Registration::of::<DataProbe>()];
 
-/// The one file: it runs on cluster `a` until it is deleted.
+/// The one handler that a new kind needs. The operation runs on cluster `a` until it is deleted.
 impl Handler for DataProbe {
     async fn plan(&self, context: &PlannerContext, _: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let mut next = self.clone();

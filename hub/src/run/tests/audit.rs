@@ -131,7 +131,7 @@ async fn tokens_and_certificates_are_audited_without_secrets() {
     assert_eq!(rows[0]["message"], "cluster/alpha");
     let whole = json!(ask(&hub, "SELECT * FROM audit").await).to_string();
     let secret = token.split('.').nth(2).unwrap();
-    assert!(!whole.contains(secret), "the token's secret is in the trail");
+    assert!(!whole.contains(secret), "the token's secret is in the audit log");
     hub.hub.shutdown().await;
 }
 
@@ -173,6 +173,6 @@ async fn buffered_denials_are_flushed_at_shutdown() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hub = TestHub::run(directory, listener).await;
     let found = async || audit_log(&hub).await.iter().any(|line| line.contains("user/bob list  secrets")).then_some(());
-    tokio::time::timeout(Duration::from_secs(20), eventually("the refusal is there", found)).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), eventually("the refusal is recorded", found)).await.unwrap();
     hub.hub.shutdown().await;
 }

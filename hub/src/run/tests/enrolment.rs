@@ -62,7 +62,7 @@ async fn node_joins_an_existing_cluster_and_renews_only_its_own_identity() {
     let again = Bundle::new(&renewed.certificate, &key, &renewed.ca).unwrap();
     assert_eq!(again.verified(&domain).unwrap().identity, node);
     let found = calls.find_member(v1::FindMemberRequest {}).await.unwrap().into_inner();
-    assert_eq!(found.address, "", "the agent has not said where it listens");
+    assert_eq!(found.address, "", "the agent has not advertised an address");
     let mut agent = AgentServiceClient::new(hub.channel(Some(&node)));
     let refused = agent.renew(v1::RenewRequest { csr: key.csr().unwrap() }).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "a node is not the agent of its cluster");
@@ -126,7 +126,9 @@ async fn expired_altered_unknown_or_mismatched_token_is_rejected() {
     assert!(matches!(refused, Code::Unauthenticated | Code::InvalidArgument), "{refused:?}");
 
     assert!(hub.hub.objects().list::<Cluster>(Consistency::Linearizable).await.unwrap().is_empty());
-    join(&hub, &good, "alpha", &KeyPair::generate().unwrap()).await.expect("the tries did not use the token");
+    join(&hub, &good, "alpha", &KeyPair::generate().unwrap())
+        .await
+        .expect("failed attempts must not consume the token");
     hub.hub.shutdown().await;
 }
 

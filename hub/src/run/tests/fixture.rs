@@ -85,7 +85,7 @@ impl TestHub {
         // Tests fabricate assignments and datasets, which the planner would overwrite.
         config.plans = false;
         let hub = Hub::start(config).await.unwrap();
-        assert!(hub.ready(LIMIT).await, "the hub is ready");
+        assert!(hub.ready(LIMIT).await, "the hub should become ready");
         let authority = DataDirectory::new(directory.path()).authority().unwrap();
         Self { hub, authority, directory }
     }

@@ -36,7 +36,7 @@ async fn another(first: &TestHub, id: u64) -> TestHub {
 /// Waits until there are `expected` voters.
 async fn voters(hub: &TestHub, expected: usize) {
     let count = || hub.hub.store().members().into_iter().filter(|m| m.role == Role::Voter).count();
-    eventually("the hubs vote", || async { (count() == expected).then_some(()) }).await;
+    eventually("the hubs to become voters", || async { (count() == expected).then_some(()) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,7 +83,7 @@ async fn an_agent_is_served_by_any_hub_and_by_one_at_a_time() {
     assert_eq!(other.next().await.unwrap_err().code(), Code::AlreadyExists);
 
     let heard = || async { one.hub.liveness().time_since_heartbeat("alpha") };
-    eventually("the leader hears of it", heard).await;
+    eventually("the leader receives the heartbeat", heard).await;
     two.hub.shutdown().await;
     one.hub.shutdown().await;
 }
@@ -103,7 +103,10 @@ async fn hub_join_rejects_cluster_tokens_and_foreign_fleets() {
     let refused = join(options(&one, one.token("alpha").await, &directory)).await.unwrap_err();
     assert!(matches!(&refused, RunError::Refused(status) if status.code() == Code::PermissionDenied), "{refused:?}");
     let refused = join(options(&foreign, one.token("alpha").await, &directory)).await.unwrap_err();
-    assert!(matches!(refused, RunError::Dial(_)), "the token is not shown to a hub that it does not pin: {refused:?}");
+    assert!(
+        matches!(refused, RunError::Dial(_)),
+        "the token must not be sent to a hub that does not match its pin: {refused:?}"
+    );
     foreign.hub.shutdown().await;
     one.hub.shutdown().await;
 }
@@ -139,7 +142,7 @@ async fn agents_are_served_after_the_first_of_three_hubs_is_gone() {
     let received = agent.assign().await;
     assert_eq!((received.id, received.generation), assigned);
 
-    // Removing a live hub now would leave one of two. That is not begun, and not kept for later either.
+    // Removing a live hub now would leave one of two, so the removal is cancelled rather than deferred.
     let path = "/apis/fluvial.io/v1alpha1/hubs/3?timeoutSeconds=2";
     let (status, answer) = two.rest(Some(&user()), "DELETE", path, Value::Null).await;
     assert_eq!(status, StatusCode::ACCEPTED);

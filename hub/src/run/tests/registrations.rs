@@ -29,7 +29,7 @@ impl Agent {
         Self(AgentServiceClient::new(hub.channel(Some(&cluster(name)))))
     }
 
-    /// Registers the dataset `team/NAME` of one bucket, and returns what the hub calls it.
+    /// Registers the dataset `team/NAME` of one bucket, and returns its name on the hub.
     async fn offer(&mut self, name: &str, bucket: &str) -> Result<String, Status> {
         let mount = Mount { mount_point: format!("s3://{bucket}/"), path: "/".into(), ..Mount::default() };
         let spec = DatasetSpec { mounts: vec![mount], ..DatasetSpec::default() };
@@ -92,7 +92,7 @@ async fn same_name_from_two_clusters_gives_separate_datasets() {
     assert_eq!(beta.keep(&[]).await, 1);
     assert_eq!(dataset(&hub, "set-beta").await, None);
     assert_eq!(alpha.keep(&["set"]).await, 0);
-    assert!(dataset(&hub, "set").await.is_some(), "it is alpha's");
+    assert!(dataset(&hub, "set").await.is_some(), "the dataset belongs to alpha");
     hub.hub.shutdown().await;
 }
 

@@ -24,7 +24,7 @@ async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
     hub.put(&key, value).await;
     let cut = async { while agent.next().await.is_ok() {} };
     // The guarantee is one second; the rest is slack for a busy machine.
-    tokio::time::timeout(Duration::from_secs(5), cut).await.expect("the session ends at once");
+    tokio::time::timeout(Duration::from_secs(5), cut).await.expect("the session should end immediately");
 
     let mut client = fluvial_proto::v1::agent_service_client::AgentServiceClient::new(old);
     // Denied or disconnected, depending on the race with the connection's close.
@@ -47,6 +47,6 @@ async fn connection_closes_when_its_certificate_expires() {
     agent.welcome().await;
     // The wait is shorter than the hub's idle timeout, so only expiry can end the session.
     let ended = async { while agent.next().await.is_ok() {} };
-    tokio::time::timeout(LIMIT / 2, ended).await.expect("the session ends with the certificate");
+    tokio::time::timeout(LIMIT / 2, ended).await.expect("the session should end when the certificate expires");
     hub.hub.shutdown().await;
 }

@@ -81,7 +81,7 @@ async fn ca_rotation_prompts_renewal_and_invalidates_old_certificates() {
         "{status:?}"
     );
     // Credentials from the old CA no longer work.
-    eventually("a caller who knows the former authority alone believes nobody", || async {
+    eventually("a client that trusts only the old CA fails to connect", || async {
         crate::peers::dial(&hub.address(), old.clone()).await.is_err().then_some(())
     })
     .await;
@@ -120,7 +120,7 @@ async fn hub_restored_mid_rotation_continues_the_rotation() {
     // A client that has only the old CA and a certificate from it works until that CA is retired.
     new.authority = authority;
     assert_eq!(state(&new, "authority").await["phase"], "Use");
-    eventually("the rotation waits for users alone", || async {
+    eventually("the rotation waits only for users", || async {
         let waiting = state(&new, "authority").await["waitingFor"].to_string();
         waiting.contains("an administrator has not confirmed yet").then_some(())
     })

@@ -59,7 +59,9 @@ impl Agent {
     }
 
     pub(super) async fn next(&mut self) -> Result<ToAgent, Status> {
-        let heard = tokio::time::timeout(LIMIT, self.heard.message()).await.expect("the hub says something");
+        let heard = tokio::time::timeout(LIMIT, self.heard.message())
+            .await
+            .expect("timed out waiting for a message from the hub");
         match heard? {
             Some(message) => Ok(message.message.unwrap()),
             None => Err(Status::cancelled("the hub ended the session")),
@@ -381,7 +383,7 @@ async fn a_dataset_is_listed_and_its_file_is_read_through_its_agent() {
     let listing: Value = serde_json::from_slice(&bytes).unwrap();
     assert_eq!((&listing["items"][0]["name"], &listing["items"][0]["size"]), (&json!("file"), &json!(content.len())));
 
-    assert_eq!(get("file?path=dir/file".into()).await.0, StatusCode::SERVICE_UNAVAILABLE, "no agent is there");
+    assert_eq!(get("file?path=dir/file".into()).await.0, StatusCode::SERVICE_UNAVAILABLE, "no agent is connected");
     let mut agent = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
     agent.welcome().await;
     let ((status, bytes), ()) = tokio::join!(get("file?path=dir/file".into()), answer_from(&mut agent, &content));

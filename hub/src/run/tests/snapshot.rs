@@ -140,18 +140,21 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     assert_eq!(new.authority.spki_pin(), old_authority.spki_pin());
     let list = ListRequest { prefix: "/registry/".into(), ..ListRequest::default() };
     let stored = new.hub.store().list(list).await.unwrap();
-    assert!(stored.items.iter().all(|kv| kv.mod_revision.0 >= report.revision), "every object is above what was");
+    assert!(
+        stored.items.iter().all(|kv| kv.mod_revision.0 >= report.revision),
+        "every object should have a revision of at least the restore revision"
+    );
     assert_eq!(stored.items.iter().filter(|kv| kv.key.starts_with("/registry/many/")).count(), 600);
-    assert!(!stored.items.iter().any(|kv| kv.key == "/registry/later"), "it came after the snapshot");
+    assert!(!stored.items.iter().any(|kv| kv.key == "/registry/later"), "it was created after the snapshot");
     let opened = get(&new, &format!("{secrets}/s")).await;
     assert_eq!(opened["data"]["password"], STANDARD.encode("hunter2"));
     assert!(number(&opened["metadata"]["resourceVersion"]) > since.0);
     let again = get(&new, "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets/d").await;
     let asked = &again["metadata"]["annotations"]["fluvial.io/rescan-requested"];
-    assert_eq!(asked, &json!(format!("restored-{}", report.epoch)), "its sources are listed again");
+    assert_eq!(asked, &json!(format!("restored-{}", report.epoch)), "its sources should be rescanned");
     let kept = Blocks::open(&new.directory.path().join("blocks")).unwrap();
     for block in blocks {
-        assert!(kept.get_local(block).await.unwrap().is_some(), "{block} is not there");
+        assert!(kept.get_local(block).await.unwrap().is_some(), "{block} is missing");
     }
     // Existing watchers must relist.
     let watch = format!("{secrets}?watch=true&resourceVersion={}", since.0);
@@ -210,7 +213,7 @@ async fn agents_see_the_recovery_flag_and_are_refused_by_the_replaced_hub() {
             }
         }
     };
-    tokio::time::timeout(LIMIT, moved).await.expect("the agent is to come back");
+    tokio::time::timeout(LIMIT, moved).await.expect("the agent should be told to reconnect");
     let mut agent = Agent::connect(channel, "i", 1, 5).await;
     let welcome = agent.welcome().await;
     assert_eq!((welcome.full, welcome.recovering), (true, false));
@@ -236,7 +239,7 @@ async fn failed_restore_leaves_nothing_behind() {
         std::fs::write(&file, bytes).unwrap();
         let error =
             restore(RestoreOptions { password: password.into(), ..options(&file, &place, &listener) }).unwrap_err();
-        assert_eq!(entries(), before, "something is left after {error}");
+        assert_eq!(entries(), before, "files were left behind after {error}");
         error
     };
     assert!(matches!(refused(&whole, "wrong"), SnapshotError::Password));

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use secrecy::SecretString;
 
 fn key(password: &str) -> (Derivation, Zeroizing<[u8; KEY_BYTES]>) {
-    // Cheap: what the numbers are does not matter here.
+    // Cheap parameters: their cost is irrelevant to these tests.
     let derivation = Derivation { memory_kib: 64, iterations: 1, ..Derivation::fresh() };
     let key = derivation.derive(&SecretString::from(password)).unwrap();
     (derivation, key)

@@ -1,5 +1,10 @@
 //! Trees, repositories and `restic` for the tests of this crate.
-#![allow(clippy::unwrap_used, clippy::panic, dead_code, reason = "tests fail by panicking, and use what they need")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    dead_code,
+    reason = "tests fail by panicking, and each uses only some helpers"
+)]
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -34,7 +39,7 @@ impl Bench {
         let journal = Journal::open(folder.path().join("journal")).unwrap();
         fs::create_dir(folder.path().join("source")).unwrap();
         let bench = Self { folder, location, blocks, journal };
-        assert!(bench.with_repository(|_| Ok(())).await.is_err(), "there is none yet");
+        assert!(bench.with_repository(|_| Ok(())).await.is_err(), "the repository does not exist yet");
         assert!(bench.create().await);
         bench
     }

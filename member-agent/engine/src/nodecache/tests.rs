@@ -206,7 +206,7 @@ async fn begun(bed: &Bed, engine: &NodeCache, contents: &[u8], digested: bool) -
     engine.prepare(&request).await.unwrap();
     without_maintenance(engine);
     let open = engine.open("uid-set", request.root, &RelativePath::parse("large").unwrap()).await.unwrap();
-    let Contents::Filling(_, filling) = &open.contents else { panic!("it is not complete") };
+    let Contents::Filling(_, filling) = &open.contents else { panic!("the file should still be incomplete") };
     filling.fill(0, 3 << 20).await.unwrap();
     let shared = engine.shared.clone();
     tokio::task::spawn_blocking(move || maintenance::note(&shared)).await.unwrap().unwrap();
@@ -233,7 +233,7 @@ async fn a_power_failure_loses_only_parts_without_a_checkpoint() {
         assert_eq!(usage[0].media[0].cached_bytes, 3 << 20);
         engine.prepare(&request).await.unwrap();
         let open = engine.open("uid-set", request.root, &RelativePath::parse("large").unwrap()).await.unwrap();
-        let Contents::Filling(file, filling) = &open.contents else { panic!("it is not complete") };
+        let Contents::Filling(file, filling) = &open.contents else { panic!("the file should still be incomplete") };
         filling.fill(0, 8 << 20).await.unwrap();
         let mut found = vec![0; contents.len()];
         file.read_exact_at(&mut found, 0).unwrap();
@@ -254,11 +254,11 @@ async fn a_download_of_another_source_version_is_not_resumed() {
     let engine = bed.engine(1 << 30);
     engine.prepare(&request).await.unwrap();
     let open = engine.open("uid-set", request.root, &RelativePath::parse("large").unwrap()).await.unwrap();
-    let Contents::Filling(file, filling) = &open.contents else { panic!("it is not complete") };
+    let Contents::Filling(file, filling) = &open.contents else { panic!("the file should still be incomplete") };
     filling.fill(0, 8 << 20).await.unwrap();
     let mut found = vec![0; 8 << 20];
     file.read_exact_at(&mut found, 0).unwrap();
-    assert!(found.iter().all(|byte| *byte == 2), "of one version");
+    assert!(found.iter().all(|byte| *byte == 2), "all bytes should come from one version");
 }
 
 #[tokio::test]
@@ -285,7 +285,7 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
         drop(read(name).await);
     }
     let used = async || engine.usage().await.unwrap()[0].media[0].cached_bytes;
-    assert_eq!(used().await, 950, "the mark itself is not above the mark");
+    assert_eq!(used().await, 950, "usage exactly at the high watermark evicts nothing");
     assert!(!engine.shared.store.is_high());
     let shared = engine.shared.clone();
     bed.write("29", &[b'x'; 40], 1);
@@ -294,12 +294,12 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     engine.prepare(&request).await.unwrap();
     without_maintenance(&engine);
     let open = engine.open("uid-more", request.root, &RelativePath::parse("29").unwrap()).await.unwrap();
-    let Contents::Filling(_, filling) = &open.contents else { panic!("it is not complete") };
+    let Contents::Filling(_, filling) = &open.contents else { panic!("the file should still be incomplete") };
     filling.fill(0, open.size).await.unwrap();
     assert!(shared.store.is_high());
     tokio::task::spawn_blocking(move || shared.store.sweep()).await.unwrap().unwrap();
-    assert_eq!(used().await, 890, "two files of 50 bytes had to go");
-    assert!(matches!(read("10").await.contents, Contents::Complete(_)), "an open file stays");
+    assert_eq!(used().await, 890, "two files of 50 bytes should be evicted");
+    assert!(matches!(read("10").await.contents, Contents::Complete(_)), "an open file is not evicted");
     drop(kept);
 }
 
@@ -338,8 +338,8 @@ async fn repeating_an_access_order_causes_fewer_misses() {
         drop(engine);
         engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 1 << 30)]);
     }
-    assert_eq!(misses[0], 150, "nothing was known before");
-    assert!(misses[1] <= 40, "{} files had to be waited for from their beginning", misses[1]);
+    assert_eq!(misses[0], 150, "no access pattern is known on the first pass");
+    assert!(misses[1] <= 40, "{} files were cache misses", misses[1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -351,12 +351,13 @@ async fn cached_files_are_deleted_to_fit_the_index_on_a_full_disk() {
     let request = bed.request("set", bed.version(&names, false));
     let disk = tempfile::tempdir().unwrap();
     let flags = nix::mount::MsFlags::empty();
-    nix::mount::mount(Some("tmpfs"), disk.path(), Some("tmpfs"), flags, Some("size=12m")).expect("root can mount");
+    nix::mount::mount(Some("tmpfs"), disk.path(), Some("tmpfs"), flags, Some("size=12m"))
+        .expect("mounting tmpfs requires root");
     let unmount = Unmount(disk.path().to_owned());
     let engine = open_cache(disk.path(), &bed.blocks, &[("SSD", 1 << 30)]);
     engine.prepare(&request).await.unwrap();
     assert_eq!(engine.load(&request).await.unwrap(), Loaded::Complete);
-    // As after SIGKILL: nothing is noted as synced.
+    // As after SIGKILL: nothing is recorded as synced.
     without_maintenance(&engine);
     drop(engine);
     let mut ballast = fs::File::create(disk.path().join("ballast")).unwrap();

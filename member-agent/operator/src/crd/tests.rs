@@ -55,13 +55,13 @@ fn faults(schema: &Value, path: &str, found: &mut Vec<String>) {
     found.extend(fields.keys().filter(|key| !known.contains(&key.as_str())).map(|key| format!("{path}: {key}")));
     let typed = schema["type"].is_string();
     if typed == (schema["x-kubernetes-int-or-string"] == true) {
-        found.push(format!("{path}: a type, or a number or a text"));
+        found.push(format!("{path}: needs exactly one of type and x-kubernetes-int-or-string"));
     }
     if fields.contains_key("properties") && fields.contains_key("additionalProperties") {
-        found.push(format!("{path}: properties and additionalProperties"));
+        found.push(format!("{path}: has both properties and additionalProperties"));
     }
     if schema["type"] == "array" && !fields.contains_key("items") {
-        found.push(format!("{path}: a list of nothing"));
+        found.push(format!("{path}: an array without items"));
     }
     for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
         faults(inner, &format!("{path}.{name}"), found);
@@ -252,7 +252,10 @@ fn the_files_are_up_to_date() {
     });
     let existing: BTreeSet<(String, String)> = existing.collect();
     let stale: BTreeSet<&String> = made.symmetric_difference(&existing).map(|(name, _)| name).collect();
-    assert!(stale.is_empty(), "run `fluvial member crds --output deploy/crds`, and remove what is no kind: {stale:?}");
+    assert!(
+        stale.is_empty(),
+        "run `fluvial member crds --output deploy/crds`, and remove files of obsolete kinds: {stale:?}"
+    );
 }
 
 /// Values that a schema accepts.

@@ -11,11 +11,11 @@ use fluvial_transfer::Location;
 use super::bed;
 use super::sas::account_token;
 
-/// The account that every emulator has.
+/// The emulator's well-known account.
 pub const ACCOUNT: &str = "devstoreaccount1";
-/// Its key, which is public too.
+/// The account's well-known key.
 pub const KEY: &str = "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
-/// The container that is made.
+/// The container created at startup.
 pub const CONTAINER: &str = "container";
 
 /// A server with one container, ended on drop.
@@ -62,7 +62,7 @@ impl Azurite {
             if answer.starts_with("HTTP/1.1 201") {
                 return;
             }
-            assert!(answer.is_empty(), "Azurite makes no container: {answer}");
+            assert!(answer.is_empty(), "Azurite failed to create the container: {answer}");
             assert!(Instant::now() < deadline, "Azurite did not become ready");
             std::thread::sleep(Duration::from_millis(50));
         }

@@ -28,7 +28,7 @@ impl Hdfs {
             .unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let port = line.trim().parse().expect("HDFS says its port once it is ready");
+        let port = line.trim().parse().expect("HDFS should print its port when it is ready");
         Self { child, port, _data: data }
     }
 

@@ -85,7 +85,7 @@ impl Proxy {
         let deadline = Instant::now() + Duration::from_secs(60);
         // References are held by each in-flight request, the listener and `self`.
         while Arc::strong_count(&self.asked) > 2 {
-            assert!(Instant::now() < deadline, "requests are under way for a minute");
+            assert!(Instant::now() < deadline, "requests are still in flight after a minute");
             std::thread::sleep(Duration::from_millis(5));
         }
     }

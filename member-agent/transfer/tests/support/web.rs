@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 pub struct ServerCapabilities {
     /// Whether it sends strong ETags, or only modification times.
     pub etags: bool,
-    /// Heeds `Range` and `If-Match`.
+    /// Honours `Range` and `If-Match`.
     pub ranges: bool,
 }
 

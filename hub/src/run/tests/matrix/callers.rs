@@ -93,7 +93,7 @@ pub(super) enum Outcome {
     },
 }
 
-/// A hub, and a way to call it as anybody.
+/// A hub, and connections to it as any identity.
 pub(super) struct Callers {
     pub(super) hub: TestHub,
     tls: HashMap<Who, Arc<ClientConfig>>,
@@ -153,14 +153,14 @@ impl Callers {
             }
         };
         let answer = tokio::time::timeout(LIMIT, answered).await;
-        let Ok(response) = answer.unwrap_or_else(|_| panic!("no answer to {method} {path} as {who:?}")) else {
+        let Ok(response) = answer.unwrap_or_else(|_| panic!("no response to {method} {path} as {who:?}")) else {
             return Outcome::Cut;
         };
         let (head, body) = response.into_parts();
         let code = |headers: &HeaderMap| headers.get("grpc-status").map(|value| value.to_str().unwrap().to_owned());
         let mut grpc = code(&head.headers);
         if grpc.is_none() && head.headers.get("content-type").is_some_and(|value| value == "application/grpc") {
-            let whole = tokio::time::timeout(LIMIT, body.collect()).await.expect("the answer ends");
+            let whole = tokio::time::timeout(LIMIT, body.collect()).await.expect("the response should end");
             grpc = whole.ok().and_then(|whole| whole.trailers().and_then(code));
         }
         Outcome::Answer { status: head.status, grpc }

@@ -61,7 +61,7 @@ fn path(method: &str) -> String {
 fn matrix_covers_every_grpc_method() {
     let lines: Vec<String> = LINES.iter().map(|(method, ..)| path(method)).collect();
     let missing: Vec<_> = METHODS.iter().filter(|method| !lines.iter().any(|line| line == *method)).collect();
-    assert!(missing.is_empty(), "say who may call {missing:?}");
+    assert!(missing.is_empty(), "add a row to the matrix for {missing:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -140,7 +140,7 @@ async fn report_on_another_clusters_work_is_ignored() {
         let found = hub.hub.objects().get::<Cluster>("", "beta", Consistency::Linearizable).await.unwrap();
         found.and_then(|stored| stored.object.status).filter(|status| status.agent_version == "9")
     };
-    eventually("beta's own report is noted", noted).await;
+    eventually("beta's own report is stored", noted).await;
     assert_eq!(state().await, before);
     assert_eq!(split_assignment_key(&assignment_key("beta", &ids[1])).unwrap().0, "beta");
     hub.hub.shutdown().await;

@@ -175,14 +175,14 @@ fn filled(template: &str) -> String {
 fn matrix_covers_every_kind_and_route() {
     let missing: Vec<String> =
         KINDS.iter().map(resource).filter(|resource| !KIND_LINES.iter().any(|(line, _)| line == resource)).collect();
-    assert!(missing.is_empty(), "say who writes {missing:?}");
-    assert_eq!(KIND_LINES.len(), KINDS.len(), "a line is of no kind");
+    assert!(missing.is_empty(), "add a row to KIND_LINES for {missing:?}");
+    assert_eq!(KIND_LINES.len(), KINDS.len(), "KIND_LINES has an entry for an unknown kind");
     let api = api::routes().into_iter().map(|(path, _)| path);
     let views = views::routes().into_iter().map(|(path, _)| path);
     let has_line = |path: &str| LINES.iter().any(|(_, _, route, ..)| filled(route) == path);
     let missing: Vec<&str> =
         api.chain(views).chain([hooks::ROUTE, hooks::events::ROUTE]).filter(|path| !has_line(path)).collect();
-    assert!(missing.is_empty(), "say who may call {missing:?}");
+    assert!(missing.is_empty(), "add a row to the matrix for {missing:?}");
 }
 
 /// Method, path and an administrator's expected status for every verb and subresource of a kind. No object exists or is
