@@ -445,7 +445,7 @@ fn token_hub_and_kubeconfig_commands_work() {
 }
 
 #[test]
-fn every_shell_gets_a_script_that_knows_the_commands() {
+fn completion_scripts_list_the_commands_for_every_shell() {
     for shell in ["bash", "zsh", "fish"] {
         let script = stdout_of(fluvial().args(["completion", shell]).output().unwrap()).unwrap();
         assert!(["fluvial", "migrate", "describe"].iter().all(|word| script.contains(word)), "{shell}");

@@ -283,7 +283,7 @@ fn release_builds_exclude_simulation_hooks() {
 }
 
 #[test]
-fn every_member_takes_the_lints_of_the_workspace() {
+fn every_crate_inherits_the_workspace_lints() {
     let without: Vec<String> = workspace()
         .packages
         .iter()
@@ -318,7 +318,7 @@ fn source_files_are_tidy() {
 }
 
 #[test]
-fn an_untidy_file_is_named_with_each_of_its_faults() {
+fn every_convention_violation_is_reported_with_its_file() {
     let long = format!("fn main() {{}}\n{}", "\n".repeat(MAX_LINES));
     assert_eq!(
         untidy("a.rs", &long),

@@ -24,7 +24,7 @@ fn dataset(metadata: &Value, spec: &Value) -> String {
 }
 
 #[test]
-fn bad_objects_are_refused_with_the_field_that_is_wrong() {
+fn invalid_objects_are_rejected_naming_the_field() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let before = state(api);

@@ -30,7 +30,7 @@ fn wrong_by(federation: &Federation, hub: usize, name: &str) -> i64 {
 }
 
 #[test]
-fn clocks_that_jump_an_hour_lose_nothing_and_make_nobody_unreachable() {
+fn clock_jumps_lose_no_writes_and_mark_no_cluster_unreachable() {
     let mut federation = Federation::start_apart(3);
     federation.add_member("m");
     let clocks: Vec<Clock> = (1..=3).map(|hub| Clock::new(federation.folder(), &format!("clock-{hub}"))).collect();

@@ -80,7 +80,7 @@ fn a_leader_that_is_removed_hands_over_first_and_no_write_fails() {
 }
 
 #[test]
-fn a_stopped_hub_is_logged_once_when_it_goes_and_once_when_it_returns() {
+fn a_peer_outage_is_logged_once_at_its_start_and_once_at_its_end() {
     let mut federation = Federation::start(3, &[]);
     let away = federation.leader() % 3 + 1;
     let others: Vec<String> = (1..=3).filter(|hub| *hub != away).map(|hub| format!("hub-{hub}")).collect();

@@ -17,7 +17,7 @@ fn dataset(name: &str, uri: &str) -> String {
 }
 
 #[test]
-fn every_verb_does_what_its_users_expect() {
+fn everyday_kubectl_commands_work() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = up.folder().join("source");

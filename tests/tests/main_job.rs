@@ -41,7 +41,7 @@ fn demo_reports_a_missing_source_folder() {
 }
 
 #[test]
-fn up_prints_one_line_serves_kubectl_and_goes_on_after_a_kill() {
+fn up_prints_one_line_serves_kubectl_and_recovers_after_a_kill() {
     let mut up = Up::start(3, &["a", "b"]);
     let (address, kubeconfig) = (up.ready["address"].clone(), up.ready["kubeconfig"].clone());
     assert!(address.as_str().is_some_and(|address| address.contains("127.0.0.1:")), "{}", up.ready);

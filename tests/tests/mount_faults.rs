@@ -99,7 +99,7 @@ fn an_open_file_is_read_with_a_rotated_key() {
 }
 
 #[test]
-fn killed_readers_and_writers_end_while_agent_and_store_are_away() {
+fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
     let minio = Minio::start();
     minio.create_bucket("data");
     minio.put_object("data", "unopened", b"contents");
@@ -373,7 +373,7 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
 }
 
 #[test]
-fn whatever_dies_and_whenever_no_reader_sees_a_wrong_byte() {
+fn random_kills_never_give_a_reader_a_wrong_byte() {
     let kills = number("FLUVIAL_KILLS").unwrap_or(KILLS);
     let seed = seed();
     println!("seed {seed}: FLUVIAL_SEED={seed} FLUVIAL_KILLS={kills} cargo nextest run -p fluvial-tests wrong_byte");

@@ -344,7 +344,7 @@ fn killed_mount_process_leaves_no_partial_objects() {
 }
 
 #[test]
-fn writers_do_not_notice_that_the_agent_dies_and_staging_has_a_bound() {
+fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     let minio = Minio::start();
     let mut federation = Federation::start(1, &[]);
     federation.member_arguments = vec!["--staging".to_owned(), "64Mi".to_owned()];

@@ -177,7 +177,7 @@ fn any<T>(hubs: &[usize], ask: impl Fn(usize) -> Result<T, String>) -> Result<T,
 }
 
 #[test]
-fn every_operation_ends_well_whoever_is_killed_meanwhile() {
+fn every_operation_succeeds_despite_random_kills() {
     let seed = seed();
     let operations = usize::try_from(number("FLUVIAL_OPERATIONS").unwrap_or(OPERATIONS)).unwrap();
     println!("seed {seed}: FLUVIAL_SEED={seed} cargo nextest run -p fluvial-tests every_operation_succeeds");

@@ -178,7 +178,7 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
 }
 
 #[test]
-fn keys_carry_their_users_rights_and_end_with_them() {
+fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     let mut federation = Federation::start(1, &[]);
     let (api, folder) = (federation.api.clone(), federation.folder().to_owned());
     let source = folder.join("allowed/source");

@@ -50,7 +50,7 @@ fn same(federation: &Federation, source: &Path) {
 }
 
 #[test]
-fn either_agent_is_killed_in_mid_copy_and_the_copy_goes_on() {
+fn relayed_copy_resumes_after_either_agent_is_killed() {
     let mut federation = Federation::start(1, &[]);
     let source = two_disks(&mut federation, &["--listen", "127.0.0.1:0"]);
     let api = federation.api.clone();

@@ -75,7 +75,7 @@ async fn a_narrow_policy_or_another_region_is_no_obstacle() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn options_are_sent_or_refused_and_refusals_say_what_to_do() {
+async fn options_are_sent_or_rejected_with_a_hint() {
     let (minio, bench) = (Minio::start(), Bench::new());
     write(&bench.path("source"), "file", b"1", 0o644, 1);
     let proxy = Proxy::start(minio.port, |asked| {
@@ -135,7 +135,7 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_vanishes_while_a_folder_is_listed_is_left_out() {
+async fn entries_deleted_during_a_listing_are_skipped() {
     let bench = Bench::new();
     (0..20).for_each(|number| write(&bench.path("source"), &format!("{number}/file"), b"1", 0o644, 1));
     let backend = local(&bench.path("source")).open().unwrap();
@@ -150,7 +150,7 @@ async fn what_vanishes_while_a_folder_is_listed_is_left_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_web_folder_needs_neither_a_slash_nor_head_nor_lasting_files() {
+async fn web_index_tolerates_a_missing_slash_no_head_support_and_vanishing_files() {
     let bench = Bench::new();
     for name in ["set/set", "set/deep/file", "set/temporary"] {
         write(&bench.path("site"), name, b"1", 0o644, 1);

@@ -22,7 +22,7 @@ fn folder(uri: &str) -> &Path {
 }
 
 #[test]
-fn a_deletion_says_which_copies_stay_or_removes_them_and_a_new_storage_starts_empty() {
+fn deletion_reports_or_removes_copies_and_a_recreated_storage_starts_empty() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let (source, disk) = (up.folder().join("source"), up.folder().join("disk"));

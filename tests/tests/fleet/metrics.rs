@@ -52,7 +52,7 @@ fn shows(scrape: impl Fn() -> Result<String, String>, families: &[Family], lines
 }
 
 #[test]
-fn hubs_and_agents_serve_metrics_to_those_with_the_right() {
+fn hubs_and_agents_serve_metrics_to_authorized_callers() {
     let mut federation = Federation::start(1, &[]);
     let (api, folder) = (federation.api.clone(), federation.folder().to_owned());
     let (address, token_file) = (format!("127.0.0.1:{}", free_port()), folder.join("token"));

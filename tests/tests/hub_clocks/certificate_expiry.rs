@@ -53,7 +53,7 @@ fn restart(federation: &mut Federation, clock: &Clock, days: i64, text: &str) ->
 }
 
 #[test]
-fn hubs_agents_and_nodes_come_back_within_the_grace_period_and_are_told_the_command_after_it() {
+fn expired_certificates_renew_within_the_grace_period_and_log_the_rejoin_command_after_it() {
     const CONNECTED: &str = "is connected to hub";
     let mut federation = Federation::start(2, &[]);
     let clock = Clock::new(federation.folder(), "clock");
@@ -89,7 +89,7 @@ fn hubs_agents_and_nodes_come_back_within_the_grace_period_and_are_told_the_comm
 }
 
 #[test]
-fn up_has_its_members_after_3_days_and_after_29_more() {
+fn up_keeps_its_members_after_3_days_and_after_29_more() {
     let mut up = Up::start(1, &["a"]);
     let clock = Clock::new(up.folder(), "clock");
     up.environment = clock.environment();

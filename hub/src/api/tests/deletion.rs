@@ -36,7 +36,7 @@ async fn an_object_with_finalizers_waits_for_them() {
 }
 
 #[tokio::test]
-async fn preconditions_are_kept() {
+async fn preconditions_are_enforced() {
     let hub = Hub::start().await;
     let uid = hub.post(DATASETS, &dataset("d")).await.ok(201)["metadata"]["uid"].clone();
     let path = format!("{DATASETS}/d");

@@ -155,7 +155,7 @@ async fn dataset_with_homes_survives_deregistration() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_offer_is_checked_like_any_dataset() {
+async fn a_registration_is_validated_like_any_dataset() {
     let hub = TestHub::start().await;
     let mut agent = Agent::new(&hub, "alpha");
     for (name, bucket, expected) in [("Set", "one", "metadata.name"), ("set", "u:p@one", "mountPoint")] {

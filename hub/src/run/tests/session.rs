@@ -301,7 +301,7 @@ async fn only_one_agent_instance_per_cluster_is_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn heartbeats_are_answered_and_noted() {
+async fn heartbeats_are_answered_and_recorded() {
     let hub = TestHub::start().await;
     register(&hub, "alpha").await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("alpha"))), "i", 0, 0).await;
