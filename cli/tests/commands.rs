@@ -388,7 +388,7 @@ fn a_cluster_is_drained_used_again_and_removed() {
     let removed = bed.output(&["cluster", "remove", "a"]);
     let message = String::from_utf8_lossy(&removed.stderr).into_owned();
     assert_eq!(stdout_of(removed).unwrap(), "cluster \"a\" is removed: its certificates are revoked\n");
-    assert_eq!(message, "warning: storages that belong to \"a\" stay, with what is in them: s\n");
+    assert_eq!(message, "warning: storages that belong to \"a\" are kept, with their data: s\n");
     assert!(bed.run(&["cluster", "get", "a"]).is_err());
 }
 

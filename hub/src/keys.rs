@@ -163,7 +163,7 @@ impl Keys {
     pub async fn rotate(&self, key: SharedKey, objects: &Objects, clock: &SharedClock) -> Result<(), ApiError> {
         let _guard = self.turn.lock().await;
         if stored(objects, key).await?.is_some() {
-            return Err(ApiError::NotNow { message: format!("the {key} key is being replaced already") });
+            return Err(ApiError::NotNow { message: format!("the {key} key is already being rotated") });
         }
         let now = clock.now();
         let former = self.in_use(key).map_err(internal)?;
@@ -186,7 +186,7 @@ impl Keys {
         match objects.store.txn(Txn::create(rotation_key(key), value)).await? {
             TxnOutcome::Committed { .. } => Ok(()),
             TxnOutcome::Conflict { .. } => {
-                Err(ApiError::NotNow { message: format!("the {key} key is being replaced already") })
+                Err(ApiError::NotNow { message: format!("the {key} key is already being rotated") })
             }
         }
     }

@@ -164,7 +164,7 @@ pub async fn watch_stalls(health: Arc<Health>, limit: Duration) {
             *count = if now.is_some() && now == *turn { *count + 1 } else { 0 };
             *turn = now;
             if *count >= looks {
-                let reason = format!("the disk has not answered a write of {what} for {limit:?}");
+                let reason = format!("the disk has stalled: a write of {what} took more than {limit:?}");
                 health.fail(FailureKind::DiskStalled, reason);
                 return;
             }

@@ -109,7 +109,7 @@ fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
     assert_eq!(api.get("dataset", "tree").unwrap()["status"]["homes"].as_array().map_or(0, Vec::len), 0);
 
     let refused = api.apply(&load("self", "DataLoad/self").to_string()).unwrap_err();
-    assert!(refused.contains("runAfter") && refused.contains("another operation than this one"), "{refused}");
+    assert!(refused.contains("runAfter") && refused.contains("the operation itself"), "{refused}");
 }
 
 /// The example flow from `deploy/examples`.

@@ -83,7 +83,7 @@ fn leader_with_hung_disk_steps_down_and_recovers() {
         wait_for_new_leader(federation, other_than(leader), leader);
         let within = since.elapsed();
         more(federation, clients, "writes without the hub whose disk hangs");
-        stops_by_itself(federation, leader, "the disk has not answered");
+        stops_by_itself(federation, leader, "the disk has stalled");
         assert!(!answers(federation, leader));
         federation.disks[leader - 1].thaw();
         follows(federation, leader);
@@ -101,7 +101,7 @@ fn follower_with_hung_disk_does_not_block_writes() {
         let follower = other_than(federation.leader());
         federation.disks[follower - 1].freeze();
         let (since, before) = (Instant::now(), clients.acknowledged());
-        stops_by_itself(federation, follower, "the disk has not answered");
+        stops_by_itself(federation, follower, "the disk has stalled");
         more(federation, clients, "writes while a follower's disk hangs");
         let rate = (clients.acknowledged() - before) as f64 / since.elapsed().as_secs_f64();
         federation.disks[follower - 1].thaw();

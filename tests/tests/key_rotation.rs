@@ -99,7 +99,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     let waits = federation.api.fluvial(&["hub", "rotate", "authority", "--timeout", "3s"]).unwrap_err();
     assert!(waits.contains("hub 3 does not have the next key yet"), "{waits}");
     let again = federation.api.fluvial(&["hub", "rotate", "authority"]).unwrap_err();
-    assert!(again.contains("is being replaced already"), "{again}");
+    assert!(again.contains("is already being rotated"), "{again}");
     issued_by(&federation, &[1, 2], &["alpha"], &before);
     federation.run_hub(3);
     let callers = Callers::start(&federation.api, &federation.urls[..2]);
@@ -136,7 +136,7 @@ fn ca_rotation_under_load_drops_no_requests() {
     let callers = Callers::start(&federation.api, &federation.urls[..2]);
     let clients = Clients::start(&federation, &[1, 2], 4, 3).throttled();
     let done = federation.api.fluvial(&["hub", "rotate", "authority", "--finish", "--timeout", "150s"]).unwrap();
-    assert!(done.contains("the former is gone"), "{done}");
+    assert!(done.contains("the previous key is retired"), "{done}");
     more(&federation, &clients, "writes after the old CA is retired");
     clients.judge();
     callers.end();
@@ -223,7 +223,7 @@ fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
     let changes: String = changed.clone().map(|number| of(number, "second")).collect();
     let writer = std::thread::spawn(move || api.apply(&changes).map(|_| ()));
     let done = federation.api.fluvial(&["hub", "rotate", "secrets", "--timeout", "150s"]).unwrap();
-    assert!(done.contains("the former is gone"), "{done}");
+    assert!(done.contains("the previous key is retired"), "{done}");
     writer.join().unwrap().unwrap();
     for hub in 1..=3 {
         wait_for(DEADLINE, "the old key to be deleted from disk", || {

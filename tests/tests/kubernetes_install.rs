@@ -243,7 +243,7 @@ fn reads_by_itself(bed: &Installation, expected: &str) {
     });
     assert_eq!(bed.cluster.kubectl(&["logs", "alone", "--container=main"]).unwrap().trim(), expected);
     let done = bed.cluster.get("pod", "alone").unwrap();
-    assert_eq!(served_by(&done), "a container of its own: its label asks for that");
+    assert_eq!(served_by(&done), "a container of its own: requested by its label");
     bed.cluster.kubectl(&["delete", "pod", "alone"]).unwrap();
 
     // If the sidecar is killed, the other containers can read again after restarting.

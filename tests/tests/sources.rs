@@ -54,7 +54,7 @@ fn read_only_sources_cannot_be_storages_and_errors_are_reported() {
     let api = &up.api;
     for uri in ["webhdfs://localhost:9870/homes", "https://mirror.example.org/homes/"] {
         let refused = api.fluvial(&["storage", "create", "st", "--uri", uri, "--cluster", "onprem"]).unwrap_err();
-        assert!(refused.contains("spec.uri") && refused.contains("only read"), "{refused}");
+        assert!(refused.contains("spec.uri") && refused.contains("read-only"), "{refused}");
     }
     let refused = api.fluvial(&["dataset", "create", "d", "--mount", "https://user:hunter2@host/x"]).unwrap_err();
     assert!(refused.contains("credentials") && !refused.contains("hunter2"), "{refused}");

@@ -133,7 +133,7 @@ pub(crate) async fn remove(
     }
     if !storages.is_empty() {
         on_progress(&format!(
-            "warning: storages that belong to \"{name}\" stay, with what is in them: {}",
+            "warning: storages that belong to \"{name}\" are kept, with their data: {}",
             storages.join(", ")
         ));
     }

@@ -302,8 +302,8 @@ fn invalid_options_are_named_in_errors() {
              access_key_secret, security_token",
         ),
         ("oss://bucket/x", &["endpoint", "addressing_style"], "option `addressing_style` must be `virtual` or `path`"),
-        ("oss://bucket/x", &["endpoint", "access_key_id"], "one is given without the other"),
-        ("oss://bucket/x", &["endpoint", "access_key_secret"], "one is given without the other"),
+        ("oss://bucket/x", &["endpoint", "access_key_id"], "must be given together"),
+        ("oss://bucket/x", &["endpoint", "access_key_secret"], "must be given together"),
         ("oss://bucket/x", &["endpoint", "security_token"], "`security_token` is given without keys"),
         ("oss://", &["endpoint"], "it must be `oss://bucket/prefix`"),
         (

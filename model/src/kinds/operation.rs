@@ -173,7 +173,7 @@ pub(super) fn check_run_after(
         errors.required(&field.key("name"), "the operation that must be complete before this one begins");
     }
     if (after.kind, &after.name) == (kind, &metadata.name) {
-        errors.invalid(&field.key("name"), &after.name, "must be another operation than this one");
+        errors.invalid(&field.key("name"), &after.name, "must not name the operation itself");
     }
     if let Some(namespace) = after.namespace.as_ref().filter(|it| !it.is_empty() && **it != metadata.namespace) {
         errors.invalid(&field.key("namespace"), namespace, "must be the operation's own namespace");

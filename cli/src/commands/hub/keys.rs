@@ -90,7 +90,7 @@ pub(super) async fn rotate(client: &Client, arguments: &Rotate) -> Result<()> {
     let until = if finish || key == SharedKey::Secrets { Until::Over } else { Until::Used };
     let last = wait(client, key, until, timeout).await?;
     output::print(&match (until, last) {
-        (Until::Over, state) => format!("the {name} key in use is {}; the former is gone", in_use(&state)),
+        (Until::Over, state) => format!("the {name} key in use is {}; the previous key is retired", in_use(&state)),
         (Until::Used, state) if is_over(&state) => format!("the {name} key in use is {}", in_use(&state)),
         (Until::Used, state) => format!(
             "the {name} key in use is {}; the former key is trusted until you confirm that no user needs it any \

@@ -82,7 +82,7 @@ pub fn mounted(pod: &Value, datasets: &BTreeSet<&str>) -> Vec<(String, String)> 
 pub fn choose<'a>(pod: &Value, machines: impl Iterator<Item = (&'a str, &'a Labels)>) -> ServedBy {
     let asks = pod.pointer("/metadata/labels").and_then(|labels| labels.get(SIDECAR_LABEL.0));
     if asks.is_some_and(|asks| asks == SIDECAR_LABEL.1) {
-        return ServedBy::Sidecar("its label asks for that");
+        return ServedBy::Sidecar("requested by its label");
     }
     let has = |labels: &Labels, (key, value): (&str, &str)| labels.get(key).is_some_and(|label| label == value);
     let mut without = false;

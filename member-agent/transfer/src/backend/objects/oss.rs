@@ -79,7 +79,7 @@ fn signer(location: &Location, bucket: &str, region: Option<&str>) -> Result<Opt
         (Some(id), Some(secret)) => StaticCredentialProvider::new(id, secret),
         (None, None) if token.is_some() => return Err("`security_token` is given without keys"),
         (None, None) => return Ok(None),
-        _ => return Err("of `access_key_id` and `access_key_secret` one is given without the other"),
+        _ => return Err("`access_key_id` and `access_key_secret` must be given together"),
     };
     let keys = match token {
         Some(token) => keys.with_security_token(token),
